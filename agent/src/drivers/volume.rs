@@ -51,6 +51,21 @@ pub struct StoredVolume {
     pub created_at: Timestamp,
 }
 
+impl StoredVolume {
+    fn anonymous(name: String, owner: AnonymousOwner, created_at: Timestamp) -> Self {
+        let spec = VolumeSpec {
+            name,
+            driver: "local".to_owned(),
+            ..VolumeSpec::default()
+        };
+        Self {
+            spec,
+            anonymous: Some(owner),
+            created_at,
+        }
+    }
+}
+
 /// The container and the mount point that an anonymous volume belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnonymousOwner {
@@ -142,12 +157,14 @@ impl Volumes {
             .await
     }
 
-    /// Makes a named volume the anonymous one of a container at `target`. One that belongs to a container stays as it is.
+    /// Makes a named volume, or one with a damaged record, the anonymous one of a container at `target`.
+    /// One that belongs to a container stays as it is.
     pub async fn make_anonymous(
         &self,
         name: &str,
         container: &ContainerId,
         target: &str,
+        now: Timestamp,
     ) -> Result<(), VolumeError> {
         let name = name.to_owned();
         let owner = AnonymousOwner {
@@ -155,11 +172,15 @@ impl Volumes {
             target: target.to_owned(),
             before: None,
         };
-        self.change(move |volumes| match volumes.read(&name) {
+        self.change(move |volumes| match volumes.read_or_restore(&name) {
             Ok(stored) if stored.anonymous.is_none() => volumes.write(&StoredVolume {
                 anonymous: Some(owner),
                 ..stored
             }),
+            // The container's own record says whose data this is.
+            Err(VolumeError::Damaged { .. }) => volumes
+                .create(StoredVolume::anonymous(name, owner, now))
+                .map(drop),
             Ok(_) | Err(VolumeError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
         })
@@ -327,16 +348,7 @@ impl Volumes {
         hash.update([0]);
         hash.update(&owner.target);
         let name = hex::encode(hash.finalize());
-        let spec = VolumeSpec {
-            name: name.clone(),
-            driver: "local".to_owned(),
-            ..VolumeSpec::default()
-        };
-        self.create(StoredVolume {
-            spec,
-            anonymous: Some(owner),
-            created_at: now,
-        })?;
+        self.create(StoredVolume::anonymous(name.clone(), owner, now))?;
         Ok(name)
     }
 

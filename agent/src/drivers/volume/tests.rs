@@ -190,7 +190,7 @@ fn an_anonymous_volume_that_was_mounted_by_its_name_is_inherited() {
         assert_eq!(volumes.name_of(&data.join("below")), None);
         for container in [&second, &third] {
             // Only the first one gets it: it belongs to that from then on.
-            let given = volumes.make_anonymous(&name, container, "/data").await;
+            let given = volumes.make_anonymous(&name, container, "/data", NOW).await;
             given.unwrap();
         }
         let owner = volumes.inspect(&name).await.unwrap().anonymous.unwrap();

@@ -69,7 +69,8 @@ impl LinuxHost {
         let assignment = self.announced_tx.borrow().clone();
         let mut named = assignment.volumes.iter();
         if !named.any(|volume| volume.spec.name == name) {
-            volumes.make_anonymous(&name, id, target).await?;
+            let now = self.drivers.clock.now();
+            volumes.make_anonymous(&name, id, target, now).await?;
         }
         Ok(())
     }
