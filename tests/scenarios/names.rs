@@ -108,3 +108,18 @@ fn names_are_answered_while_the_node_is_away() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_program_finds_its_own_names_with_its_first_query() {
+    let host = Host::new();
+    let file = "services:
+  db: {image: 'busybox:1.35', command: nslookup -type=a db.}
+  queue: {image: 'busybox:1.35', command: nslookup -type=a broker., networks: {default: {aliases: [broker]}}}
+";
+    host.compose("app", file, "up --abort-on-container-failure")
+        .succeeds()
+        .says("Name:\tdb")
+        .says("Name:\tbroker");
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}

@@ -225,6 +225,7 @@ impl StepNetwork {
         let view = DnsView {
             networks: Vec::new(),
             links: BTreeMap::new(),
+            own_names: BTreeMap::new(),
             upstream: Upstream::Host,
         };
         let (id, pid) = (&namespace.id, namespace.held.pid());

@@ -67,6 +67,10 @@ pub struct DnsView {
     pub networks: Vec<NetworkId>,
     /// Names that only this container has for others, in lower case: `db` for `shop-db-1`.
     pub links: BTreeMap<String, String>,
+    /// The container's own names, in lower case. The zones get them only after the managers have learned of its start, and
+    /// databases and brokers look them up before that, to find the address to listen on.
+    #[serde(default)]
+    pub own_names: BTreeMap<String, Vec<IpAddr>>,
     pub upstream: Upstream,
 }
 

@@ -134,7 +134,10 @@ fn records(
             Lookup::Found(records)
         }
         Lookup::NotFound => Lookup::NotFound,
-        Lookup::NotAuthoritative => Lookup::NotAuthoritative,
+        Lookup::NotAuthoritative => match view.own_names.get(&text) {
+            Some(addresses) => Lookup::Found(address_records(addresses)),
+            None => Lookup::NotAuthoritative,
+        },
     }
 }
 

@@ -126,6 +126,7 @@ fn view(upstream: Upstream) -> DnsView {
     DnsView {
         networks: vec![NetworkId::new("front")],
         links: BTreeMap::new(),
+        own_names: BTreeMap::new(),
         upstream,
     }
 }
@@ -200,6 +201,7 @@ fn no_query_leaves_an_internal_network() {
         let both = DnsView {
             networks: vec![NetworkId::new("back")],
             links: BTreeMap::new(),
+            own_names: BTreeMap::new(),
             upstream: Upstream::Servers(vec![Ipv4Addr::LOCALHOST.into()]),
         };
         dns.serve(&container.1, container.0.id(), both)

@@ -2,6 +2,7 @@
 //! addresses and secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Weak};
 
@@ -197,6 +198,7 @@ impl LinuxHost {
             links: (run.task.spec.links.iter())
                 .map(|(alias, name)| (alias.to_lowercase(), name.to_lowercase()))
                 .collect(),
+            own_names: own_names(run),
             upstream: upstream(&self.complete(run)),
         };
         self.drivers.dns.serve(id, pid, view).await?;
@@ -351,6 +353,30 @@ fn has_own_network(mode: &NetworkMode) -> bool {
 
 fn ids(networks: &[Arc<AssignedNetwork>]) -> Vec<NetworkId> {
     networks.iter().map(|network| network.id.clone()).collect()
+}
+
+/// The names of a container with its addresses; as in the zones, the first network that has a name counts.
+fn own_names(run: &Run) -> BTreeMap<String, Vec<IpAddr>> {
+    let task = &run.task;
+    let mut names = BTreeMap::new();
+    let NetworkMode::Attached(attachments) = &task.spec.network else {
+        return names;
+    };
+    let on_all_networks = [&task.name, &task.service];
+    for (interface, network) in task.interfaces.iter().zip(&run.networks) {
+        let aliases = (attachments.iter())
+            .filter(|attachment| attachment.network == network.name)
+            .flat_map(|attachment| &attachment.aliases);
+        for name in on_all_networks
+            .into_iter()
+            .chain(&task.spec.hostname)
+            .chain(aliases)
+        {
+            let addresses = || interface.addresses().collect();
+            names.entry(name.to_lowercase()).or_insert_with(addresses);
+        }
+    }
+    names
 }
 
 fn upstream(run: &Run) -> Upstream {

@@ -20,6 +20,9 @@ fn front() -> DnsView {
     DnsView {
         networks: vec![scheduler::model::id::NetworkId::new("front")],
         links: BTreeMap::from([("linked".to_owned(), "web".to_owned())]),
+        own_names: ["broker", "web"]
+            .map(|name| (name.to_owned(), vec![[10, 1, 1, 9].into()]))
+            .into(),
         upstream: crate::drivers::dns::Upstream::Host,
     }
 }
@@ -31,6 +34,12 @@ fn a_link_leads_to_the_current_address() {
         shown.to_lowercase()
     };
     assert_eq!(answer("Linked."), answer("web."));
+}
+
+#[test]
+fn a_container_knows_its_own_names_before_the_zones_do() {
+    check("Broker.", RecordType::A, "No Error 2 10.1.1.9");
+    check("web.", RecordType::A, "No Error 2 10.1.1.2 2 10.1.1.3");
 }
 
 /// Sends a query from a container on the network `front`.
