@@ -17,6 +17,7 @@
 
 pub mod codec;
 pub mod log;
+mod lost_log;
 pub mod membership;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,6 +185,8 @@ pub struct Raft {
     installing: Option<u64>,
     /// Events of the start.
     initial_events: Vec<Event>,
+    /// The last committed entry that this member has confirmed and then lost; see [`lost_log`].
+    lost_index: u64,
 }
 
 /// The raft id of a node: the first bytes of the SHA-256 of its identifier, never zero.
@@ -227,6 +230,7 @@ impl Raft {
             vote,
             installing: None,
             initial_events: Vec::new(),
+            lost_index: 0,
         };
         raft.randomize_election_timeout();
         // Committed entries come first: they may change the members.
@@ -360,9 +364,13 @@ impl Raft {
             // It would start an election at once.
             return Ok(());
         }
+        if self.could_elect_incomplete_log(&message) {
+            return Ok(());
+        }
         if kind == MessageType::MsgHeartbeat {
-            // The `raft` crate panics if a member that has lost its log gets a later commit index.
-            message.commit = message.commit.min(self.last_index());
+            self.check_heartbeat(&mut message);
+        } else if kind == MessageType::MsgAppendResponse {
+            self.reset_progress_after_loss(&message);
         }
         let stepped = self.node.step(message).map_err(step);
         self.randomize_election_timeout();

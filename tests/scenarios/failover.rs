@@ -213,3 +213,45 @@ fn containers_go_on_while_their_node_is_promoted_and_demoted() {
     cluster.host(0).wharfie("-p app down").succeeds();
     cluster.host(1).leaves_nothing();
 }
+
+#[test]
+fn a_manager_that_starts_from_an_older_disk_catches_up() {
+    let mut cluster = Cluster::of(3, 0);
+    let leader = cluster.leader().unwrap();
+    let (restored, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let data = cluster.host(restored).path("data").display().to_string();
+    let while_away = |cluster: &mut Cluster, line: String| {
+        cluster.kill(restored);
+        cluster.host(restored).shell(&line).succeeds();
+        cluster.start(restored);
+    };
+    let knows = |cluster: &Cluster, network: &str| {
+        cluster.within(secs(60), "it knows the network", || {
+            let listed = cluster.host(restored).wharfie("network ls");
+            listed
+                .stdout
+                .contains(network)
+                .then_some(())
+                .ok_or_else(|| listed.to_string())
+        });
+    };
+    while_away(&mut cluster, format!("cp -a {data} {data}.old"));
+    cluster
+        .host(leader)
+        .wharfie("network create later")
+        .succeeds();
+    knows(&cluster, "later");
+    while_away(
+        &mut cluster,
+        format!("rm -r {data} && mv {data}.old {data}"),
+    );
+    knows(&cluster, "later");
+
+    // It counts for the quorum again.
+    cluster.kill(other);
+    cluster
+        .host(leader)
+        .wharfie("network create last")
+        .succeeds();
+    knows(&cluster, "last");
+}

@@ -235,3 +235,49 @@ fn a_lost_vote_is_repeated_soon() {
     let retry = VOTE_RETRY_TICKS + 2 * PRE_VOTE_RETRY_TICKS;
     assert!(ticks <= MIN_ELECTION_TICKS + retry + 1, "{ticks}");
 }
+
+impl Group {
+    /// A member as it was when the group had made its first snapshot.
+    fn from_old_disk(id: u64) -> Raft {
+        let mut restored = PersistedState::default();
+        restored.snapshot.members.voters = vec![1, 2, 3];
+        (restored.snapshot.index, restored.snapshot.term) = (1, 1);
+        Raft::start(id, restored).unwrap()
+    }
+
+    fn run(&mut self, members: &[u64], mut is_lost: impl FnMut(&Message) -> bool) {
+        for _ in 0..100 {
+            self.tick(members, &mut is_lost);
+        }
+    }
+
+    /// The leader commits an entry with one follower, whose disk then goes back. Returns both, and the third member.
+    fn after_a_lost_entry() -> (Self, [u64; 3]) {
+        let mut group = Self((1..=3).map(Self::from_old_disk).collect());
+        group.run(&[1, 2, 3], |_| false);
+        let leader = group.leader(&[1, 2, 3]).unwrap();
+        let (restored, lagging) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        group.member(leader).propose(b"a".to_vec()).unwrap();
+        group.run(&[leader, restored], |_| false);
+        assert_eq!(group.member(restored).committed(), 3);
+        *group.member(restored) = Self::from_old_disk(restored);
+        (group, [leader, restored, lagging])
+    }
+}
+
+#[test]
+fn a_member_with_an_older_disk_gets_its_entries_again() {
+    let (mut group, [leader, restored, _]) = Group::after_a_lost_entry();
+    group.run(&[leader, restored], |_| false);
+    assert_eq!(group.member(restored).committed(), 3);
+}
+
+#[test]
+fn a_member_with_an_older_disk_elects_no_leader_without_the_lost_entries() {
+    let (mut group, [leader, restored, lagging]) = Group::after_a_lost_entry();
+    group.run(&[leader, restored], |message| {
+        message.get_msg_type() == MessageType::MsgAppend
+    });
+    group.run(&[restored, lagging], |_| false);
+    assert_eq!(group.leader(&[restored, lagging]), None);
+}
