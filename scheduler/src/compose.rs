@@ -25,6 +25,7 @@ pub mod dotenv;
 mod environment;
 mod interpolate;
 mod lint;
+mod log_options;
 mod merge;
 mod normalize;
 mod reach;

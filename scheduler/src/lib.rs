@@ -30,6 +30,7 @@ pub mod control_plane;
 pub mod dependency;
 pub mod dockerfile;
 pub mod go_template;
+pub mod log_driver;
 pub mod model;
 pub mod plan;
 pub mod raft;

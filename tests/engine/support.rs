@@ -314,6 +314,7 @@ impl Config {
             stop_signal: 15,
             init: self.init,
             log: LogOptions {
+                forwarding: None,
                 files: Some(LogFiles {
                     max_size: 1 << 20,
                     max_files: 2,

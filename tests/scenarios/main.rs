@@ -34,6 +34,7 @@ mod images;
 mod ingress;
 mod lan;
 mod lifecycle;
+mod log_drivers;
 mod monitoring;
 mod names;
 mod node;

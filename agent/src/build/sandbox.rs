@@ -181,7 +181,7 @@ impl Sandbox {
             warnings: built.warnings,
             stop_signal: libc::SIGKILL,
             init: false,
-            log: LogOptions { files: None },
+            log: LogOptions::default(),
             stdin: Stdin::Closed,
         };
         self.sandboxes.containers.prepare(&self.id, bundle).await

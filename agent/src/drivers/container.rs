@@ -99,11 +99,14 @@ pub struct ImageUse {
     pub layers: Vec<PathBuf>,
 }
 
-/// Limits of the log files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The places that a container's output goes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOptions {
     /// `None`: no log is kept.
     pub files: Option<LogFiles>,
+    /// The receiver of a copy of the files' lines.
+    #[serde(default)]
+    pub forwarding: Option<log::LogForwarding>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

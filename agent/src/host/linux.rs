@@ -19,6 +19,7 @@ mod bind_copy;
 mod connections;
 mod hook;
 mod hosts;
+mod logging;
 mod prepare;
 mod probe;
 mod run;

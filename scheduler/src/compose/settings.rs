@@ -22,6 +22,7 @@ use super::schema::{
     ANY_INT, Attribute, COUNT, LABELS, ListMerge, ONE_OR_MORE, Schema, TEXT_MAP, ignored, supported,
 };
 use super::value;
+use crate::log_driver;
 use crate::model::container::{ContainerDefaults, LogDriver, Logging, Ulimit};
 use crate::model::image::registry_of;
 use crate::model::node::AddressPool;
@@ -238,10 +239,8 @@ static SETTINGS: &[Attribute] = &[
     supported(
         "log-driver",
         &Schema::OneOf {
-            values: &["json-file", "local", "none"],
-            unsupported: &[
-                "journald", "syslog", "fluentd", "gelf", "awslogs", "splunk", "gcplogs",
-            ],
+            values: &["json-file", "local", "journald", "syslog", "none"],
+            unsupported: &["fluentd", "gelf", "awslogs", "splunk", "gcplogs"],
         },
     ),
     supported(
@@ -669,6 +668,11 @@ impl Reader<'_> {
             requested,
             ..Logging::default()
         };
+        if let Some(options) = file.get("log-opts") {
+            logging.options =
+                super::log_options::read(logging.driver_name(), options, self.problems);
+        }
+        let forwards = !log_driver::option_names(logging.driver_name()).is_empty();
         for (name, entry) in file.get("log-opts").into_iter().flat_map(Node::entries) {
             let text = entry.node.as_str().unwrap_or_default();
             let is_valid = match name {
@@ -681,6 +685,7 @@ impl Reader<'_> {
                     logging.max_file = text.parse().ok().filter(|count| *count > 0);
                     logging.max_file.is_some()
                 }
+                _ if forwards => continue,
                 _ => {
                     let title = format!("unknown log option `{name}`");
                     let help = "the options are `max-size` and `max-file`";

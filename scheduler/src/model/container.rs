@@ -534,6 +534,9 @@ pub struct Logging {
     pub max_file: Option<u32>,
     /// The driver that the user requested, for `inspect` (`json-file`, `local`, …).
     pub requested: Option<String>,
+    /// The options of the drivers `journald` and `syslog`, which get the output in addition to the files.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
 impl Logging {
@@ -554,7 +557,10 @@ impl Logging {
         if !is_open && own.driver_name() != self.driver_name() {
             return own.clone();
         }
+        let mut options = self.options.clone();
+        options.extend(own.options.clone());
         Self {
+            options,
             driver: self.driver,
             max_size: own.max_size.or(self.max_size),
             max_file: own.max_file.or(self.max_file),

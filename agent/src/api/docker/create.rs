@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scheduler::log_driver;
 use scheduler::model::container::{
     BlockLimit, BlockLimitKind, ContainerSpec, Device, HealthTest, Healthcheck, HostAddress,
     LogDriver, Logging, Mount, MountSource, NamespaceMode, NetworkAttachment, NetworkMode,
@@ -40,16 +41,14 @@ pub(crate) struct CreateEnv<'a> {
 }
 
 /// Docker's log drivers that wharfie lacks: it writes the output to files instead, as `wharfie up` does.
-const MISSING_LOG_DRIVERS: [&str; 9] = [
+const MISSING_LOG_DRIVERS: [&str; 7] = [
     "awslogs",
     "etwlogs",
     "fluentd",
     "gcplogs",
     "gelf",
-    "journald",
     "logentries",
     "splunk",
-    "syslog",
 ];
 
 /// The options of the drivers `json-file` and `local`. Source: moby `daemon/logger/jsonfilelog`, `ValidateLogOpt`.
@@ -70,7 +69,10 @@ const LOG_OPTIONS: [&str; 10] = [
 pub(crate) fn warnings(host: &HostConfig) -> Vec<String> {
     let driver = host.log_config.r#type.as_str();
     if !MISSING_LOG_DRIVERS.contains(&driver) {
-        return Vec::new();
+        return (host.log_config.config.keys())
+            .filter(|name| log_driver::ignores(driver, name))
+            .map(|name| format!("The option `{name}` of the log driver `{driver}` has no effect."))
+            .collect();
     }
     vec![format!(
         "The log driver `{driver}` is not supported: output is written to files."
@@ -436,7 +438,7 @@ pub(super) fn healthcheck(config: &HealthConfig) -> Result<Healthcheck, EngineEr
 
 pub(super) fn logging(config: &LogConfig) -> Result<Logging, EngineError> {
     let driver = match config.r#type.as_str() {
-        "" | "json-file" | "local" => LogDriver::File,
+        "" | "json-file" | "local" | "journald" | "syslog" => LogDriver::File,
         "none" => LogDriver::None,
         other if MISSING_LOG_DRIVERS.contains(&other) => LogDriver::File,
         other => {
@@ -460,7 +462,13 @@ pub(super) fn logging(config: &LogConfig) -> Result<Logging, EngineError> {
     if max_file == Some(0) {
         return Err(bad_request("max-file cannot be less than 1"));
     }
+    let options = (log_driver::option_names(&config.r#type).iter())
+        .filter_map(|name| Some(((*name).to_owned(), option(name)?.clone())))
+        .collect();
+    log_driver::destination(&config.r#type, &options)
+        .map_err(|error| bad_request(error.to_string()))?;
     Ok(Logging {
+        options,
         driver,
         max_size,
         max_file,

@@ -180,7 +180,7 @@ fn constants() -> Value {
             "Volume": ["local"],
             "Network": ["bridge", "host", "null", "overlay"],
             "Authorization": null,
-            "Log": ["json-file", "local", "none"],
+            "Log": ["journald", "json-file", "local", "none", "syslog"],
         },
         "MemoryLimit": true, "SwapLimit": true, "KernelMemory": false, "KernelMemoryTCP": false,
         "CpuCfsPeriod": true, "CpuCfsQuota": true, "CPUShares": true, "CPUSet": true,

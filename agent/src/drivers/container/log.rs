@@ -7,14 +7,18 @@
 //! This is the CRI log format, so log collectors can read the files directly. The current file
 //! is `log`; older ones are `log.1` (the newest) and so on. The shim writes with [`LogWriter`]: one
 //! thread, blocking, as fast as a pipe delivers. The agent reads with [`LogReader`], also while the
-//! shim writes.
+//! shim writes. The log drivers `journald` and `syslog` get a copy of each entry: see [`forward`].
 
 mod files;
 mod former;
+mod forward;
+mod message;
 mod read;
 mod write;
 
 pub use former::hand_over;
+pub(super) use forward::LogForwarder;
+pub use message::LogForwarding;
 pub use read::{Follow, LogEnd, LogEntries, LogQuery, LogReader};
 pub use write::LogWriter;
 

@@ -22,10 +22,10 @@ use nix::sys::socket::{
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{pipe2, setsid};
 
-use super::Stdin;
 use super::cgroup::Cgroup;
 use super::confine::Confinement;
 use super::kernel;
+use super::log::{LogForwarder, LogWriter};
 use super::oci::Spec;
 use super::overlay::Overlay;
 use super::process::ProcessId;
@@ -35,6 +35,7 @@ use super::record::{self, BundleRecord, StateRecord};
 use super::runtime::{self, Launch, Spawned, Streams};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::spawner;
+use super::{LogOptions, Stdin};
 use crate::system::durable::Durability;
 
 mod client;
@@ -134,7 +135,8 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
     let cgroup = Cgroup::at(&cgroup_path)?;
     let signals = child_signals()?;
     let listener = listen_at(&request.exec_directory)?;
-    let (child_streams, streams) = open_streams(directory, &bundle, process.terminal, size)?;
+    let (log, log_warning) = open_log(directory, &bundle.log)?;
+    let (child_streams, streams) = open_streams(log, &bundle, process.terminal, size)?;
     let overlay = Overlay {
         layers: bundle.layers.clone(),
         init_layer: request.init_layer.clone(),
@@ -173,7 +175,7 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
         process: process.clone(),
         cgroup: cgroup_path,
         started_at: None,
-        warnings,
+        warnings: warnings.into_iter().chain(log_warning).collect(),
     };
     record::write(
         &request.exec_directory,
@@ -228,18 +230,32 @@ fn listen_at(directory: &Path) -> Result<OwnedFd, RuntimeError> {
     Ok(listener)
 }
 
+/// Opens the log, if the container has one. Also returns a warning if its driver cannot reach the receiver.
+fn open_log(
+    directory: &Path,
+    options: &LogOptions,
+) -> Result<(Option<LogWriter>, Option<String>), RuntimeError> {
+    let Some(limits) = &options.files else {
+        return Ok((None, None));
+    };
+    let path = directory.join(super::LOG);
+    let mut log = LogWriter::open(&path, limits).context("open log", &path)?;
+    let Some(forwarding) = options.forwarding.clone() else {
+        return Ok((Some(log), None));
+    };
+    let (forwarder, warning) = LogForwarder::connect(forwarding);
+    log.forward_to(forwarder);
+    Ok((Some(log), warning))
+}
+
 /// Creates the container's standard streams, and the shim's ends of them.
 fn open_streams(
-    directory: &Path,
+    log: Option<LogWriter>,
     bundle: &BundleRecord,
     terminal: bool,
     size: Option<(u16, u16)>,
 ) -> Result<(Streams, ContainerStreams), RuntimeError> {
-    let log = bundle.log.files.as_ref().map(|limits| {
-        let path = directory.join(super::LOG);
-        super::log::LogWriter::open(&path, limits).context("open log", &path)
-    });
-    let mut streams = ContainerStreams::new(log.transpose()?, bundle.stdin);
+    let mut streams = ContainerStreams::new(log, bundle.stdin);
     if terminal {
         return Ok((Streams::Terminal(size), streams));
     }

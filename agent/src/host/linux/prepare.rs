@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use scheduler::model::container::{
-    BlockLimit, ContainerSpec, Device, FileGrant, LogDriver, Mount, MountSource, NamespaceMode,
-    NetworkMode, RenderedContent,
+    BlockLimit, ContainerSpec, Device, FileGrant, Mount, MountSource, NamespaceMode, NetworkMode,
+    RenderedContent,
 };
 use scheduler::model::id::ContainerId;
 use scheduler::model::stack::current_name;
 
-use super::{LinuxHost, bind_copy, hosts, slice};
+use super::{LinuxHost, bind_copy, hosts, logging, slice};
 use crate::distribution::puller::ImageRequest;
 use crate::drivers::cdi::{CdiMount, CdiRegistry, ContainerEdits, DeviceNode};
 use crate::drivers::container::capability::CapabilitySet;
@@ -22,19 +22,13 @@ use crate::drivers::container::spec::{
 };
 use crate::drivers::container::user;
 use crate::drivers::container::user::{UserFiles, layers};
-use crate::drivers::container::{
-    Bundle, ContainerImage, Containers, LogFiles, LogOptions, Phase, Stdin, device,
-};
+use crate::drivers::container::{Bundle, ContainerImage, Containers, Phase, Stdin, device};
 use crate::drivers::dns;
 use crate::drivers::image::{Credentials, Image, Platform};
 use crate::drivers::secret::SecretFile;
 use crate::host::{Done, OpError, Run};
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
-
-/// Docker's default for its own bounded driver, `local`.
-const LOG_MAX_SIZE: u64 = 20 * 1024 * 1024;
-const LOG_MAX_FILES: u32 = 5;
 
 impl LinuxHost {
     pub(super) async fn prepare(&self, run: &Run) -> Result<Done, OpError> {
@@ -140,7 +134,7 @@ impl LinuxHost {
             warnings: built.warnings.into_iter().chain(socket_notice).collect(),
             stop_signal,
             init: spec.init,
-            log: log_options(run),
+            log: logging::options(&run.task, image)?,
             stdin: if !spec.stdin_open {
                 Stdin::Closed
             } else if spec.stdin_once {
@@ -673,17 +667,4 @@ async fn cgroup(parent: &Path, chosen: Option<&str>, id: &ContainerId) -> PathBu
         None => parent.to_owned(),
     };
     parent.join(id.as_str())
-}
-
-fn log_options(run: &Run) -> LogOptions {
-    let logging = &run.task.spec.logging;
-    LogOptions {
-        files: match logging.driver {
-            LogDriver::None => None,
-            LogDriver::File => Some(LogFiles {
-                max_size: logging.max_size.unwrap_or(LOG_MAX_SIZE),
-                max_files: logging.max_file.unwrap_or(LOG_MAX_FILES),
-            }),
-        },
-    }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Resolver, at, count, size, text};
 use crate::compose::document::{Node, Value};
 use crate::compose::lint::Rule;
+use crate::compose::log_options;
 use crate::compose::value;
 use crate::model::container::{BlockLimit, BlockLimitKind, LogDriver, Logging, Resources, Ulimit};
 
@@ -101,7 +102,7 @@ impl Resolver<'_> {
             ..Logging::default()
         };
         match logging.requested.as_deref() {
-            None | Some("json-file" | "local" | "journald") => {}
+            None | Some("json-file" | "local" | "journald" | "syslog") => {}
             Some("none") => logging.driver = LogDriver::None,
             Some(other) => {
                 let span = node.get("driver").map_or(node.span, |driver| driver.span);
@@ -114,6 +115,7 @@ impl Resolver<'_> {
         let Some(options) = node.get("options") else {
             return logging;
         };
+        logging.options = log_options::read(logging.driver_name(), options, self.problems);
         if let Some(max_size) = options.get("max-size") {
             logging.max_size = max_size
                 .as_str()

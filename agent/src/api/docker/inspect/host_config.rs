@@ -211,7 +211,11 @@ pub(in crate::api::docker) fn log_config(logging: &Logging) -> LogConfig {
         .map(|count| ("max-file".to_owned(), count.to_string()));
     LogConfig {
         r#type: logging.driver_name().to_owned(),
-        config: size.into_iter().chain(files).collect(),
+        config: size
+            .into_iter()
+            .chain(files)
+            .chain(logging.options.clone())
+            .collect(),
     }
 }
 

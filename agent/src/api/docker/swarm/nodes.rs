@@ -181,7 +181,10 @@ fn description(state: &State, node: &Node, seen: &NodeView) -> Value {
         }
     }
     let plugins = [
+        ("Log", "journald"),
         ("Log", "json-file"),
+        ("Log", "local"),
+        ("Log", "syslog"),
         ("Network", "bridge"),
         ("Network", "overlay"),
         ("Volume", "local"),

@@ -16,7 +16,11 @@ use std::path::{Path, PathBuf};
 
 use scheduler::model::time::Timestamp;
 
-use super::{LastTime, LogTag, MAX_LINE_BYTES, Stream, TEXT_AT, files, format_time, parse_entry};
+use super::message::Line;
+use super::{
+    LastTime, LogForwarder, LogTag, MAX_LINE_BYTES, Stream, TEXT_AT, files, format_time,
+    parse_entry,
+};
 use crate::drivers::container::LogFiles;
 
 /// A smaller file would have no room for text.
@@ -43,6 +47,7 @@ pub struct LogWriter {
     unfinished: [Vec<u8>; 2],
     /// The stream whose last line in the earlier run has no line feed.
     open_line: Option<Stream>,
+    forwarder: Option<LogForwarder>,
 }
 
 /// The text before an entry's content: `TIME stdout F `.
@@ -73,10 +78,16 @@ impl LogWriter {
             prefix: Prefix::default(),
             unfinished: [Vec::new(), Vec::new()],
             open_line: None,
+            forwarder: None,
         };
         writer.reopen()?;
         writer.open_line = writer.find_open_line()?;
         Ok(writer)
+    }
+
+    /// Sends a copy of all further entries.
+    pub(in crate::drivers::container) fn forward_to(&mut self, forwarder: LogForwarder) {
+        self.forwarder = Some(forwarder);
     }
 
     /// Writes the output of one read(2) from the container with one write(2).
@@ -180,6 +191,17 @@ impl LogWriter {
     }
 
     fn add_entry(&mut self, stream: Stream, tag: LogTag, text: &[u8]) -> io::Result<()> {
+        if let Some(forwarder) = &mut self.forwarder
+            && !text.is_empty()
+        {
+            let at = self.prefix.at.unwrap_or_default();
+            forwarder.send(&Line {
+                at,
+                stream,
+                tag,
+                text,
+            });
+        }
         let length = TEXT_AT + text.len() + 1;
         let torn = usize::from(self.torn);
         if self.size + (self.buffer.len() + length + torn) as u64 > self.max_size {

@@ -1,0 +1,77 @@
+//! Translates a container's `logging` into the settings of its shim.
+
+use scheduler::assignment::AssignedTask;
+use scheduler::log_driver::{self, LogOptionError, TagValues};
+use scheduler::model::container::LogDriver;
+
+use crate::drivers::container::log::LogForwarding;
+use crate::drivers::container::{LogFiles, LogOptions};
+use crate::drivers::image::Image;
+
+/// Docker's default for its own bounded driver, `local`.
+const LOG_MAX_SIZE: u64 = 20 * 1024 * 1024;
+const LOG_MAX_FILES: u32 = 5;
+
+pub(super) fn options(task: &AssignedTask, image: &Image) -> Result<LogOptions, LogOptionError> {
+    let logging = &task.spec.logging;
+    let files = match logging.driver {
+        LogDriver::None => None,
+        LogDriver::File => Some(LogFiles {
+            max_size: logging.max_size.unwrap_or(LOG_MAX_SIZE),
+            max_files: logging.max_file.unwrap_or(LOG_MAX_FILES),
+        }),
+    };
+    let forwarding = forwarding(task, image)?;
+    Ok(LogOptions { files, forwarding })
+}
+
+fn forwarding(task: &AssignedTask, image: &Image) -> Result<Option<LogForwarding>, LogOptionError> {
+    let logging = &task.spec.logging;
+    let Some(destination) = log_driver::destination(logging.driver_name(), &logging.options)?
+    else {
+        return Ok(None);
+    };
+    let values = TagValues {
+        id: task.container.as_str(),
+        name: &task.name,
+        image_id: &image.id.to_string(),
+        image_name: &task.spec.image,
+    };
+    let hostname = nix::unistd::gethostname().unwrap_or_default();
+    Ok(Some(LogForwarding {
+        destination,
+        tag: log_driver::tag(&logging.options, &values)?,
+        hostname: hostname.to_string_lossy().into_owned(),
+        fields: journal_fields(task),
+    }))
+}
+
+/// Docker's fields, and the labels and variables that the options `labels` and `env` name.
+fn journal_fields(task: &AssignedTask) -> Vec<(String, String)> {
+    let spec = &task.spec;
+    let named = |option| {
+        spec.logging
+            .options
+            .get(option)
+            .into_iter()
+            .flat_map(|names| names.split(','))
+    };
+    let label = |name: &str| match name {
+        "com.docker.compose.project" if task.stack.is_some() => task.stack.as_ref(),
+        "com.docker.compose.service" if task.stack.is_some() => Some(&task.service),
+        _ => spec.labels.get(name),
+    };
+    let own = [
+        ("CONTAINER_ID", task.container.short()),
+        ("CONTAINER_ID_FULL", task.container.as_str()),
+        ("CONTAINER_NAME", &task.name),
+        ("IMAGE_NAME", &spec.image),
+    ];
+    own.into_iter()
+        .chain(named("labels").filter_map(|name| Some((name, label(name)?.as_str()))))
+        .chain(
+            named("env").filter_map(|name| Some((name, spec.environment.get(name)?.as_deref()?))),
+        )
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}

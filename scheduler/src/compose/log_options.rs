@@ -1,0 +1,35 @@
+//! Reads the options of the log drivers `journald` and `syslog`, in Compose files and in the settings of a node.
+
+use std::collections::BTreeMap;
+
+use super::diagnostic::Problems;
+use super::document::{Node, Value};
+use super::lint::Rule;
+use crate::log_driver;
+
+/// Returns the options that take effect for the driver, and reports invalid ones and those without an effect.
+pub(super) fn read(
+    driver: &str,
+    options: &Node,
+    problems: &mut Problems,
+) -> BTreeMap<String, String> {
+    let mut kept = BTreeMap::new();
+    for (name, entry) in options.entries() {
+        if log_driver::option_names(driver).contains(&name) {
+            let text = match entry.node.value {
+                Value::Int(number) => number.to_string(),
+                _ => entry.node.as_str().unwrap_or_default().to_owned(),
+            };
+            kept.insert(name.to_owned(), text);
+        } else if log_driver::ignores(driver, name) {
+            let title =
+                format!("the option `{name}` of the logging driver `{driver}` has no effect");
+            problems.warn(Rule::NoEffect, entry.key, title);
+        }
+    }
+    if let Err(error) = log_driver::destination(driver, &kept) {
+        let span = options.get(error.name).unwrap_or(options).span;
+        problems.unsupported(span, error.to_string());
+    }
+    kept
+}

@@ -1,0 +1,229 @@
+//! The options of the log drivers `journald` and `syslog`, which send a container's output to another program.
+//!
+//! Compose files, the Engine API and the settings of a node are all checked here.
+//!
+//! Source: Docker's manual, "Journald logging driver", "Syslog logging driver" and "Customize log driver output".
+
+use std::collections::BTreeMap;
+
+use gotmpl::FuncMap;
+use serde::{Deserialize, Serialize};
+
+use crate::go_template;
+
+/// The receiver of a container's output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogDestination {
+    Journald,
+    Syslog {
+        address: SyslogAddress,
+        /// 0 to 23 (RFC 5424, 6.2.1).
+        facility: u8,
+        format: SyslogFormat,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SyslogAddress {
+    /// The path of a socket for datagrams or for a stream.
+    Unix(String),
+    /// `HOST:PORT`
+    Udp(String),
+    /// `HOST:PORT`
+    Tcp(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SyslogFormat {
+    /// As syslog(3) writes it: RFC 3164 without a host name.
+    Local,
+    Rfc3164,
+    Rfc5424,
+    Rfc5424Micro,
+}
+
+/// An option with a value that its driver cannot use.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid log option `{name}`: {reason}")]
+pub struct LogOptionError {
+    pub name: &'static str,
+    pub reason: String,
+}
+
+/// The container, as the template of the option `tag` sees it.
+#[derive(Debug, Default)]
+pub struct TagValues<'a> {
+    pub id: &'a str,
+    pub name: &'a str,
+    pub image_id: &'a str,
+    pub image_name: &'a str,
+}
+
+type Options = BTreeMap<String, String>;
+
+/// In the order of their numbers. 12 to 15 have no names in syslog(3).
+const FACILITIES: [&str; 12] = [
+    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
+    "ftp",
+];
+const LOCAL0: u8 = 16;
+
+/// The options that take effect for a driver beside those of the log files; none for a driver that forwards nothing.
+pub fn option_names(driver: &str) -> &'static [&'static str] {
+    match driver {
+        "journald" => &["tag", "labels", "env"],
+        "syslog" => &["tag", "syslog-address", "syslog-facility", "syslog-format"],
+        _ => &[],
+    }
+}
+
+/// True for an option of `journald` or `syslog` that has no effect.
+pub fn ignores(driver: &str, option: &str) -> bool {
+    let names = option_names(driver);
+    !names.is_empty() && !names.contains(&option) && !matches!(option, "max-size" | "max-file")
+}
+
+/// Checks the options of a driver. Returns `None` for a driver that forwards nothing.
+///
+/// # Errors
+///
+/// Returns the first invalid option.
+pub fn destination(
+    driver: &str,
+    options: &Options,
+) -> Result<Option<LogDestination>, LogOptionError> {
+    let destination = match driver {
+        "journald" => LogDestination::Journald,
+        "syslog" => LogDestination::Syslog {
+            address: option(options, "syslog-address", "unix:///dev/log", parse_address)?,
+            facility: option(options, "syslog-facility", "daemon", parse_facility)?,
+            format: option(options, "syslog-format", "", parse_format)?,
+        },
+        _ => return Ok(None),
+    };
+    tag(options, &TagValues::default())?;
+    Ok(Some(destination))
+}
+
+/// The name under which a container's lines appear; its short id without the option `tag`.
+///
+/// # Errors
+///
+/// Returns [`LogOptionError`] for an invalid template.
+pub fn tag(options: &Options, values: &TagValues<'_>) -> Result<String, LogOptionError> {
+    let image_hash = values.image_id.trim_start_matches("sha256:");
+    let fields = BTreeMap::from([
+        ("ID", values.id.get(..12).unwrap_or_default()),
+        ("FullID", values.id),
+        ("Name", values.name),
+        ("ImageID", image_hash.get(..12).unwrap_or_default()),
+        ("ImageFullID", values.image_id),
+        ("ImageName", values.image_name),
+        ("DaemonName", "wharfie"),
+    ]);
+    option(options, "tag", "{{.ID}}", |text| {
+        let template =
+            go_template::parse("tag", text, FuncMap::new()).map_err(|mistake| mistake.message)?;
+        gotmpl::to_value(&fields)
+            .and_then(|data| template.execute_to_string(&data))
+            .map_err(|error| error.to_string())
+    })
+}
+
+fn option<T>(
+    options: &Options,
+    name: &'static str,
+    default: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, LogOptionError> {
+    let text = options.get(name).filter(|text| !text.is_empty());
+    parse(text.map_or(default, String::as_str)).map_err(|reason| LogOptionError { name, reason })
+}
+
+fn parse_address(text: &str) -> Result<SyslogAddress, String> {
+    let address = match text.split_once("://") {
+        Some(("unix" | "unixgram", path)) if path.starts_with('/') => {
+            Some(SyslogAddress::Unix(path.to_owned()))
+        }
+        Some(("udp", host)) => with_port(host).map(SyslogAddress::Udp),
+        Some(("tcp", host)) => with_port(host).map(SyslogAddress::Tcp),
+        Some(("tcp+tls", _)) => {
+            return Err(
+                "TLS is not supported: send to a syslog daemon on the host, and let it encrypt"
+                    .to_owned(),
+            );
+        }
+        _ => None,
+    };
+    address.ok_or_else(|| {
+        format!("`{text}` is none of `udp://HOST:PORT`, `tcp://HOST:PORT` and `unix:///PATH`")
+    })
+}
+
+fn with_port(address: &str) -> Option<String> {
+    let (host, port): (&str, u16) = match address.rsplit_once(':') {
+        Some((host, port)) if !address.ends_with(']') => (host, port.parse().ok()?),
+        _ => (address, 514),
+    };
+    (!host.is_empty()).then(|| format!("{host}:{port}"))
+}
+
+fn parse_facility(text: &str) -> Result<u8, String> {
+    let named = (0..)
+        .zip(FACILITIES)
+        .find_map(|(number, name)| (name == text).then_some(number));
+    let local = || LOCAL0.checked_add(text.strip_prefix("local")?.parse().ok()?);
+    (named.or_else(local).or_else(|| text.parse().ok()))
+        .filter(|number| *number < 24)
+        .ok_or_else(|| {
+            format!(
+                "`{text}` is none of {}, local0 to local7",
+                FACILITIES.join(", ")
+            )
+        })
+}
+
+fn parse_format(text: &str) -> Result<SyslogFormat, String> {
+    match text {
+        "" => Ok(SyslogFormat::Local),
+        "rfc3164" => Ok(SyslogFormat::Rfc3164),
+        "rfc5424" => Ok(SyslogFormat::Rfc5424),
+        "rfc5424micro" => Ok(SyslogFormat::Rfc5424Micro),
+        _ => Err(format!(
+            "`{text}` is none of rfc3164, rfc5424, rfc5424micro"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(name: &str, value: &str, expected: &str) {
+        let shown = match destination("syslog", &[(name.to_owned(), value.to_owned())].into()) {
+            Ok(destination) => format!("{destination:?}"),
+            Err(error) => error.to_string(),
+        };
+        assert!(shown.contains(expected), "{shown}");
+    }
+
+    #[test]
+    fn options_have_the_defaults_of_docker() {
+        check("tag", "", r#"Unix("/dev/log"), facility: 3, format: Local"#);
+        check("syslog-address", "udp://logs", r#"Udp("logs:514")"#);
+        check("syslog-address", "tcp://[::1]", r#"Tcp("[::1]:514")"#);
+        check("syslog-address", "tcp://[::1]:9", r#"Tcp("[::1]:9")"#);
+        check("syslog-facility", "local7", "facility: 23");
+    }
+
+    #[test]
+    fn invalid_options_are_named() {
+        check("syslog-address", "logs:514", "`logs:514` is none of");
+        check("syslog-address", "udp://logs:x", "is none of");
+        check("syslog-address", "tcp+tls://logs", "TLS is not supported");
+        check("syslog-facility", "local255", "`local255` is none of");
+        check("syslog-format", "json", "`json` is none of");
+        check("tag", "{{.Other}}", "invalid log option `tag`");
+    }
+}

@@ -1,0 +1,89 @@
+//! The log drivers `journald` and `syslog`.
+
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::net::UnixDatagram;
+
+use crate::support::{Host, PATIENCE, eventually};
+
+fn stack(logging: &str) -> String {
+    format!(
+        "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'for i in $$(seq 3000); do echo tick; sleep 0.1; done'
+    labels: {{com.team: blue}}
+    logging: {logging}
+"
+    )
+}
+
+#[test]
+fn a_syslog_server_may_come_late_and_needs_no_running_node() {
+    let mut host = Host::new();
+    let options =
+        "{syslog-address: 'tcp://127.0.0.1:5140', syslog-facility: local0, tag: '{{.Name}}'}";
+    host.compose(
+        "app",
+        &stack(&format!("{{driver: syslog, options: {options}}}")),
+        "up -d",
+    )
+    .succeeds()
+    .says("cannot reach 127.0.0.1:5140");
+    host.kill_agent();
+    let listener = host.tcp_listener("127.0.0.1:5140");
+    listener.set_nonblocking(true).unwrap();
+    for _restart in 0..2 {
+        let (stream, _) = eventually("the shim connects", || {
+            listener.accept().map_err(|error| error.to_string())
+        });
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let line = BufReader::new(stream).lines().next().unwrap().unwrap();
+        assert!(
+            line.starts_with("<134>") && line.contains(" app-web-1[") && line.ends_with("]: tick"),
+            "{line}"
+        );
+    }
+    host.start_agent();
+    assert!(host.logs("app", "web").contains("tick"));
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn the_journal_gets_the_fields_of_docker() {
+    let host = Host::new();
+    let path = host.path("journal");
+    let journal = UnixDatagram::bind(&path).unwrap();
+    journal.set_read_timeout(Some(PATIENCE)).unwrap();
+    host.shell(&format!(
+        "mount -t tmpfs run /run && mkdir -p /run/systemd/journal && ln -s {} /run/systemd/journal/socket",
+        path.display()
+    ))
+    .succeeds();
+    host.compose(
+        "app",
+        &stack("{driver: journald, options: {labels: com.team}}"),
+        "up -d",
+    )
+    .succeeds();
+    let mut buffer = [0; 4096];
+    let length = journal.recv(&mut buffer).unwrap();
+    let entry = String::from_utf8_lossy(&buffer[..length]);
+    for field in [
+        "MESSAGE=tick",
+        "PRIORITY=6",
+        "CONTAINER_NAME=app-web-1",
+        "COM_TEAM=blue",
+    ] {
+        assert!(entry.lines().any(|line| line == field), "{entry}");
+    }
+    let config = &host.inspect("app-web-1")["HostConfig"]["LogConfig"];
+    assert_eq!(config["Config"]["labels"], "com.team");
+
+    // The journal reads no more, and its queue fills.
+    host.exec("app", "web", "seq 100000 >/proc/1/fd/1")
+        .succeeds();
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
