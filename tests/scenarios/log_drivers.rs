@@ -87,3 +87,24 @@ fn the_journal_gets_the_fields_of_docker() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn programs_reach_the_log_through_the_output_of_init() {
+    let host = Host::new();
+    for user in ["0", "1000"] {
+        let line = "echo $(ls /proc/1/fd). >/proc/1/fd/1; grep -h CapPrm /proc/1/status /proc/$$/status | uniq | wc -l";
+        let ran = host.wharfie_with(&[
+            "container",
+            "run",
+            "--rm",
+            "--init",
+            "-u",
+            user,
+            "busybox:1.35",
+            "sh",
+            "-c",
+            line,
+        ]);
+        assert_eq!(ran.succeeds().stdout, "0 1 2.\n1\n");
+    }
+}

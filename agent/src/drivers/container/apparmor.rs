@@ -135,13 +135,12 @@ pub(super) fn set_on_exec(profile: &str) -> Result<(), RuntimeError> {
 }
 
 /// Changes the profile of the calling process now: programs in the container cannot signal an unconfined process.
-pub(super) fn change_profile(profile: &str) {
-    for attribute in [
+/// Returns false if it keeps the old one.
+pub(super) fn change_profile(profile: &str) -> bool {
+    [
         "/proc/self/attr/apparmor/current",
         "/proc/self/attr/current",
-    ] {
-        if fs::write(attribute, format!("changeprofile {profile}")).is_ok() {
-            return;
-        }
-    }
+    ]
+    .iter()
+    .any(|attribute| fs::write(attribute, format!("changeprofile {profile}")).is_ok())
 }

@@ -89,11 +89,11 @@ impl Confinement {
     }
 
     /// Changes to the AppArmor profile now, for a process of the engine that stays in the container. Without a `/proc`
-    /// in the container, the process keeps its profile.
-    pub(super) fn change_apparmor_profile(&self) {
-        if let Some(profile) = &self.apparmor {
-            apparmor::change_profile(profile);
-        }
+    /// in the container, the process keeps its profile, and the result is false.
+    pub(super) fn change_apparmor_profile(&self) -> bool {
+        self.apparmor
+            .as_deref()
+            .is_none_or(apparmor::change_profile)
     }
 
     /// Sets the resource limits. Returns a warning for each limit that could not be set as configured.

@@ -5,15 +5,18 @@
 #![allow(unsafe_code)]
 
 use std::ffi::CString;
+use std::os::fd::OwnedFd;
 
+use nix::fcntl::OFlag;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, sigprocmask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{ForkResult, Pid, fork, getpid, isatty, setpgid, tcsetpgrp};
+use nix::unistd::{ForkResult, Pid, fork, getpid, isatty, pipe2, read, setpgid, tcsetpgrp};
 
 use super::confine::Confinement;
 use super::kernel::{self, Close};
 use super::program::Program;
 use super::runtime_error::{ErrorContext, RuntimeError};
+use super::spawner;
 
 /// Starts the program as a child and becomes its init. Returns only on failure, in either process.
 pub(super) fn run(confinement: &Confinement, program: &Program, path: &CString) -> RuntimeError {
@@ -25,10 +28,17 @@ pub(super) fn run(confinement: &Confinement, program: &Program, path: &CString) 
     {
         return error;
     }
+    // The program waits until init has closed its end.
+    let (ready_rx, ready_tx) = match pipe2(OFlag::O_CLOEXEC).context("create pipe", "") {
+        Ok(ends) => ends,
+        Err(error) => return error,
+    };
     // SAFETY: this process has one thread.
     match unsafe { fork() } {
         Err(errno) => RuntimeError::program("init", errno, None),
         Ok(ForkResult::Child) => {
+            drop(ready_tx);
+            let _ = read(&ready_rx, &mut [0]);
             // The program leads the terminal's foreground process group, so init does not get the terminal's signals.
             let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
             if isatty(std::io::stdin()).unwrap_or(false) {
@@ -39,12 +49,25 @@ pub(super) fn run(confinement: &Confinement, program: &Program, path: &CString) 
             program.execute(path)
         }
         Ok(ForkResult::Parent { child }) => {
-            confinement.change_apparmor_profile();
+            if confinement.change_apparmor_profile() {
+                // On failure, init only stays closed to the container's other processes.
+                let _ = open_to_container(confinement, &ready_tx);
+            }
             // Also closes the progress connection; that tells the shim that the program runs.
             let _ = kernel::close_range(3, Close::Now);
             kernel::exit_now(serve(child, &all))
         }
     }
+}
+
+/// Lets the container's processes open `/proc/1/fd/1`, as cron jobs do to reach the log. They can then also trace init, so
+/// it first gives up all that the program does not have: the engine's descriptors, and a user's capabilities.
+fn open_to_container(confinement: &Confinement, keep: &OwnedFd) -> Result<(), RuntimeError> {
+    spawner::close_all_but(keep)?;
+    if confinement.uid != 0 {
+        kernel::set_capabilities(0, 0).context("drop capabilities", "")?;
+    }
+    kernel::prctl(libc::PR_SET_DUMPABLE, 1, 0).context("set the dumpable flag", "")
 }
 
 fn serve(child: Pid, signals: &SigSet) -> i32 {
