@@ -1,4 +1,4 @@
-//! Building images beside BuildKit and buildah: `cargo bench --profile dist --bench build`.
+//! Building images beside BuildKit and buildah.
 //!
 //! | workload | shows |
 //! |---|---|
@@ -10,185 +10,136 @@
 //! Every builder has built each workload once before it is measured, as a developer's machine has. BuildKit is that of
 //! an installed dockerd, spoken to by a docker CLI that has it built in (20.10 to 22) or by its plugin `buildx`.
 //! Results are stored images; wharfie and buildah store layers as they are, BuildKit in dockerd too.
-//!
-//! `RUNS=n` sets how often each is measured (3), `ONLY=app,run` which workloads.
-
-#![allow(clippy::print_stdout, clippy::unwrap_used)]
-
-#[path = "../support.rs"]
-mod support;
-
-#[allow(dead_code, reason = "the other benchmarks need all of it")]
-mod dockerd;
-mod table;
 
 use std::cell::Cell;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
-use dockerd::{Dockerd, installed, quietly};
-use support::{Host, binary, image};
-use table::{Contender, Table};
+use crate::dockerd::{Dockerd, installed, quietly};
+use crate::engine::Engines;
+use crate::support::{Host, image};
+use crate::table::{Contender, Table, time, timed};
 
-fn main() {
-    let runs = variable("RUNS", "3").parse().expect("RUNS is a number");
-    let only = variable("ONLY", "app,run,stages,small,large");
-    let wanted = |name: &str| only.split(',').any(|wanted| wanted == name);
-    println!("median of {runs} runs, milliseconds; in brackets how many times wharfie's\n");
+const ANEW: &str = "--no-cache";
 
-    let builders = Builders {
-        wharfie: Host::new(),
-        dockerd: Dockerd::start().filter(has_buildkit),
-        buildah: Buildah::find(),
-    };
+pub(crate) fn measure(engines: &Engines, table: &mut Table) {
+    let builders = Builders::of(engines);
     let contexts = tempfile::tempdir().unwrap();
-    let contexts = contexts.path();
-    if wanted("app") {
-        let app = application(contexts);
-        builders.measure("application, all anew", runs, &app, Cache::Ignored);
-        builders.measure("application, nothing changed", runs, &app, Cache::Used);
-        builders.measure_changes("application, one source file changed", runs, &app);
-    }
-    if wanted("run") {
-        let steps = context(contexts, "run", &"RUN true\n".repeat(30));
-        builders.measure("30 × RUN true", runs, &steps, Cache::Ignored);
-    }
-    if wanted("stages") {
-        let stages = stages(contexts);
-        builders.measure("8 stages of sleep 1", runs, &stages, Cache::Ignored);
-    }
-    if wanted("small") {
-        let files = context(contexts, "small", "COPY files /files\n");
-        for folder in 0..20 {
-            let folder = files.join(format!("files/{folder}"));
-            fs::create_dir_all(&folder).unwrap();
-            for number in 0..1000 {
-                let text = format!("{folder:?} {number} ").repeat(1024);
-                fs::write(folder.join(number.to_string()), &text[..1024]).unwrap();
-            }
-        }
-        builders.measure("COPY of 20,000 files", runs, &files, Cache::Ignored);
-    }
-    if wanted("large") {
-        let files = context(contexts, "large", "COPY files /files\n");
-        fs::create_dir(files.join("files")).unwrap();
-        for number in 0..4 {
-            let mut create = Command::new("dd");
-            create
-                .args(["if=/dev/urandom", "bs=1M", "count=256"])
-                .arg(format!(
-                    "of={}",
-                    files.join("files").join(number.to_string()).display()
-                ));
-            quietly(create);
-        }
-        builders.measure("COPY of 1 GB", runs, &files, Cache::Ignored);
-    }
-    println!("most memory of wharfie's node: {}", builders.peak_memory());
+    let app = application(contexts.path());
+    table.measure(
+        "build of an application, all anew",
+        &builders.contenders(&app, ANEW, &|| {}),
+    );
+    table.measure(
+        "the same, nothing changed",
+        &builders.contenders(&app, "", &|| {}),
+    );
+    let changes = Cell::new(0);
+    let change = || {
+        fs::write(
+            app.join("source/7"),
+            changes.replace(changes.get() + 1).to_string(),
+        )
+        .unwrap()
+    };
+    table.measure(
+        "the same, one source file changed",
+        &builders.contenders(&app, "", &change),
+    );
+    let steps = context(contexts.path(), "run", &"RUN true\n".repeat(30));
+    table.measure(
+        "30 × `RUN true`",
+        &builders.contenders(&steps, ANEW, &|| {}),
+    );
+    let stages = stages(contexts.path());
+    table.measure(
+        "8 stages of `sleep 1`",
+        &builders.contenders(&stages, ANEW, &|| {}),
+    );
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Cache {
-    Used,
-    Ignored,
+pub(crate) fn measure_copies(engines: &Engines, table: &mut Table) {
+    let builders = Builders::of(engines);
+    let contexts = tempfile::tempdir().unwrap();
+    for (title, total, each) in [("20,000 files", "20000K", "1K"), ("1 GB", "1G", "256M")] {
+        let context = context(contexts.path(), each, "COPY files /files\n");
+        shell(
+            &context,
+            &format!("mkdir files && head -c {total} /dev/urandom | split -a 5 -b {each} - files/"),
+        );
+        // No contender writes the files of the one before it to the disk.
+        let mut contenders = builders.contenders(&context, ANEW, &nix::unistd::sync);
+        contenders.push(("`cp -a`", Box::new(|| copy(&context, "true"))));
+        contenders.push(("`cp -a` + `sync`", Box::new(|| copy(&context, "sync -f ."))));
+        contenders.push(timed("SHA-256", || {
+            shell(&context, "openssl dgst -sha256 files/*")
+        }));
+        table.measure(&format!("`COPY` of {title}"), &contenders);
+    }
+    let peaks = engines
+        .all
+        .iter()
+        .map(|engine| (engine.name, peak_megabytes(engine.pid)));
+    table.add("most memory of the daemon in these builds", "MB", peaks);
 }
 
-struct Builders {
-    wharfie: Host,
-    dockerd: Option<Dockerd>,
+struct Builders<'a> {
+    engines: &'a Engines,
+    has_buildkit: bool,
     buildah: Option<Buildah>,
 }
 
-impl Builders {
-    fn measure(&self, title: &str, runs: usize, context: &Path, cache: Cache) {
-        let mut contenders = self.contenders(context, cache);
-        let files = context.join("files");
-        if files.exists() {
-            contenders.push(("cp -a", Box::new(move || copy_all(&files))));
-            let files = context.join("files");
-            contenders.push(("sha256sum", Box::new(move || hash_all(&files))));
+impl<'a> Builders<'a> {
+    fn of(engines: &'a Engines) -> Self {
+        Self {
+            engines,
+            has_buildkit: engines.dockerd.as_ref().is_some_and(has_buildkit),
+            buildah: engines.with_peers.then(Buildah::find).flatten(),
         }
-        Table::new(title).measure(runs, &contenders);
     }
 
-    /// One more line in a source file before each build.
-    fn measure_changes(&self, title: &str, runs: usize, context: &Path) {
-        let changes = Cell::new(0);
-        let change = || {
-            changes.set(changes.get() + 1);
-            fs::write(
-                context.join("source/7"),
-                format!("change {}\n", changes.get()),
-            )
-            .unwrap();
-        };
-        let contenders: Vec<Contender<'_>> = self
-            .contenders(context, Cache::Used)
-            .into_iter()
-            .map(|(name, build)| {
-                let changed_build = move || {
-                    change();
-                    build();
-                };
-                (name, Box::new(changed_build) as Box<dyn Fn()>)
-            })
-            .collect();
-        Table::new(title).measure(runs, &contenders);
-    }
-
-    fn contenders<'a>(&'a self, context: &'a Path, cache: Cache) -> Vec<Contender<'a>> {
-        let no_cache = (cache == Cache::Ignored).then_some("--no-cache");
-        let mut contenders: Vec<Contender<'a>> = vec![(
-            "wharfie",
-            Box::new(move || {
-                let mut command = Command::new(binary());
-                command
-                    .env("WHARFIE_HOST", self.wharfie.socket())
-                    .stdin(Stdio::null())
-                    .args(["image", "build", "--quiet", "--tag", "built"])
-                    .args(no_cache)
-                    .arg(context);
-                quietly(command);
-            }),
-        )];
-        if let Some(dockerd) = &self.dockerd {
-            contenders.push((
-                "BuildKit in dockerd",
-                Box::new(move || {
-                    let mut args = vec!["build", "--quiet", "--tag", "built"];
-                    args.extend(no_cache);
-                    args.push(context.to_str().unwrap());
-                    dockerd.docker(&args);
-                }),
-            ));
+    /// `prepare` runs before each build, and does not count.
+    fn contenders(
+        &'a self,
+        context: &'a Path,
+        options: &'a str,
+        prepare: &'a dyn Fn(),
+    ) -> Vec<Contender<'a>> {
+        let words = move || format!("--quiet --tag built {options} {}", context.display());
+        let mut contenders = self.engines.contenders(move |engine| {
+            prepare();
+            time(|| engine.run(&format!("image build {}", words())))
+        });
+        if !self.has_buildkit {
+            contenders.truncate(1);
         }
         if let Some(buildah) = &self.buildah {
-            contenders.push((
-                "buildah",
-                Box::new(move || {
-                    let mut args = vec!["bud", "--layers", "--quiet", "--tag", "built"];
-                    args.extend(no_cache);
-                    args.push(context.to_str().unwrap());
-                    quietly(buildah.command(&args));
-                }),
-            ));
+            let build = move || {
+                prepare();
+                let mut command = buildah.command(&["bud", "--layers"]);
+                command.args(words().split_whitespace());
+                time(|| quietly(command))
+            };
+            contenders.push(("buildah", Box::new(build)));
         }
         contenders
     }
+}
 
-    /// `VmHWM` of proc_pid_status(5): the most memory that the node's process ever held.
-    fn peak_memory(&self) -> String {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.wharfie.agent_pid()));
-        let peak = |status: String| {
-            let line = status
-                .lines()
-                .find_map(|line| line.strip_prefix("VmHWM:"))?;
-            Some(line.trim().to_owned())
-        };
-        status.ok().and_then(peak).unwrap_or_default()
-    }
+/// `VmHWM` of proc_pid_status(5): the most memory that a process ever held.
+fn peak_megabytes(pid: u64) -> f64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let (_, rest) = status.split_once("VmHWM:").unwrap();
+    rest.split_whitespace()
+        .next()
+        .unwrap()
+        .parse::<f64>()
+        .unwrap()
+        * 1024.0
+        / 1e6
 }
 
 /// True if this docker CLI can ask dockerd for it.
@@ -277,20 +228,19 @@ fn stages(contexts: &Path) -> PathBuf {
     context(contexts, "stages", &text)
 }
 
-fn copy_all(files: &Path) {
-    let target = tempfile::tempdir_in(files.parent().unwrap().parent().unwrap()).unwrap();
-    let mut copy = Command::new("cp");
-    copy.arg("-a").arg(files).arg(target.path());
-    quietly(copy);
+/// The copy stays until the end, as the builders' do: ext4 creates files more slowly where others were just deleted.
+fn copy(context: &Path, afterwards: &str) -> Duration {
+    nix::unistd::sync();
+    time(|| {
+        shell(
+            context,
+            &format!("cp -a files \"$(mktemp -d -p ..)\" && {afterwards}"),
+        )
+    })
 }
 
-fn hash_all(files: &Path) {
-    let mut hash = Command::new("sh");
-    hash.args(["-c", "find \"$0\" -type f -exec cat {} + | sha256sum"])
-        .arg(files);
-    quietly(hash);
-}
-
-fn variable(name: &str, default: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| default.to_owned())
+fn shell(directory: &Path, line: &str) {
+    let mut command = Command::new("sh");
+    command.args(["-c", line]).current_dir(directory);
+    quietly(command);
 }

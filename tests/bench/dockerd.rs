@@ -1,6 +1,6 @@
 //! A dockerd in namespaces of its own, and the Docker Compose that talks to it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::support::{eventually, image};
@@ -103,16 +103,14 @@ impl Dockerd {
         Some(dockerd)
     }
 
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.directory.path().join("docker.sock")
+    }
+
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command
-            .env(
-                "DOCKER_HOST",
-                format!(
-                    "unix://{}",
-                    self.directory.path().join("docker.sock").display()
-                ),
-            )
+            .env("DOCKER_HOST", format!("unix://{}", self.socket().display()))
             .env("DOCKER_BUILDKIT", "1")
             .stdin(Stdio::null());
         command
@@ -157,9 +155,11 @@ impl Drop for Dockerd {
     fn drop(&mut self) {
         let mut list = self.command("docker");
         if let Ok(output) = list.args(["ps", "-aq"]).output() {
-            for id in String::from_utf8_lossy(&output.stdout).split_whitespace() {
-                self.docker(&["rm", "-f", id]);
-            }
+            let ids = String::from_utf8_lossy(&output.stdout);
+            let _ = self
+                .docker_command(&["rm", "-f"])
+                .args(ids.split_whitespace())
+                .output();
         }
         let pid = nix::unistd::Pid::from_raw(self.daemon.id() as i32);
         // dockerd ends its containerd when it is asked to end.

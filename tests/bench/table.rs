@@ -1,11 +1,17 @@
-//! Medians of what one thing takes each contender, taking turns.
+//! The table of medians, in Markdown. Each row is printed as soon as it is measured.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A name, and what is measured.
-pub(crate) type Contender<'a> = (&'a str, Box<dyn Fn() + 'a>);
+/// A name, and a function that runs the workload once and returns its time.
+pub(crate) type Contender<'a> = (&'a str, Box<dyn Fn() -> Duration + 'a>);
 
-/// After each measurement, for what it left to be cleaned up.
+/// Medians by row and contender; wharfie comes first in each row.
+type Medians = BTreeMap<String, Vec<(String, f64)>>;
+
+/// After each measurement, so that its cleanup does not count for the next.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) fn time(action: impl FnOnce()) -> Duration {
@@ -16,53 +22,112 @@ pub(crate) fn time(action: impl FnOnce()) -> Duration {
     took
 }
 
-/// What one thing took each contender; the first is wharfie.
+/// A contender whose whole action counts.
+pub(crate) fn timed<'a>(name: &'a str, action: impl Fn() + 'a) -> Contender<'a> {
+    (name, Box::new(move || time(&action)))
+}
+
+pub(crate) fn median_ms(times: &[Duration]) -> f64 {
+    let mut sorted = times.to_vec();
+    sorted.sort();
+    sorted[sorted.len() / 2].as_secs_f64() * 1000.0
+}
+
 pub(crate) struct Table {
-    title: String,
-    rows: Vec<(String, Vec<Duration>)>,
+    pub(crate) runs: usize,
+    medians: Medians,
+    before: Medians,
 }
 
 impl Table {
-    pub(crate) fn new(title: &str) -> Self {
+    pub(crate) fn begin(runs: usize, before: Option<&Path>) -> Self {
+        let read =
+            |file| serde_json::from_slice(&fs::read(file).expect("a file of --save")).unwrap();
+        let before = before.map(read).unwrap_or_default();
+        let load = fs::read_to_string("/proc/loadavg").unwrap();
+        println!(
+            "medians of {runs} runs; the load was {}\n",
+            load.split(' ').next().unwrap()
+        );
+        println!("| workload | wharfie | others, and wharfie ÷ each |\n|---|---|---|");
         Self {
-            title: title.to_owned(),
-            rows: Vec::new(),
+            runs,
+            medians: Medians::new(),
+            before,
         }
     }
 
-    pub(crate) fn measure(&mut self, runs: usize, contenders: &[Contender<'_>]) {
-        // The first of each reads its files from disk.
-        contenders.iter().for_each(|(_, action)| action());
-        for _ in 0..runs {
-            for (name, action) in contenders {
-                self.add(name, time(action));
+    pub(crate) fn measure(&mut self, title: &str, contenders: &[Contender<'_>]) {
+        self.take_turns(title, self.runs, contenders);
+    }
+
+    /// For workloads of a few milliseconds, which vary more.
+    pub(crate) fn measure_often(&mut self, title: &str, contenders: &[Contender<'_>]) {
+        self.take_turns(title, 10 * self.runs, contenders);
+    }
+
+    fn take_turns(&mut self, title: &str, runs: usize, contenders: &[Contender<'_>]) {
+        let mut times = vec![Vec::new(); contenders.len()];
+        for _ in 0..=runs {
+            for ((_, run), times) in contenders.iter().zip(&mut times) {
+                times.push(run());
             }
         }
-        self.print();
+        // The first run of each reads its files from disk.
+        let medians = times.iter().map(|times| median_ms(&times[1..]));
+        self.add(
+            title,
+            "ms",
+            contenders.iter().map(|(name, _)| *name).zip(medians),
+        );
     }
 
-    pub(crate) fn add(&mut self, name: &str, took: Duration) {
-        match self.rows.iter_mut().find(|(row, _)| row == name) {
-            Some((_, times)) => times.push(took),
-            None => self.rows.push((name.to_owned(), vec![took])),
-        }
+    pub(crate) fn add<'a>(
+        &mut self,
+        title: &str,
+        unit: &str,
+        values: impl IntoIterator<Item = (&'a str, f64)>,
+    ) {
+        let values: Vec<_> = values
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+        let own = values[0].1;
+        let before = self.before.get(title);
+        let own_before = before.map(|row| format!(", was {}", figure(row[0].1)));
+        let others: Vec<String> = (values[1..].iter())
+            .map(|(name, value)| {
+                let ratio_before = before.and_then(|row| {
+                    let (_, value) = row.iter().find(|(other, _)| other == name)?;
+                    Some(format!(", was {}", figure(row[0].1 / value)))
+                });
+                let ratio_before = ratio_before.unwrap_or_default();
+                format!(
+                    "{name} {} ({}{ratio_before})",
+                    figure(*value),
+                    figure(own / value)
+                )
+            })
+            .collect();
+        println!(
+            "| {title} | {} {unit}{} | {} |",
+            figure(own),
+            own_before.unwrap_or_default(),
+            others.join("; ")
+        );
+        self.medians.insert(title.to_owned(), values);
     }
 
-    pub(crate) fn print(&self) {
-        println!("{}", self.title);
-        let milliseconds = |times: &[Duration]| {
-            let mut sorted = times.to_vec();
-            sorted.sort();
-            sorted[sorted.len() / 2].as_secs_f64() * 1000.0
-        };
-        let own = self
-            .rows
-            .first()
-            .map_or(1.0, |(_, times)| milliseconds(times));
-        for (name, times) in &self.rows {
-            let median = milliseconds(times);
-            println!("  {name:<28} {median:>9.1}  ({:.1})", median / own);
-        }
-        println!();
+    pub(crate) fn save(&self, file: &Path) {
+        fs::write(file, serde_json::to_vec_pretty(&self.medians).unwrap()).unwrap();
     }
+}
+
+/// At least two significant digits.
+fn figure(value: f64) -> String {
+    let decimals = [10.0, 1.0, 0.1]
+        .iter()
+        .filter(|limit| value < **limit)
+        .count();
+    format!("{value:.decimals$}")
 }
