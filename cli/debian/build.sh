@@ -12,6 +12,8 @@ output=$(realpath "${1:-$(dirname "$0")/../../target}")
 cd "$(dirname "$0")/../.."
 
 if [ -z "${WHARFIE:-}" ]; then
+    # Messages of panics name source files: the package must not name the builder's home.
+    export RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo --remap-path-prefix=$PWD=wharfie"
     cargo build --locked --profile dist >&2
     WHARFIE=target/dist/wharfie
 fi
