@@ -7,33 +7,20 @@
 //!
 //! Signatures are those of cosign with a key. They are asked of the image's registry once, and kept: later starts need no
 //! registry. Each use checks them anew.
-//!
-//! Source: github.com/sigstore/cosign, `specs/SIGNATURE_SPEC.md`.
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
-use rustls::pki_types::SubjectPublicKeyInfoDer;
-use rustls::pki_types::pem::PemObject as _;
 use scheduler::compose::settings::{ImageRule, ImageTrust};
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use x509_parser::prelude::FromDer as _;
-use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::drivers::image::artifact::{self, ArtifactError, Part};
-use crate::drivers::image::{Credentials, Digest, Image, Reference, RegistryError, RegistryHosts};
+use self::cosign::{Signature, read_key};
+use crate::drivers::image::{Credentials, Digest, Image, Reference, RegistryHosts};
 use crate::system::durable::{self, Durability};
-use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
 
-/// The config of a signature's manifest.
-const SIGNATURE: &str = "application/vnd.oci.image.config.v1+json";
-const SIGNATURE_KEY: &str = "dev.cosignproject.cosign/signature";
+mod cosign;
 
 /// The rules, and what they need to check an image.
 pub struct ImagePolicy {
@@ -58,14 +45,6 @@ pub enum PolicyError {
         rule: String,
         reason: String,
     },
-}
-
-/// A signed text and its signature, as cosign stores them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Signed {
-    payload: Vec<u8>,
-    /// Base64 of an ASN.1 signature.
-    signature: String,
 }
 
 impl ImagePolicy {
@@ -151,12 +130,18 @@ impl ImagePolicy {
         let mut reason = String::new();
         for digest in digests {
             let kept = self.kept(&digest).await;
-            if kept.iter().any(|signed| is_valid(signed, &digest, &keys)) {
+            if kept
+                .iter()
+                .any(|signature| signature.is_valid(&digest, &keys))
+            {
                 return Ok(());
             }
-            match self.fetch(name, &digest, login.clone()).await {
+            match cosign::fetch(name, &digest, &login, &self.registry_hosts).await {
                 Ok(found) => {
-                    if found.iter().any(|signed| is_valid(signed, &digest, &keys)) {
+                    if found
+                        .iter()
+                        .any(|signature| signature.is_valid(&digest, &keys))
+                    {
                         // Without the copy the next start asks the registry again.
                         let _ = self.keep(&digest, found).await;
                         return Ok(());
@@ -169,36 +154,18 @@ impl ImagePolicy {
         Err(reason)
     }
 
-    async fn fetch(
-        &self,
-        name: &Reference,
-        digest: &Digest,
-        login: Credentials,
-    ) -> Result<Vec<Signed>, String> {
-        let tag = format!("sha256-{}.sig", digest.hex());
-        let place = name.with_tag(&tag).map_err(|error| error.to_string())?;
-        let fetched = artifact::fetch(&place, login, &self.registry_hosts, &[SIGNATURE]).await;
-        let fetched = fetched.map_err(|error| match &error {
-            ArtifactError::Registry(RegistryError::ManifestUnknown { .. }) => {
-                "its registry has none".to_owned()
-            }
-            error => ErrorChain(error).to_string(),
-        })?;
-        Ok(fetched.parts.into_iter().filter_map(signed).collect())
-    }
-
     fn file(&self, digest: &Digest) -> PathBuf {
         self.signatures.join(format!("{}.json", digest.hex()))
     }
 
-    async fn kept(&self, digest: &Digest) -> Vec<Signed> {
+    async fn kept(&self, digest: &Digest) -> Vec<Signature> {
         let file = self.file(digest);
         let read = tasks::spawn_blocking(move || fs::read(file)).await;
         let bytes = read.ok().and_then(Result::ok).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    async fn keep(&self, digest: &Digest, signed: Vec<Signed>) -> io::Result<()> {
+    async fn keep(&self, digest: &Digest, signed: Vec<Signature>) -> io::Result<()> {
         let (directory, file) = (self.signatures.clone(), self.file(digest));
         let write = move || {
             fs::create_dir_all(&directory)?;
@@ -230,60 +197,8 @@ fn is_meant(pattern: &str, name: &Reference) -> bool {
     pattern == "*" || contains(&name.familiar_repository()) || contains(&name.repository())
 }
 
-fn signed(part: Part) -> Option<Signed> {
-    Some(Signed {
-        signature: part.annotations.get(SIGNATURE_KEY)?.clone(),
-        payload: part.content,
-    })
-}
-
-/// The point of an ECDSA key on P-256, which is what `cosign generate-key-pair` makes.
-fn read_key(path: &Path) -> Result<Vec<u8>, String> {
-    let unusable = |reason: String| format!("the key {} cannot be used: {reason}", path.display());
-    let key = SubjectPublicKeyInfoDer::from_pem_file(path);
-    let key = key.map_err(|error| unusable(error.to_string()))?;
-    let parsed = SubjectPublicKeyInfo::from_der(key.as_ref());
-    let (_, parsed) = parsed.map_err(|error| unusable(error.to_string()))?;
-    Ok(parsed.subject_public_key.data.to_vec())
-}
-
-/// The part of the signed text that matters.
-#[derive(Deserialize)]
-struct Payload {
-    critical: Critical,
-}
-
-#[derive(Deserialize)]
-struct Critical {
-    image: SignedImage,
-}
-
-#[derive(Deserialize)]
-struct SignedImage {
-    #[serde(rename = "docker-manifest-digest")]
-    digest: String,
-}
-
-/// True if one of the keys has signed this digest.
-fn is_valid(signed: &Signed, digest: &Digest, keys: &[Vec<u8>]) -> bool {
-    let Ok(signature) = STANDARD.decode(&signed.signature) else {
-        return false;
-    };
-    let payload = serde_json::from_slice::<Payload>(&signed.payload);
-    let names_image =
-        payload.is_ok_and(|payload| payload.critical.image.digest == digest.to_string());
-    names_image
-        && keys.iter().any(|key| {
-            let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key);
-            key.verify(&signed.payload, &signature).is_ok()
-        })
-}
-
 #[cfg(test)]
 mod tests {
-    use ring::rand::SystemRandom;
-    use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
-
     use super::*;
 
     #[test]
@@ -301,27 +216,5 @@ mod tests {
             "registry.example.org/shopping"
         ));
         assert!(!check("nginx", "registry.example.org/nginx"));
-    }
-
-    #[test]
-    fn a_signature_counts_for_its_image_and_its_key_only() {
-        let random = SystemRandom::new();
-        let generate = || {
-            let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
-            let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
-            EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).unwrap()
-        };
-        let (own, other) = (generate(), generate());
-        let (digest, wrong) = (Digest::of(b"one"), Digest::of(b"two"));
-        let text = format!(r#"{{"critical":{{"image":{{"docker-manifest-digest":"{digest}"}}}}}}"#);
-        let signature = own.sign(&random, text.as_bytes()).unwrap();
-        let signed = Signed {
-            payload: text.into_bytes(),
-            signature: STANDARD.encode(signature.as_ref()),
-        };
-        let public = |key: &EcdsaKeyPair| key.public_key().as_ref().to_vec();
-        assert!(is_valid(&signed, &digest, &[public(&other), public(&own)]));
-        assert!(!is_valid(&signed, &digest, &[public(&other)]));
-        assert!(!is_valid(&signed, &wrong, &[public(&own)]));
     }
 }

@@ -139,6 +139,33 @@ pub async fn fetch(
     })
 }
 
+/// The manifests that are about another one in a repository, such as its signatures.
+///
+/// # Errors
+///
+/// Returns [`ArtifactError`] when a request fails, or its answer is no JSON.
+pub async fn referrers(
+    repository: &Reference,
+    subject: &Digest,
+    credentials: Credentials,
+    registry_hosts: &RegistryHosts,
+) -> Result<Vec<Digest>, ArtifactError> {
+    let registry = open(repository, credentials, registry_hosts)?;
+    let body = match registry.referrers(subject).await {
+        Err(RegistryError::ManifestUnknown { .. }) => return Ok(Vec::new()),
+        body => body?,
+    };
+    let index: serde_json::Value =
+        serde_json::from_slice(&body).map_err(|source| ArtifactError::Manifest {
+            reference: repository.canonical(),
+            source,
+        })?;
+    let entries = index["manifests"].as_array().into_iter().flatten();
+    Ok(entries
+        .filter_map(|entry| entry["digest"].as_str()?.parse().ok())
+        .collect())
+}
+
 fn open(
     reference: &Reference,
     credentials: Credentials,

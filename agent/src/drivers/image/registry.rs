@@ -306,6 +306,23 @@ impl Registry {
         })
     }
 
+    /// Fetches the index of the manifests that are about another one. Registries without this endpoint have it under a tag.
+    ///
+    /// Source: OCI distribution specification 1.1, "Listing Referrers".
+    pub(crate) async fn referrers(&self, subject: &Digest) -> Result<Vec<u8>, RegistryError> {
+        let path = format!("referrers/{subject}");
+        let Ok(response) = self.get(&path, None, RequestedContent::Manifest).await else {
+            return Ok(self
+                .manifest(&format!("sha256-{}", subject.hex()))
+                .await?
+                .body);
+        };
+        let body = self
+            .body(response, manifest::MAX_MANIFEST_BYTES, &path)
+            .await;
+        body.map_err(|failed| failed.error)
+    }
+
     /// Fetches a small blob into memory.
     pub(crate) async fn small_blob(
         &self,
