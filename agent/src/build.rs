@@ -10,6 +10,7 @@
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
 //! | [`key`] | decides what makes a step run again |
 //! | [`remote_cache`], [`cache_option`] | caches in registries and directories |
+//! | [`prune`] | measures and empties the cache |
 //! | [`lookup`] | selects the steps that must run when results of such caches are known |
 //! | [`export`] | makes the image of the last step's files |
 //! | [`attestation`], [`sbom`] | what is said about an image |
@@ -71,6 +72,7 @@ mod file_digests;
 mod key;
 mod large_context;
 mod lookup;
+mod prune;
 mod remote_cache;
 mod reporter;
 mod request;
@@ -91,6 +93,7 @@ pub use attestation::{AttestationOptions, ProvenanceMode};
 pub(crate) use cache_mount::CacheMount;
 pub use context::{TemporaryContext, read_dockerfile, unpack_files};
 pub use error::{BuildError, ProgramExit};
+pub use prune::{CacheUsage, PruneSelection};
 pub use request::{BuildRequest, answer, remote_names};
 pub(crate) use result_files::{pack_files, visit_files};
 pub use sandbox::{SandboxConfig, Sandboxes};
@@ -152,17 +155,6 @@ pub struct ManifestDescriptor {
     pub media_type: String,
     /// `sha256:…`
     pub digest: String,
-    /// Bytes.
-    pub size: u64,
-}
-
-/// A part of the build cache.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CacheUsage {
-    pub id: String,
-    /// BuildKit's word for its kind.
-    pub kind: &'static str,
-    pub description: String,
     /// Bytes.
     pub size: u64,
 }
@@ -343,46 +335,6 @@ impl Builder {
         }
     }
 
-    /// The parts of the build cache, with their sizes.
-    pub async fn cache_usage(&self) -> Vec<CacheUsage> {
-        let sandboxes = self.sandboxes.clone();
-        let sizes = move || (sandboxes.caches.size(), sandboxes.client_files.size());
-        let (mounts, files) = tasks::spawn_blocking(sizes).await.unwrap_or_default();
-        let (steps, layers) = self.images.cached_layers();
-        let usage = [
-            (
-                "layers",
-                "regular",
-                format!("layers of {steps} steps"),
-                layers,
-            ),
-            ("mounts", "exec.cachemount", "caches of RUN".into(), mounts),
-            ("contexts", "source.local", "files of clients".into(), files),
-        ];
-        let usage = usage.into_iter().map(|(id, kind, description, size)| {
-            let id = id.to_owned();
-            CacheUsage {
-                id,
-                kind,
-                description,
-                size,
-            }
-        });
-        usage.filter(|cache| cache.size > 0).collect()
-    }
-
-    /// Removes the build cache. Returns the freed bytes.
-    ///
-    /// # Errors
-    ///
-    /// [`ImageError`] if the list of images cannot be written.
-    pub async fn prune(&self) -> Result<u64, ImageError> {
-        let sandboxes = self.sandboxes.clone();
-        let prune = move || sandboxes.caches.prune() + sandboxes.client_files.prune();
-        let caches = tasks::spawn_blocking(prune).await;
-        Ok(self.images.prune_steps().await? + caches.unwrap_or(0))
-    }
-
     /// Stops all steps. Called when the node stops, since their results would be lost.
     pub async fn stop(&self) {
         self.sandboxes.remove_all().await;
@@ -397,7 +349,7 @@ impl Builder {
     pub(crate) async fn client_files(&self, key: &str) -> std::io::Result<CacheMount> {
         let sandboxes = self.sandboxes.clone();
         drop(tasks::spawn_blocking(move || {
-            sandboxes.client_files.expire(CLIENT_FILES_AGE)
+            sandboxes.client_files.expire(CLIENT_FILES_AGE, u64::MAX)
         }));
         let request = CacheRequest {
             id: key,

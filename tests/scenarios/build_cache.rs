@@ -161,3 +161,22 @@ fn a_build_without_the_cache_keeps_nothing_of_the_last_one() {
     assert_ne!(made("--no-cache-filter one"), second);
     leaves_only_the_default_network(&host);
 }
+
+#[test]
+fn prune_spares_what_its_options_do_not_select() {
+    let host = Host::new();
+    write(&host, "one");
+    build(&host, "").succeeds();
+    for options in [
+        "--filter until=24h",
+        "--filter type=exec.cachemount",
+        "--keep-storage 1GB",
+    ] {
+        host.wharfie(&format!("builder prune -f {options}"))
+            .succeeds();
+        build(&host, "").succeeds().never_says("compiling");
+    }
+    host.wharfie("builder prune -f --filter type=regular --keep-storage 1")
+        .succeeds();
+    build(&host, "").succeeds().says("compiling");
+}

@@ -101,21 +101,24 @@ impl CacheMounts {
         Some(id.to_string_lossy().into_owned())
     }
 
-    /// Removes the caches that no step uses. Returns the freed bytes.
-    pub(super) fn prune(&self) -> u64 {
-        self.expire(Duration::ZERO)
-    }
-
-    /// Like [`Self::prune`], for caches whose last use began so long ago.
-    pub(super) fn expire(&self, age: Duration) -> u64 {
+    /// Removes unused caches whose last use began at least `age` ago, the oldest first, until `enough` bytes are free.
+    /// Returns the freed bytes.
+    pub(super) fn expire(&self, age: Duration, enough: u64) -> u64 {
         let counts = self.users.counts();
+        let mut caches: Vec<(Duration, PathBuf)> =
+            (fs::read_dir(&self.root).into_iter().flatten().flatten())
+                .map(|entry| {
+                    let used = entry.metadata().and_then(|metadata| metadata.modified());
+                    // A date in the future counts as now.
+                    let unused =
+                        used.map_or(Duration::MAX, |used| used.elapsed().unwrap_or_default());
+                    (unused, entry.path())
+                })
+                .collect();
+        caches.sort();
         let mut freed = 0;
-        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
-            let path = entry.path();
-            let used = entry.metadata().and_then(|metadata| metadata.modified());
-            // A date in the future counts as now.
-            let unused = used.map_or(Duration::MAX, |used| used.elapsed().unwrap_or_default());
-            if !counts.contains_key(&path) && unused >= age {
+        for (unused, path) in caches.into_iter().rev() {
+            if !counts.contains_key(&path) && unused >= age && freed < enough {
                 let size = disk_usage::tree(&path);
                 if fs::remove_dir_all(&path).is_ok() {
                     freed += size;
@@ -225,11 +228,11 @@ mod tests {
         let shared = caches.share(&id).unwrap();
         let directory = first.files();
         drop((first, second));
-        caches.prune();
+        caches.expire(Duration::ZERO, u64::MAX);
         assert!(directory.exists(), "a build still uses it");
         drop(shared);
         assert!(caches.share(&id).is_none());
-        caches.prune();
+        caches.expire(Duration::ZERO, u64::MAX);
         assert!(!directory.exists());
     }
 }

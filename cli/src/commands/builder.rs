@@ -3,6 +3,7 @@
 use clap::Subcommand;
 
 use super::CommandResult;
+use super::image_build::parse_bytes;
 use super::prune::{self, PruneTarget};
 use crate::project::Context;
 
@@ -17,9 +18,12 @@ pub(crate) struct Args {
 enum Command {
     /// Remove build cache
     Prune {
-        /// Accepted for compatibility with Docker: all of the cache is removed
+        /// Accepted for compatibility with Docker: no part of the cache is spared without it
         #[arg(short, long)]
         all: bool,
+        /// Amount of disk space to keep for cache
+        #[arg(long, visible_aliases = ["reserved-space", "max-used-space"], value_name = "BYTES", value_parser = parse_bytes)]
+        keep_storage: Option<u64>,
         #[command(flatten)]
         options: prune::Options,
     },
@@ -28,8 +32,13 @@ enum Command {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match self.command {
-            Command::Prune { all: _, options } => {
-                prune::prune(context, PruneTarget::BuildCache, &options).await
+            Command::Prune {
+                all: _,
+                keep_storage,
+                options,
+            } => {
+                let keep_bytes = keep_storage.unwrap_or(0);
+                prune::prune(context, PruneTarget::BuildCache { keep_bytes }, &options).await
             }
         }
     }

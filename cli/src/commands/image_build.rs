@@ -305,10 +305,7 @@ impl Args {
             request.hosts.push(parse_host(host).map_err(invalid)?);
         }
         if let Some(size) = &self.shm_size {
-            let bytes = scheduler::compose::parse_size(size).ok();
-            let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok());
-            request.shm_size =
-                Some(bytes.ok_or_else(|| invalid(format!("invalid size: '{size}'")))?);
+            request.shm_size = Some(parse_bytes(size).map_err(invalid)?);
         }
         for limit in &self.ulimit {
             let (name, limit) = parse_ulimit(limit)
@@ -356,4 +353,11 @@ pub(super) fn parse_ulimit(text: &str) -> Option<(String, Ulimit)> {
         hard: hard.parse().ok()?,
     };
     Some((name.to_owned(), limit))
+}
+
+/// `64m`, `10GB`
+pub(super) fn parse_bytes(text: &str) -> Result<u64, String> {
+    (scheduler::compose::parse_size(text).ok())
+        .and_then(|bytes| u64::try_from(bytes).ok())
+        .ok_or_else(|| format!("invalid size: '{text}'"))
 }

@@ -38,7 +38,10 @@ pub(super) enum PruneTarget {
     Images {
         all: bool,
     },
-    BuildCache,
+    /// All but so many bytes.
+    BuildCache {
+        keep_bytes: u64,
+    },
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -55,7 +58,7 @@ impl PruneTarget {
     /// The description in the question of a single `prune` command.
     fn warning(self) -> &'static str {
         match self {
-            Self::BuildCache => "the build cache",
+            Self::BuildCache { .. } => "the build cache",
             Self::Containers => "all stopped standalone containers",
             Self::Networks => "all custom networks not used by at least one container or stack",
             Self::Volumes { all: false } => {
@@ -76,7 +79,7 @@ impl PruneTarget {
             Self::Volumes { all: false } => {
                 "all anonymous volumes not used by at least one container"
             }
-            Self::BuildCache => "unused build cache",
+            Self::BuildCache { .. } => "unused build cache",
             Self::Containers | Self::Volumes { all: true } | Self::Images { .. } => self.warning(),
         }
     }
@@ -93,7 +96,7 @@ impl PruneTarget {
         let path = match self {
             Self::Containers => "/containers/prune",
             Self::Networks => "/networks/prune",
-            Self::BuildCache => "/build/prune",
+            Self::BuildCache { .. } => "/build/prune",
             Self::Volumes { all } => {
                 if all {
                     add("all", "true");
@@ -105,7 +108,11 @@ impl PruneTarget {
                 "/images/prune"
             }
         };
-        let path = url(path, &[("filters", &filters_parameter(&filters))]);
+        let mut path = url(path, &[("filters", &filters_parameter(&filters))]);
+        if let Self::BuildCache { keep_bytes } = self {
+            let separator = if path.contains('?') { '&' } else { '?' };
+            path += &format!("{separator}keep-storage={keep_bytes}");
+        }
         let pruned: PruneResponse = client.call_json(Method::POST, &path).await?;
         let deleted_images = pruned.images_deleted.unwrap_or_default();
         let images = deleted_images.iter().flat_map(|image| {

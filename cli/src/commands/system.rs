@@ -50,7 +50,10 @@ impl Args {
                 if volumes {
                     targets.push(PruneTarget::Volumes { all: false });
                 }
-                targets.extend([PruneTarget::Images { all }, PruneTarget::BuildCache]);
+                targets.extend([
+                    PruneTarget::Images { all },
+                    PruneTarget::BuildCache { keep_bytes: 0 },
+                ]);
                 prune::system_prune(context, &targets, &options).await
             }
         }

@@ -1,6 +1,7 @@
 //! The calls of clients on `POST /grpc`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +18,7 @@ use super::local_build;
 use super::output::{Output, send_outputs};
 use super::tunnel;
 use crate::api::Context;
-use crate::build::{BuildError, BuildEvent, remote_names};
+use crate::build::{BuildError, BuildEvent, PruneSelection, remote_names};
 use crate::drivers::image::Platform;
 use crate::system::error_chain::ErrorChain;
 
@@ -116,7 +117,7 @@ async fn respond(
         "/moby.buildkit.v1.Control/Info" => Fields::default().with_message(1, &version()),
         "/moby.buildkit.v1.Control/DiskUsage" => disk_usage(context).await,
         "/moby.buildkit.v1.Control/Prune" => {
-            let freed = context.builder.prune().await;
+            let freed = context.builder.prune(&prune_selection(request)?).await;
             let freed = freed.map_err(|error| Status::new(ErrorChain(&error).to_string()))?;
             usage_record("cache", freed, "regular")
         }
@@ -408,6 +409,23 @@ fn version() -> Fields {
     Fields::default()
         .with_bytes(1, "wharfie")
         .with_bytes(2, PROTOCOL_VERSION)
+}
+
+/// PruneRequest: filter 1 (`type==regular,id~=layers`), keepDuration 3 (ns), reservedSpace 4
+fn prune_selection(request: &Fields) -> Result<PruneSelection, Status> {
+    let mut selection = PruneSelection::default();
+    selection.unused_for = Duration::from_nanos(request.number(3));
+    selection.keep_bytes = request.number(4);
+    for filter in request
+        .texts(1)
+        .iter()
+        .flat_map(|list| list.split_terminator(','))
+    {
+        let (key, value) = filter.split_once('=').unwrap_or((filter, ""));
+        let applied = selection.filter(key.trim_end_matches('~'), value.trim_matches(['=', '"']));
+        applied.map_err(Status::invalid)?;
+    }
+    Ok(selection)
 }
 
 async fn disk_usage(context: &Context) -> Fields {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -25,8 +26,11 @@ use crate::api::x::build::{Building, builds, stream_build};
 use crate::api::x::login;
 use crate::build::cache_option::CacheStore;
 use crate::build::{
-    BuildError, BuildEvent, BuildRequest, ProgramExit, TemporaryContext, read_dockerfile,
+    BuildError, BuildEvent, BuildRequest, ProgramExit, PruneSelection, TemporaryContext,
+    read_dockerfile,
 };
+use crate::system::clock::wall_time;
+use crate::system::time_format;
 use scheduler::model::container::{HostAddress, Ulimit};
 
 /// `POST /build`
@@ -75,25 +79,40 @@ fn context_directory(context: &Context) -> Result<tempfile::TempDir, EngineError
     })
 }
 
-/// Filters that Docker's clients send for build caches.
-const BUILD_CACHE_FILTERS: [&str; 11] = [
-    "description",
-    "id",
-    "inuse",
-    "label",
-    "label!",
-    "parent",
-    "private",
-    "shared",
-    "type",
-    "until",
-    "unused-for",
-];
-
 /// `POST /build/prune`
 pub(in crate::api) async fn prune(context: &Context, request: &ApiRequest) -> ApiResult {
-    Filters::read(&request.params, &BUILD_CACHE_FILTERS)?;
-    let reclaimed = context.builder.prune().await?;
+    let (ages, others) = (
+        ["until", "unused-for"],
+        ["description", "id", "label", "label!", "type", "type!"],
+    );
+    let filters = Filters::read(&request.params, &[&ages[..], &others].concat())?;
+    let mut selection = PruneSelection::default();
+    for text in ages.iter().flat_map(|key| filters.values(key)) {
+        let now = wall_time();
+        let until = time_format::parse(text, now)
+            .ok_or_else(|| bad_request(format!("invalid value for \"until\": {text}")))?;
+        selection.unused_for =
+            Duration::from_nanos(now.as_nanos().saturating_sub(until.as_nanos()));
+    }
+    for key in others {
+        for value in filters.values(key) {
+            selection.filter(key, value).map_err(bad_request)?;
+        }
+    }
+    for name in ["keep-storage", "reserved-space", "max-used-space"] {
+        let bytes = request.params.number(name)?.unwrap_or(0);
+        selection.keep_bytes = selection.keep_bytes.max(bytes.max(0).unsigned_abs());
+    }
+    if request
+        .params
+        .number("min-free-space")?
+        .is_some_and(|bytes| bytes > 0)
+    {
+        return Err(bad_request(
+            "min-free-space is not supported: use max-used-space",
+        ));
+    }
+    let reclaimed = context.builder.prune(&selection).await?;
     // Docker's clients expect `null` if there was nothing to delete.
     let deleted = (reclaimed > 0).then_some(["layers", "mounts"]);
     response::json(&json!({ "CachesDeleted": deleted, "SpaceReclaimed": reclaimed }))

@@ -30,7 +30,7 @@ pub(in crate::api) async fn df(context: &Context, request: &ApiRequest) -> ApiRe
     let state = context.state();
     let mut body = serde_json::Map::new();
     if is_requested("image") {
-        let cached = context.images.cached_layers().1;
+        let cached = context.images.cached_bytes();
         let layers = context.images.disk_usage().layers.saturating_sub(cached);
         body.insert("LayersSize".into(), json!(layers));
         body.insert("Images".into(), json!(image_rows(context, &state)));

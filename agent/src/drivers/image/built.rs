@@ -1,8 +1,10 @@
 //! Images that are made on this host: layers from directories, and configs from a builder.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use scheduler::dockerfile::image::ImageDocument;
 
@@ -138,21 +140,31 @@ impl Images {
         self.update_with(durability, add).await
     }
 
-    /// The number of cached steps, and the bytes of the layers that only they have.
-    pub(crate) fn cached_layers(&self) -> (usize, u64) {
-        let view = self.view();
-        (view.metadata.steps.len(), view.metadata.cached_bytes())
+    /// The bytes of the layers that only cached steps have.
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        self.view().metadata.cached_bytes()
     }
 
-    /// Empties the build cache. Returns the freed bytes.
-    pub(crate) async fn prune_steps(&self) -> Result<u64, ImageError> {
-        let (_, files) = self.cached_layers();
-        self.update(|metadata| {
-            metadata.steps.clear();
-            Ok(())
-        })
-        .await?;
-        Ok(self.gc().await + files)
+    /// Removes steps whose last use was at least `age` ago, the oldest first, until `enough` bytes are free. Returns the
+    /// freed bytes.
+    pub(crate) async fn prune_steps(&self, age: Duration, enough: u64) -> Result<u64, ImageError> {
+        let prune = |metadata: &mut MetadataStore| {
+            let before = metadata.cached_bytes();
+            // Of one build the last step goes first: it is of no use without those below it.
+            let mut expired: Vec<_> = (metadata.steps.iter())
+                .filter(|(_, step)| now().saturating_sub(step.used) >= age.as_secs())
+                .map(|(key, step)| (step.used, Reverse(step.diff_ids.len()), key.clone()))
+                .collect();
+            expired.sort();
+            for (_, _, key) in expired {
+                if enough <= before && before - metadata.cached_bytes() >= enough {
+                    break;
+                }
+                metadata.steps.remove(&key);
+            }
+            Ok(before - metadata.cached_bytes())
+        };
+        Ok(self.update(prune).await? + self.gc().await)
     }
 
     /// Makes a layer of a directory in the form that overlayfs writes, and moves it into the store. Returns its diff id.
