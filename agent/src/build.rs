@@ -23,6 +23,7 @@
 //! | [`selection`] | the files that a `COPY` means |
 //! | [`copy`], [`run`], [`fetch`] | execute one step |
 //! | [`transfer`], [`chmod`] | hand files from a source to a step, with the owner and mode that they get |
+//! | [`source_date_epoch`] | gives a layer reproducible times |
 //! | [`unchanged`] | removes from a layer what does not differ from those below |
 //! | [`sandbox`], [`step_network`], [`cache_mount`], [`ssh_agent`] | where steps run, and what they share |
 //!
@@ -84,6 +85,7 @@ mod sbom;
 mod selection;
 mod sent_context;
 mod solve;
+mod source_date_epoch;
 mod ssh_agent;
 mod step_network;
 mod transfer;

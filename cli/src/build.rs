@@ -22,6 +22,9 @@ pub(crate) use request::{
     read_dockerfile, read_ignore, receive_context, service_request,
 };
 
+/// As in buildx, this variable is a build argument without being named.
+const SOURCE_DATE_EPOCH: &str = "SOURCE_DATE_EPOCH";
+
 /// An image that was built.
 #[derive(Clone, Debug)]
 pub(crate) struct Built {
@@ -41,7 +44,13 @@ pub(crate) async fn build(
     contexts: &SentContexts,
     progress: &BuildProgress,
 ) -> Result<Built, CliError> {
-    let request = &contexts.send(client, request).await?;
+    let request = &mut contexts.send(client, request).await?;
+    if let Ok(epoch) = std::env::var(SOURCE_DATE_EPOCH) {
+        request
+            .args
+            .entry(SOURCE_DATE_EPOCH.to_owned())
+            .or_insert(epoch);
+    }
     let text = serde_json::to_vec(request)
         .map_err(|error| CliError::new(format!("cannot encode the request: {error}")))?;
     let mut headers = vec![("content-type", "application/json".to_owned())];

@@ -180,3 +180,23 @@ fn prune_spares_what_its_options_do_not_select() {
         .succeeds();
     build(&host, "").succeeds().says("compiling");
 }
+
+#[test]
+fn source_date_epoch_gives_the_same_image_at_another_time() {
+    let host = Host::new();
+    write(&host, "one");
+    let text = "FROM busybox:1.35\nCOPY source /a/\nRUN sleep 1; touch /new; ln -s /bin /link; touch -d @5 /old\n";
+    fs::write(host.path("app/Dockerfile"), text).unwrap();
+    build(&host, "").succeeds();
+    let ids = ["", "--no-cache"].map(|options| {
+        build(
+            &host,
+            &format!("--build-arg SOURCE_DATE_EPOCH=1000 {options}"),
+        )
+        .succeeds();
+        id(&host)
+    });
+    assert_eq!(ids[0], ids[1]);
+    let times = host.wharfie("container run --rm app:1 stat -c %Y /a /new /old");
+    assert_eq!(times.stdout, "1000\n1000\n5\n");
+}

@@ -7,6 +7,7 @@ use scheduler::dockerfile::plan::PlannedHistory;
 use super::solve::Solved;
 use super::{
     BuildError, BuildEvent, BuildRequest, Builder, Built, ManifestDescriptor, PlatformBuild,
+    source_date_epoch,
 };
 use crate::drivers::image::{Digest, Image, Images, Reference};
 
@@ -71,7 +72,7 @@ impl Builder {
         names: Vec<Reference>,
     ) -> Result<Arc<Image>, BuildError> {
         let (request, plan) = (&build.request, &build.plan);
-        let epoch = source_date_epoch(request)?;
+        let epoch = source_date_epoch::of(request)?.map(|time| time.to_string());
         let mut document = plan.image.clone();
         document.history.clear();
         if let Some(base) = &plan.base {
@@ -106,25 +107,4 @@ impl Builder {
             .add_built(config, diff_ids, build.layers.records(), names);
         Ok(added.await?)
     }
-}
-
-/// The time that all new parts of the image get, for builds that can be repeated (reproducible-builds.org).
-fn source_date_epoch(request: &BuildRequest) -> Result<Option<String>, BuildError> {
-    let Some(text) = request
-        .args
-        .get("SOURCE_DATE_EPOCH")
-        .filter(|text| !text.is_empty())
-    else {
-        return Ok(None);
-    };
-    let time = text
-        .parse()
-        .ok()
-        .and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    let time = time.ok_or_else(|| {
-        BuildError::Other(format!(
-            "invalid SOURCE_DATE_EPOCH: {text}: write seconds since 1970"
-        ))
-    })?;
-    Ok(Some(time.to_string()))
 }

@@ -314,6 +314,9 @@ impl<'a> Solver<'a> {
             let hosts = self.request.hosts.iter();
             parts.extend(hosts.map(|(name, _)| format!("host {name}")));
         }
+        if let Ok(Some(epoch)) = super::source_date_epoch::of(self.request) {
+            parts.push(format!("epoch {epoch}"));
+        }
         key::of(operation, below, &parts)
     }
 

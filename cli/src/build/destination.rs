@@ -71,6 +71,8 @@ impl Destination {
                 ));
             }
         };
+        // `SOURCE_DATE_EPOCH` does this by itself.
+        fields.retain(|name, value| (*name, *value) != ("rewrite-timestamp", "true"));
         match fields.keys().next() {
             None => Ok(Self(destination)),
             Some(name) => Err(format!("an output of type {kind} does not support {name}")),

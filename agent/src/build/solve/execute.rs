@@ -12,7 +12,7 @@ use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
 use crate::build::copy::{self, Source};
 use crate::build::key::{Keys, reads};
 use crate::build::large_context::Notice;
-use crate::build::{BuildError, BuildEvent, fetch, run, unchanged};
+use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
 use crate::drivers::image::{CachedStep, Digest, Durability};
 use crate::system::clock::wall_time;
 use crate::system::tasks::blocking;
@@ -155,7 +155,13 @@ impl Solver<'_> {
             _ => {}
         }
         let (changes, lower) = (sandbox.changes(), sandbox.layers.clone());
-        let cleaned = blocking(move || unchanged::remove_unchanged(&changes, &lower));
+        let epoch = source_date_epoch::of(self.request)?;
+        let cleaned = blocking(move || {
+            unchanged::remove_unchanged(&changes, &lower)?;
+            epoch.map_or(Ok(()), |epoch| {
+                source_date_epoch::clamp_times(&changes, epoch)
+            })
+        });
         cleaned.await.map_err(|error: std::io::Error| {
             BuildError::Other(format!("cannot read the files of the step: {error}"))
         })?;

@@ -1,0 +1,57 @@
+//! Reproducible builds: no time in a new layer or in the new history is later than the argument `SOURCE_DATE_EPOCH`.
+//!
+//! Source: reproducible-builds.org, "SOURCE_DATE_EPOCH specification".
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::{fs, io};
+
+use jiff::Timestamp;
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::time::TimeSpec;
+
+use super::{BuildError, BuildRequest};
+
+pub(super) fn of(request: &BuildRequest) -> Result<Option<Timestamp>, BuildError> {
+    let parse = |text: &String| {
+        (text.parse().ok())
+            .and_then(|seconds| Timestamp::from_second(seconds).ok())
+            .ok_or_else(|| {
+                BuildError::Other(format!(
+                    "invalid SOURCE_DATE_EPOCH: {text}: write seconds since 1970"
+                ))
+            })
+    };
+    request
+        .args
+        .get("SOURCE_DATE_EPOCH")
+        .filter(|text| !text.is_empty())
+        .map(parse)
+        .transpose()
+}
+
+/// Lowers the later times of all files below a directory, in which no program works any more. Follows no link.
+pub(super) fn clamp_times(layer: &Path, epoch: Timestamp) -> io::Result<()> {
+    let time = TimeSpec::new(epoch.as_second(), 0);
+    let mut directories = vec![layer.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            let metadata = path.symlink_metadata()?;
+            if metadata.mtime() >= epoch.as_second() {
+                utimensat(
+                    AT_FDCWD,
+                    &path,
+                    &time,
+                    &time,
+                    UtimensatFlags::NoFollowSymlink,
+                )?;
+            }
+            if metadata.is_dir() {
+                directories.push(path);
+            }
+        }
+    }
+    Ok(())
+}
