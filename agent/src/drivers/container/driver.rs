@@ -48,7 +48,8 @@ pub struct Containers {
     exit_tx: mpsc::Sender<ExitEvent>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
-    exit_durability: Durability,
+    /// Of exit codes and writable layers.
+    pub(super) durability: Durability,
 }
 
 impl Containers {
@@ -77,7 +78,7 @@ impl Containers {
         Self::open_below(root, exec_root, spawner, Durability::Synced).await
     }
 
-    /// Opens containers below other directories, whose exit codes may get lost with the power. The shims have the same
+    /// Opens containers below other directories, whose files and exit codes may get lost with the power. The shims have the same
     /// spawner.
     pub(crate) async fn beside(
         &self,
@@ -91,7 +92,7 @@ impl Containers {
         root: &Path,
         exec_root: &Path,
         spawner: Arc<Spawner>,
-        exit_durability: Durability,
+        durability: Durability,
     ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
         let (exit_tx, exit_rx) = mpsc::channel(EXIT_EVENT_QUEUE_LEN);
         let (root, exec_root) = (root.to_owned(), exec_root.to_owned());
@@ -106,7 +107,7 @@ impl Containers {
                 spawner,
                 exit_tx,
                 creating: Mutex::default(),
-                exit_durability,
+                durability,
             }))
         })
         .await?;

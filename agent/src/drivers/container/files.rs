@@ -153,6 +153,7 @@ impl Containers {
             upper: directory.join("upper"),
             work: directory.join("work"),
             root: directory.join("rootfs"),
+            durability: self.durability,
         };
         let root = RootDir::new(overlay.mount()?);
         for mount in binds(spec) {

@@ -20,6 +20,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{chdir, fchdir};
 
 use super::runtime_error::{ErrorContext, RuntimeError};
+use crate::system::durable::Durability;
 
 /// The directories of one container's root.
 #[derive(Clone, Debug)]
@@ -31,6 +32,9 @@ pub(super) struct Overlay {
     pub(super) work: PathBuf,
     /// The mount point; the mount is visible only in the container's mount namespace.
     pub(super) root: PathBuf,
+    /// With [`Durability::Atomic`] the overlay is `volatile`: fsync(2) does nothing in it, and its unmount does not write the
+    /// whole file system of the host to the disk.
+    pub(super) durability: Durability,
 }
 
 impl Overlay {
@@ -42,12 +46,17 @@ impl Overlay {
         let lower = open_layers(std::iter::once(&self.init_layer).chain(&self.layers))?;
         let (upper, work) = (open_directory(&self.upper)?, open_directory(&self.work)?);
         // The writable layer may become a layer of an image: it must hold whole files.
-        let options = format!(
+        let mut options = format!(
             "lowerdir={},upperdir={},workdir={},index=off,redirect_dir=off,metacopy=off",
             numbers(&lower),
             upper.as_raw_fd(),
             work.as_raw_fd(),
         );
+        if self.durability == Durability::Atomic {
+            // The kernel's mark of an earlier volatile mount forbids the next one.
+            let _ = fs::remove_dir_all(self.work.join("work/incompat"));
+            options += ",volatile";
+        }
         mount_overlay(&self.root, &options, MsFlags::empty())
     }
 }

@@ -54,7 +54,7 @@ pub(super) struct CreateRequest {
     /// The directory for its socket.
     pub(super) exec_directory: PathBuf,
     pub(super) init_layer: PathBuf,
-    pub(super) exit_durability: Durability,
+    pub(super) durability: Durability,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -143,6 +143,7 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
         upper: directory.join("upper"),
         work: directory.join("work"),
         root: directory.join("rootfs"),
+        durability: request.durability,
     };
     let launched = cgroup.create(&spec.linux.resources).and_then(|warnings| {
         let launch = Launch {

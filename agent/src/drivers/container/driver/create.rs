@@ -118,7 +118,7 @@ impl Containers {
             directory,
             exec_directory,
             init_layer: self.root.join(INIT_LAYER),
-            exit_durability: self.exit_durability,
+            durability: self.durability,
         };
         let (connection, shim) = self.spawn(id).map_err(|error| ContainerError::Shim {
             id: id.clone(),

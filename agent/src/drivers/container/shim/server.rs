@@ -522,7 +522,7 @@ impl Server {
             &self.request.directory,
             record::EXIT,
             &record,
-            self.request.exit_durability,
+            self.request.durability,
         );
         let exec_directory = &self.request.exec_directory;
         let _ = record::delete(exec_directory, record::SOCKET);
