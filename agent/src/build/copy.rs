@@ -20,6 +20,7 @@ use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::plan::{CopyItem, CopyStep};
 use scheduler::sha256::Sha256;
 use tar::{Builder, EntryType, Header};
+use tokio_util::sync::CancellationToken;
 
 use super::BuildError;
 use super::chmod::changed_mode;
@@ -102,6 +103,8 @@ impl Source {
             Self::Layers(_) => None,
         };
         let (wanted, excludes) = (path.to_owned(), patterns(excludes));
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
         let hashed = self.with_root(move |root, ignored| {
             let (mut hash, mut size) = (Sha256::new(), SizeWatch::new(notice));
             for selected in select(root, &wanted, ignored)? {
@@ -110,7 +113,7 @@ impl Source {
                     if size.is_large_now(found) {
                         size.warn(root, &selected, ignored, &excludes)?;
                     }
-                    add(&mut hash, found, digests.as_deref())
+                    add(&mut hash, found, digests.as_deref(), &cancel)
                 })?;
             }
             Ok::<_, io::Error>(hex::encode(hash.finalize()))
@@ -132,7 +135,12 @@ fn patterns(excludes: &[String]) -> Patterns {
 }
 
 /// Adds a file to a digest. The owners count in layers, of which no digests are known.
-fn add(hash: &mut Sha256, found: &Found<'_>, digests: Option<&FileDigests>) -> io::Result<()> {
+fn add(
+    hash: &mut Sha256,
+    found: &Found<'_>,
+    digests: Option<&FileDigests>,
+    cancel: &CancellationToken,
+) -> io::Result<()> {
     let kind = file_type(&found.stat);
     hash.update(found.path.as_os_str().as_bytes());
     hash.update([0]);
@@ -146,7 +154,7 @@ fn add(hash: &mut Sha256, found: &Found<'_>, digests: Option<&FileDigests>) -> i
     }
     match kind {
         SFlag::S_IFREG => {
-            let read = || content_digest(found);
+            let read = || content_digest(found, cancel);
             hash.update(match digests {
                 Some(digests) => digests.get(&found.stat, SystemTime::now(), read)?,
                 None => read()?,
@@ -160,10 +168,18 @@ fn add(hash: &mut Sha256, found: &Found<'_>, digests: Option<&FileDigests>) -> i
 }
 
 /// Not SHA-256, which would take longer than the copy. The digest never leaves the host.
-fn content_digest(found: &Found<'_>) -> io::Result<[u8; 32]> {
-    let mut content = blake3::Hasher::new();
-    content.update_reader(reopen(found)?)?;
-    Ok(*content.finalize().as_bytes())
+fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
+    /// A cancelled build ends after one such piece.
+    const PIECE_BYTES: u64 = 16 << 20;
+    let (file, mut content) = (reopen(found)?, blake3::Hasher::new());
+    while !cancel.is_cancelled() {
+        let mut piece = (&file).take(PIECE_BYTES);
+        content.update_reader(&mut piece)?;
+        if piece.limit() > 0 {
+            return Ok(*content.finalize().as_bytes());
+        }
+    }
+    Err(io::Error::other("the build was cancelled"))
 }
 
 /// One file or directory, and the path that it gets.
