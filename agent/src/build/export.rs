@@ -21,7 +21,8 @@ impl Builder {
         names: &[Reference],
     ) -> Result<Built, BuildError> {
         let has_attestations = !request.attestations.is_empty();
-        let is_index = builds.len() > 1 || has_attestations;
+        let is_index =
+            builds.len() > 1 || has_attestations || !request.annotations.index.is_empty();
         if let Some(build) = builds
             .first()
             .filter(|_| has_attestations && names.is_empty())
@@ -44,7 +45,10 @@ impl Builder {
                     let attestations = self.attestations(build, solved, image).await?;
                     images.push((image.clone(), attestations));
                 }
-                let manifest = self.images.add_index(images, names.to_vec()).await?;
+                let manifest = self
+                    .images
+                    .add_index(images, names.to_vec(), &request.annotations.index)
+                    .await?;
                 (self.images.resolve(&name.to_string())?, manifest)
             }
             _ => {
@@ -102,9 +106,13 @@ impl Builder {
         let config =
             serde_json::to_vec(&document).map_err(|error| BuildError::Other(error.to_string()))?;
         let diff_ids = solved.diff_ids.clone();
-        let added = self
-            .images
-            .add_built(config, diff_ids, build.layers.records(), names);
+        let added = self.images.add_built(
+            config,
+            diff_ids,
+            build.layers.records(),
+            names,
+            &request.annotations.manifest,
+        );
         Ok(added.await?)
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::cache_option::{CacheStore, CacheTarget};
 use super::error::invalid;
 use super::{AttestationOptions, BuildError};
+use crate::drivers::image::annotations::Annotations;
 use crate::drivers::image::{Credentials, Platform, Reference};
 
 /// A build of one image.
@@ -60,6 +61,7 @@ pub struct BuildRequest {
     pub cache_to: Vec<CacheTarget>,
     /// Documents about the image, beside it in its index.
     pub attestations: AttestationOptions,
+    pub annotations: Annotations,
     /// The user's logins, by registry. They come with the request, but not in its body.
     #[serde(skip)]
     pub logins: BTreeMap<String, Credentials>,

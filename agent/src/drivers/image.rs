@@ -31,6 +31,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use tokio::sync::Semaphore;
 
+pub mod annotations;
 mod archive;
 pub mod artifact;
 mod build_cache;

@@ -44,6 +44,9 @@ pub(crate) struct Args {
     /// Set type of progress output
     #[arg(long, value_enum)]
     progress: Option<ProgressMode>,
+    /// Add annotation to the image
+    #[arg(long, value_name = "[manifest,index:]KEY=VALUE")]
+    annotation: Vec<String>,
     /// Set metadata for an image
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
@@ -268,6 +271,18 @@ impl Args {
         for label in &self.label {
             let (key, value) = label.split_once('=').unwrap_or((label, ""));
             request.labels.insert(key.to_owned(), value.to_owned());
+        }
+        for text in &self.annotation {
+            let (key, value) = text.split_once('=').ok_or_else(|| {
+                invalid(format!("invalid annotation {text:?}, expected key=value"))
+            })?;
+            let (levels, key) = key.split_once(':').unwrap_or(("", key));
+            for level in levels.split(',') {
+                request
+                    .annotations
+                    .insert(level, key, value)
+                    .map_err(invalid)?;
+            }
         }
         for named in &self.build_context {
             let (name, value) = named.split_once('=').ok_or_else(|| {

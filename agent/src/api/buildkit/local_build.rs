@@ -209,6 +209,12 @@ pub(super) async fn build_request(
         pull: text("image-resolve-mode").is_some_and(|mode| mode == "pull"),
         hosts: text("add-hosts").map_or_else(Vec::new, |list| hosts(list)),
         attestations,
+        // Clients repeat them for each output.
+        annotations: solve
+            .outputs
+            .first()
+            .map(|output| output.annotations.clone())
+            .unwrap_or_default(),
         ..BuildRequest::default()
     };
     Ok((request, files))

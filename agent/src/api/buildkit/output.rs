@@ -22,6 +22,7 @@ use super::grpc::{Channel, Status};
 use super::session::Session;
 use crate::api::Context;
 use crate::build::pack_files;
+use crate::drivers::image::annotations::Annotations;
 use crate::drivers::image::{Credentials, Image, ImageError, Progress, Reference, Removal};
 use crate::system::error_chain::ErrorChain;
 
@@ -44,6 +45,7 @@ pub(in crate::api) struct Output {
     kind: OutputKind,
     /// The names of the image.
     names: Vec<String>,
+    pub(super) annotations: Annotations,
 }
 
 impl Output {
@@ -51,6 +53,7 @@ impl Output {
         kind: &str,
         attributes: &BTreeMap<String, String>,
     ) -> Result<Self, Status> {
+        refuse_unsupported(attributes)?;
         let is_set = |name: &str| attributes.get(name).is_some_and(|value| value == "true");
         let kind = match kind {
             "moby" | "image" | "" => OutputKind::Image {
@@ -73,6 +76,7 @@ impl Output {
         Ok(Self {
             kind,
             names: names.map(str::to_owned).collect(),
+            annotations: annotations(attributes)?,
         })
     }
 
@@ -90,6 +94,38 @@ impl Output {
             _ => &[],
         }
     }
+}
+
+/// Refuses, before the build, attributes that ask for another result than the client would get.
+fn refuse_unsupported(attributes: &BTreeMap<String, String>) -> Result<(), Status> {
+    for (name, value) in attributes {
+        let advice = match (name.as_str(), value.as_str()) {
+            ("compression", value) if value != "gzip" => "layers are compressed with gzip",
+            ("tar", "false") => "write an archive, and unpack it",
+            ("push-by-digest", "true") => "push a tag",
+            _ => continue,
+        };
+        return Err(Status::unimplemented(format!(
+            "wharfie has no output with {name}={value}: {advice}"
+        )));
+    }
+    Ok(())
+}
+
+/// The attributes `annotation.KEY` and `annotation-LEVEL.KEY`.
+fn annotations(attributes: &BTreeMap<String, String>) -> Result<Annotations, Status> {
+    let mut annotations = Annotations::default();
+    for (name, value) in attributes {
+        if let Some((level, key)) = name
+            .strip_prefix("annotation")
+            .and_then(|rest| rest.split_once('.'))
+        {
+            annotations
+                .insert(level.trim_start_matches('-'), key, value)
+                .map_err(Status::invalid)?;
+        }
+    }
+    Ok(annotations)
 }
 
 /// Sends all results. Returns the digest of a pushed image.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use scheduler::dockerfile::image::ImageDocument;
 
+use super::annotations::annotate;
 use super::archive::oci_manifest;
 use super::digest::Hashing;
 use super::layer::pack::pack;
@@ -209,13 +210,17 @@ impl Images {
         diff_ids: Vec<Digest>,
         layers: LayerRecords,
         names: Vec<Reference>,
+        annotations: &BTreeMap<String, String>,
     ) -> Result<Arc<Image>, ImageError> {
         let record = |diff_id: &Digest| Some(layers.get(diff_id)?.blob.clone());
         let blobs: Option<Vec<Descriptor>> = diff_ids.iter().map(record).collect();
         let blobs = blobs.ok_or_else(|| ImageError::Interrupted {
             reason: "a layer was removed".to_owned(),
         })?;
-        let manifest = oci_manifest(&config, blobs).to_json();
+        let manifest = annotate(
+            oci_manifest(&config, blobs).to_json(),
+            &serde_json::json!(annotations),
+        );
         self.add_image_with(config, manifest, diff_ids, layers, names)
             .await
     }
@@ -263,7 +268,8 @@ impl Images {
             reason: error.to_string(),
         })?;
         let layers = self.layer_records(&diff_ids);
-        self.add_built(config, diff_ids, layers, names).await
+        self.add_built(config, diff_ids, layers, names, &BTreeMap::new())
+            .await
     }
 
     /// True if the store has a layer with its description.

@@ -9,10 +9,12 @@
 //!
 //! Sources: OCI image specification, `image-index.md`; moby/buildkit, `docs/attestations/attestation-storage.md`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::annotations::annotate;
 use super::built::PLAIN_LAYER;
 use super::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST};
 use super::metadata::IndexRecord;
@@ -55,8 +57,9 @@ impl Images {
         &self,
         images: Vec<(Arc<Image>, Vec<Attestation>)>,
         names: Vec<Reference>,
+        annotations: &BTreeMap<String, String>,
     ) -> Result<Descriptor, ImageError> {
-        let (descriptor, blobs) = self.store_index(&images, &names).await?;
+        let (descriptor, blobs) = self.store_index(&images, &names, annotations).await?;
         let images: Vec<Arc<Image>> = images.into_iter().map(|(image, _)| image).collect();
         let record = IndexRecord {
             images: images.iter().map(|image| image.id).collect(),
@@ -103,6 +106,7 @@ impl Images {
         &self,
         images: &[(Arc<Image>, Vec<Attestation>)],
         names: &[Reference],
+        annotations: &BTreeMap<String, String>,
     ) -> Result<(Descriptor, Vec<Digest>), ImageError> {
         let (mut entries, mut about, mut blobs) = (Vec::new(), Vec::new(), Vec::new());
         for (image, attestations) in images {
@@ -119,7 +123,10 @@ impl Images {
             }
         }
         entries.append(&mut about);
-        let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": entries });
+        let mut index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": entries });
+        if !annotations.is_empty() {
+            index["annotations"] = json!(annotations);
+        }
         let index = NewBlob::new(OCI_INDEX, &index);
         let descriptor = index.descriptor.clone();
         let digests = blobs.iter().map(|blob| blob.descriptor.digest).collect();
@@ -174,7 +181,8 @@ impl Images {
             }
         }
         let body = if has_changed {
-            manifest.to_json()
+            let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
+            annotate(manifest.to_json(), &stored["annotations"])
         } else {
             stored
         };

@@ -224,7 +224,11 @@ async fn an_archive_brings_all_platforms_and_attestations_of_a_name() {
         images.push((image.unwrap(), vec![attestation]));
     }
     let name = vec!["app:1".parse().unwrap()];
-    let index = from.images.add_index(images, name).await.unwrap();
+    let index = from
+        .images
+        .add_index(images, name, &Default::default())
+        .await
+        .unwrap();
     // One layer is there already, but not compressed.
     let options = ImportOptions {
         reference: Some("other:1".parse().unwrap()),

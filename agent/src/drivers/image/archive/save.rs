@@ -87,7 +87,13 @@ pub(super) async fn save_as(
                 .iter()
                 .map(|image| (image.clone(), Vec::new()))
                 .collect();
-            Some(images.store_index(&several, &names).await?.0.digest)
+            Some(
+                images
+                    .store_index(&several, &names, &Default::default())
+                    .await?
+                    .0
+                    .digest,
+            )
         }
     };
     let Some(id) = platforms.first().map(|image| image.id) else {
