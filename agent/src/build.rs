@@ -19,6 +19,7 @@
 //! | [`result_files`] | reads the files of a result |
 //! | [`running_steps`] | lets equal steps of several builds run once |
 //! | [`context`] | fetches contexts that are no directory of the host |
+//! | [`context_paths`] | finds the parts of a context that a client must send |
 //! | [`sent_context`] | keeps those of clients on other machines |
 //! | [`selection`] | the files that a `COPY` means |
 //! | [`copy`], [`run`], [`fetch`] | execute one step |
@@ -65,13 +66,14 @@ mod cache_mount;
 pub mod cache_option;
 mod chmod;
 mod context;
+mod context_paths;
 mod copy;
 mod error;
 mod export;
 mod fetch;
 mod file_digests;
 mod key;
-mod large_context;
+pub(crate) mod large_context;
 mod lookup;
 mod prune;
 mod remote_cache;
@@ -455,12 +457,22 @@ impl Builder {
             pin: None,
             login,
         };
-        let image = match known {
-            Some(image) => {
+        let built = request
+            .built_bases
+            .get(&wanted.reference)
+            .and_then(|images| {
+                images
+                    .iter()
+                    .max_by_key(|image| platform.suitability(&image.config.platform))
+            });
+        let image = match (built, known) {
+            // The node's policy has checked the bases of that build.
+            (Some(image), _) => image.clone(),
+            (None, Some(image)) => {
                 self.puller.check(needed, &image).await.map_err(failed)?;
                 image
             }
-            None => {
+            (None, None) => {
                 let image = self.puller.ensure(needed).await.map_err(failed)?;
                 if let Some(own) = own.filter(|own| !suits(own)) {
                     // Containers go on with the image for this host.

@@ -11,6 +11,7 @@
 //! | [`output`], [`file_send`] | results that go to the client |
 //! | [`control`], [`job`] | the calls of clients, and the builds that they talk about |
 //! | [`definition`], [`local_build`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](crate::build::BuildRequest) |
+//! | [`target_input`] | builds that start from the result of another |
 //! | [`progress`] | the progress in BuildKit's form |
 //!
 //! Only Dockerfiles are built (`dockerfile.v0`): graphs that the client has made itself are refused. The messages are those
@@ -32,6 +33,7 @@ mod output;
 mod progress;
 mod session;
 mod ssh;
+mod target_input;
 mod tunnel;
 mod uploads;
 

@@ -18,7 +18,10 @@ pub enum BuildError {
     #[error("{message}")]
     Step {
         message: String,
-        detail: String,
+        /// The last lines of the step.
+        output: String,
+        /// Its lines in the Dockerfile.
+        excerpt: String,
         exit: Option<ProgramExit>,
     },
     /// The program of a `RUN` ended with this exit code.
@@ -60,10 +63,13 @@ impl From<ContainerError> for BuildError {
 
 impl BuildError {
     /// Text of several lines: the place in the Dockerfile, the last output.
-    pub fn detail(&self) -> &str {
+    pub fn detail(&self) -> String {
         match self {
-            Self::Dockerfile { detail, .. } | Self::Step { detail, .. } => detail,
-            _ => "",
+            Self::Dockerfile { detail, .. } => detail.clone(),
+            Self::Step {
+                output, excerpt, ..
+            } => format!("{output}\n{excerpt}").trim_matches('\n').to_owned(),
+            _ => String::new(),
         }
     }
 
@@ -92,7 +98,8 @@ pub(super) fn placed(file: &Dockerfile, image: &str, error: BuildError) -> Build
     };
     BuildError::Step {
         message: ErrorChain(&error).to_string(),
-        detail: excerpt(file, file.lines(&stage.from.image.range)),
+        output: String::new(),
+        excerpt: excerpt(file, file.lines(&stage.from.image.range)),
         exit: None,
     }
 }

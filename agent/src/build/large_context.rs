@@ -17,7 +17,7 @@ const LARGE: u64 = 1 << 30;
 const SHOWN: usize = 3;
 
 /// Receives the warning.
-pub(super) type Notice = Box<dyn Fn(String) + Send>;
+pub(crate) type Notice = Box<dyn Fn(String) + Send>;
 
 /// Counts the bytes that a step reads.
 pub(super) struct SizeWatch {
@@ -61,13 +61,30 @@ impl SizeWatch {
     }
 }
 
+/// The warning for files that a client is about to send, given by path and size; `None` if they are not large.
+pub(crate) fn warning<'a>(files: impl Iterator<Item = (&'a [u8], u64)>) -> Option<String> {
+    let mut parts: BTreeMap<String, u64> = BTreeMap::new();
+    for (path, size) in files {
+        let first = path.split(|byte| *byte == b'/').next()?;
+        let sum = parts
+            .entry(String::from_utf8_lossy(first).into_owned())
+            .or_default();
+        *sum = sum.saturating_add(size);
+    }
+    (total(&parts) > LARGE).then(|| describe("", parts))
+}
+
+fn total(parts: &BTreeMap<String, u64>) -> u64 {
+    parts.values().copied().fold(0, u64::saturating_add)
+}
+
 fn size(found: &Found<'_>) -> u64 {
     u64::try_from(found.stat.st_size).unwrap_or_default()
 }
 
 /// `the context has 12.3 GB (node_modules 8.0 GB, …)`
 fn describe(path: &str, parts: BTreeMap<String, u64>) -> String {
-    let total: u64 = parts.values().sum();
+    let total = total(&parts);
     let mut largest: Vec<(String, u64)> = parts.into_iter().collect();
     largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let shown = largest.iter().take(SHOWN);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use scheduler::compose::Color;
 use scheduler::dockerfile::Dockerfile;
@@ -16,7 +17,7 @@ use super::cache_option::{CacheStore, CacheTarget};
 use super::error::invalid;
 use super::{AttestationOptions, BuildError};
 use crate::drivers::image::annotations::Annotations;
-use crate::drivers::image::{Credentials, Platform, Reference};
+use crate::drivers::image::{Credentials, Image, Platform, Reference};
 
 /// A build of one image.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -62,6 +63,9 @@ pub struct BuildRequest {
     /// Documents about the image, beside it in its index.
     pub attestations: AttestationOptions,
     pub annotations: Annotations,
+    /// Results of other builds that stand for the names of base images, with an image for each platform.
+    #[serde(skip)]
+    pub built_bases: BTreeMap<String, Vec<Arc<Image>>>,
     /// The user's logins, by registry. They come with the request, but not in its body.
     #[serde(skip)]
     pub logins: BTreeMap<String, Credentials>,

@@ -360,13 +360,13 @@ impl<'a> Solver<'a> {
             }
             None => crate::system::error_chain::ErrorChain(&error).to_string(),
         };
-        let mut detail = format!("------\n > {}:\n{}------", step.title, tail.text());
-        if let Some(lines) = step.lines {
-            detail += &format!("\n{}", excerpt(self.file, lines));
-        }
         BuildError::Step {
             message,
-            detail,
+            output: format!("------\n > {}:\n{}------", step.title, tail.text()),
+            excerpt: step
+                .lines
+                .map(|lines| excerpt(self.file, lines))
+                .unwrap_or_default(),
             exit,
         }
     }

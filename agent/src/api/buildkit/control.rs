@@ -16,6 +16,7 @@ use super::grpc::{self, Call, Status, finish};
 use super::job::{Job, SolveRequest};
 use super::local_build;
 use super::output::{Output, send_outputs};
+use super::target_input::{self, TargetInputs};
 use super::tunnel;
 use crate::api::Context;
 use crate::build::{BuildError, BuildEvent, PruneSelection, remote_names};
@@ -25,7 +26,9 @@ use crate::system::error_chain::ErrorChain;
 /// The version of BuildKit whose protocol this is.
 const PROTOCOL_VERSION: &str = "v0.13.0";
 /// The parts of the protocol that clients may use. Source: moby/buildkit `frontend/gateway/pb/caps.go`.
-const CAPABILITIES: [&str; 8] = [
+const CAPABILITIES: [&str; 10] = [
+    "reference.output",
+    "frontend.inputs",
     "solve.base",
     "readfile",
     "statfile",
@@ -57,6 +60,10 @@ const BUILD_CAPABILITIES: [&str; 13] = [
 /// Stands for the files of a remote context. Clients ask for a policy in them before the build, but none is obeyed here:
 /// it is never found, and nothing is fetched for the question. The build warns of it.
 const CONTEXT_FILES: &str = "context";
+
+/// The numbers of the steps before and after those of the Dockerfile.
+const CONTEXT_STEP: usize = usize::MAX - 1;
+const EXPORT_STEP: usize = usize::MAX;
 
 /// The answer to a call.
 enum Answer {
@@ -166,17 +173,35 @@ async fn solve(context: &Arc<Context>, request: &Fields) -> Result<Fields, Statu
     };
     let solve = job.request().await;
     let session = context.buildkit.sessions.get(&solve.session).await?;
-    let pushed = send_outputs(context, &session, &solve.outputs, &job.images()).await?;
+    let names = solve.stored_names();
+    let exporting = async {
+        job.log(EXPORT_STEP, &format!("writing image {image}"));
+        for name in &names {
+            job.log(EXPORT_STEP, &format!("naming to {name}"));
+        }
+        for name in solve.outputs.iter().flat_map(Output::pushed_names) {
+            job.log(EXPORT_STEP, &format!("pushing {name}"));
+        }
+        send_outputs(context, &session, &solve.outputs, &job.images()).await
+    };
+    let pushed = job
+        .show(EXPORT_STEP, "exporting to image", exporting)
+        .await?;
     // Docker's image store names images by the digest of their config.
     job.respond(
         "containerimage.digest",
-        pushed.unwrap_or_else(|| image.clone()),
+        pushed.map_or_else(|| image.clone(), |pushed| pushed.digest.to_string()),
     );
-    let names = solve.stored_names();
-    let built = names.first().unwrap_or(&image);
-    if let Ok(manifest) = context.images.manifest_of(built).await
-        && let Ok(descriptor) = serde_json::to_vec(&manifest)
+    if let Ok(mut manifest) = context
+        .images
+        .manifest_of(names.first().unwrap_or(&image))
+        .await
     {
+        if let Some(pushed) = pushed {
+            // The registry's manifest names compressed layers.
+            (manifest.digest, manifest.size) = (pushed.digest, pushed.size);
+        }
+        let descriptor = serde_json::to_vec(&manifest).unwrap_or_default();
         job.respond("containerimage.descriptor", STANDARD.encode(descriptor));
     }
     job.respond("containerimage.config.digest", image);
@@ -227,7 +252,7 @@ async fn solve_job(
     match request.text(6).as_str() {
         "" => job.returned().await,
         "dockerfile.v0" => {
-            let image = build(context, job, &solve, &request.map(7)?).await?;
+            let image = build(context, job, &solve, &request.map(7)?, TargetInputs::new()).await?;
             Ok(Some(image))
         }
         frontend => Err(unknown_frontend(frontend)),
@@ -244,7 +269,7 @@ fn unknown_frontend(name: &str) -> Status {
     ))
 }
 
-/// SolveRequest: Definition 1, Frontend 2, FrontendOpt 3.
+/// SolveRequest: Definition 1, Frontend 2, FrontendOpt 3, FrontendInputs 13.
 async fn solve_for_frontend(
     context: &Arc<Context>,
     job: &Arc<Job>,
@@ -252,7 +277,7 @@ async fn solve_for_frontend(
 ) -> Result<Fields, Status> {
     match request.text(2).as_str() {
         "dockerfile.v0" => {}
-        "" if request.has(1) => return Ok(solved(CONTEXT_FILES)),
+        "" if request.has(1) => return Ok(solved(job, CONTEXT_FILES)),
         "" => return Err(only_dockerfiles()),
         frontend => return Err(unknown_frontend(frontend)),
     }
@@ -261,13 +286,16 @@ async fn solve_for_frontend(
     if let Some(question) = options.get("requestid") {
         return answer_question(context, &solve, &options, question).await;
     }
-    let image = build(context, job, &solve, &options).await?;
-    Ok(solved(&image))
+    let inputs = target_input::read(&context.buildkit.jobs, &request.messages(13)?)?;
+    let image = build(context, job, &solve, &options, inputs).await?;
+    Ok(solved(job, &image))
 }
 
-/// SolveResponse: result 3. Result: ref 3. Ref: id 1.
-fn solved(id: &str) -> Fields {
-    let reference = Fields::default().with_bytes(1, id);
+/// SolveResponse: result 3. Result: ref 3. Ref: id 1, def 2.
+fn solved(job: &Job, id: &str) -> Fields {
+    let reference = Fields::default()
+        .with_bytes(1, id)
+        .with_message(2, &target_input::definition(job));
     let result = Fields::default().with_message(3, &reference);
     Fields::default().with_message(3, &result)
 }
@@ -323,9 +351,10 @@ async fn build(
     job: &Arc<Job>,
     solve: &SolveRequest,
     options: &std::collections::BTreeMap<String, String>,
+    inputs: TargetInputs,
 ) -> Result<String, Status> {
     let session = context.buildkit.sessions.get(&solve.session).await?;
-    let received = local_build::build_request(&context.builder, &session, options, solve);
+    let received = local_build::build_request(&context.builder, &session, options, solve, &inputs);
     let (mut request, files) = received.await?;
     let (channel, temporary) = (&session.channel, files.temporary());
     let caches = &solve.caches;
@@ -340,6 +369,15 @@ async fn build(
         let text =
             format!("{policy} is not obeyed: wharfie has no policies for the sources of builds");
         job.report(BuildEvent::Warning { text });
+    }
+    let paths = context.builder.context_paths(&mut request).await;
+    let paths = paths.map_err(|error| failure(&error))?;
+    if !paths.is_empty() {
+        let reporting = job.clone();
+        let notice = Box::new(move |line: String| reporting.log(CONTEXT_STEP, &line));
+        let receiving = files.receive_context(&session, &paths, Some(notice));
+        job.show(CONTEXT_STEP, "[internal] transfer build context", receiving)
+            .await?;
     }
     let (event_tx, mut event_rx) = mpsc::unbounded_channel::<BuildEvent>();
     let reporting = async {
@@ -368,7 +406,9 @@ async fn build(
 fn failure(error: &BuildError) -> Status {
     let message = ErrorChain(error).to_string();
     Status::new(match error {
-        BuildError::Dockerfile { detail, .. } => format!("{message}\n{detail}"),
+        BuildError::Dockerfile { detail: place, .. } | BuildError::Step { excerpt: place, .. } => {
+            format!("{message}\n{place}")
+        }
         _ => message,
     })
 }

@@ -119,7 +119,7 @@ pub(super) async fn receive(
     ];
     let selection = Selection {
         paths: &paths,
-        excludes: &[],
+        ..Selection::default()
     };
     file_sync::receive(&session.channel, "dockerfile", selection, &definition).await?;
     let text = read(&definition, &origin.dockerfile).ok_or_else(missing)?;
@@ -131,7 +131,7 @@ pub(super) async fn receive(
             let paths = [".dockerignore".to_owned()];
             let selection = Selection {
                 paths: &paths,
-                excludes: &[],
+                ..Selection::default()
             };
             file_sync::receive(&session.channel, "context", selection, &shared).await?;
             read(&shared, ".dockerignore").unwrap_or_default()

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::fields::Fields;
 use super::grpc::{Channel, Status};
 use super::known_files::keep_unchanged;
+use crate::build::large_context::{self, Notice};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::unpack::{Archive, UnpackError, UnpackOptions, unpack_with};
@@ -38,12 +39,14 @@ const MAX_REQUESTED_BYTES: u64 = 4 << 20;
 const MAX_REQUESTED_FILES: usize = 256;
 
 /// The files that are wanted of a directory.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Default)]
 pub(super) struct Selection<'a> {
     /// Only these, if there are any. A missing one is no error.
     pub(super) paths: &'a [String],
     /// As in `.dockerignore`.
     pub(super) excludes: &'a [String],
+    /// Gets a warning before very many bytes travel.
+    pub(super) notice: Option<Notice>,
 }
 
 /// Copies a directory that the client offers under a name. What `to` has from an earlier build does not travel again.
@@ -70,7 +73,8 @@ pub(super) async fn receive(
     let (packet_tx, packet_rx) = mpsc::channel(QUEUE_LEN);
     let (request_tx, mut request_rx) = mpsc::unbounded_channel();
     let directory = to.to_owned();
-    let writing = tasks::spawn_blocking(move || write(&directory, packet_rx, request_tx));
+    let writing =
+        tasks::spawn_blocking(move || write(&directory, packet_rx, request_tx, selection.notice));
     let reading = async move {
         while let Some(message) = messages.next().await? {
             // The writer needs nothing more, or has failed.
@@ -123,6 +127,7 @@ fn write(
     directory: &Path,
     packets: mpsc::Receiver<Fields>,
     requests: mpsc::UnboundedSender<Fields>,
+    notice: Option<Notice>,
 ) -> Result<(), UnpackError> {
     let root = Root::of_host(directory).map_err(UnpackError::Destination)?;
     let mut files = SyncedFiles {
@@ -140,6 +145,16 @@ fn write(
     files
         .waiting
         .retain(|(_, entry)| !unchanged.contains(&entry.name));
+    let sizes = files
+        .waiting
+        .iter()
+        .filter_map(|(_, entry)| match entry.kind {
+            TarKind::File { size } => Some((entry.name.as_slice(), size)),
+            _ => None,
+        });
+    if let Some((notice, warning)) = notice.zip(large_context::warning(sizes)) {
+        notice(warning);
+    }
     // The client's owners mean nothing here.
     let options = UnpackOptions {
         owner: Some((0, 0)),

@@ -45,7 +45,7 @@ impl Jobs {
 }
 
 pub(super) struct Job {
-    id: String,
+    pub(super) id: String,
     /// The options of the first call, for those that follow.
     request: watch::Sender<Option<Arc<SolveRequest>>>,
     log: watch::Sender<Log>,
@@ -144,6 +144,37 @@ impl Job {
         for message in messages {
             self.add(message);
         }
+    }
+
+    /// Shows work that is no step of the Dockerfile as a step.
+    pub(super) async fn show<T>(
+        &self,
+        step: usize,
+        title: &str,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        self.report(BuildEvent::Started {
+            step,
+            title: title.to_owned(),
+        });
+        let result = work.await;
+        self.report(match &result {
+            Ok(_) => BuildEvent::Done {
+                step,
+                cached: false,
+            },
+            Err(error) => BuildEvent::Failed {
+                step,
+                reason: error.message.clone(),
+            },
+        });
+        result
+    }
+
+    /// Adds a line to the output of a step.
+    pub(super) fn log(&self, step: usize, line: &str) {
+        let text = format!("{line}\n");
+        self.report(BuildEvent::Output { step, text });
     }
 
     fn add(&self, message: Option<Fields>) {

@@ -22,6 +22,8 @@ use super::grpc::Status;
 use super::job::SolveRequest;
 use super::session::Session;
 use super::ssh;
+use super::target_input::TargetInputs;
+use crate::build::large_context::Notice;
 use crate::build::{AttestationOptions, BuildRequest, Builder, CacheMount, TemporaryContext};
 
 /// The files and secrets that were received. They are removed with this value.
@@ -38,12 +40,37 @@ pub(in crate::api) struct LocalFiles {
     directory: TempDir,
     /// Directories that stay for the next build.
     kept: Vec<CacheMount>,
-    _remote: Option<Arc<TemporaryContext>>,
+    remote: Option<Arc<TemporaryContext>>,
     /// They serve the sockets.
     _listeners: JoinSet<()>,
 }
 
 impl LocalFiles {
+    /// Receives these paths of the client's context; an empty path is all of it. `notice` gets a warning for a large one.
+    pub(in crate::api) async fn receive_context(
+        &self,
+        session: &Session,
+        paths: &[String],
+        notice: Option<Notice>,
+    ) -> Result<(), Status> {
+        if self.remote.is_some() {
+            return Ok(());
+        }
+        let excludes = Patterns::parse(&self.ignore)
+            .map_err(|error| Status::new(format!(".dockerignore, {error}")))?
+            .lines();
+        let selection = Selection {
+            paths: if paths.iter().any(String::is_empty) {
+                &[]
+            } else {
+                paths
+            },
+            excludes: &excludes,
+            notice,
+        };
+        file_sync::receive(&session.channel, "context", selection, &self.context).await
+    }
+
     /// A directory that is removed with this value.
     pub(super) fn temporary(&self) -> &Path {
         self.directory.path()
@@ -55,7 +82,7 @@ impl LocalFiles {
     }
 }
 
-/// Receives the Dockerfile, the context, and the secrets that the Dockerfile names.
+/// Receives the Dockerfile, and the secrets that it names. The context follows by [`LocalFiles::receive_context`].
 pub(in crate::api) async fn receive_files(
     builder: &Builder,
     session: &Session,
@@ -72,19 +99,7 @@ pub(in crate::api) async fn receive_files(
     } = definition::receive(builder, session, origin, directory.path()).await?;
     let (context, kept) = match &remote {
         Some(remote) => (remote.files().to_owned(), None),
-        None => {
-            let (context, kept) =
-                directory_for(builder, session, directory.path(), "context").await?;
-            let excludes = Patterns::parse(&ignore)
-                .map_err(|error| Status::new(format!(".dockerignore, {error}")))?
-                .lines();
-            let selection = Selection {
-                paths: &[],
-                excludes: &excludes,
-            };
-            file_sync::receive(&session.channel, "context", selection, &context).await?;
-            (context, kept)
-        }
+        None => directory_for(builder, session, directory.path(), "context").await?,
     };
 
     let parsed = Dockerfile::parse(&origin.dockerfile, &text);
@@ -105,7 +120,7 @@ pub(in crate::api) async fn receive_files(
         policy,
         directory,
         kept: kept.into_iter().collect(),
-        _remote: remote,
+        remote,
         _listeners: listeners,
     })
 }
@@ -154,12 +169,21 @@ pub(super) async fn build_request(
     session: &Session,
     options: &BTreeMap<String, String>,
     solve: &SolveRequest,
+    inputs: &TargetInputs,
 ) -> Result<(BuildRequest, LocalFiles), Status> {
     let text = |name: &str| options.get(name).filter(|text| !text.is_empty());
     let origin = Origin::of_options(options);
     let mut files = receive_files(builder, session, &origin).await?;
-    let mut contexts = BTreeMap::new();
+    let (mut contexts, mut built_bases) = (BTreeMap::new(), BTreeMap::new());
     for (name, value) in below(options, "context:") {
+        if let Some(images) = value
+            .strip_prefix("input:")
+            .and_then(|input| inputs.get(input))
+        {
+            contexts.insert(name.clone(), format!("docker-image://{name}"));
+            built_bases.insert(name, images.clone());
+            continue;
+        }
         let value = match value.strip_prefix("local:") {
             Some(local) => {
                 let name = format!("context-{}", contexts.len());
@@ -198,6 +222,7 @@ pub(super) async fn build_request(
         labels: below(options, "label:"),
         platforms: platforms(options),
         contexts,
+        built_bases,
         secrets: files.secrets.clone(),
         ssh: files.ssh.clone(),
         shm_size: text("shm-size").and_then(|size| size.parse().ok()),

@@ -23,7 +23,7 @@ use super::session::Session;
 use crate::api::Context;
 use crate::build::pack_files;
 use crate::drivers::image::annotations::Annotations;
-use crate::drivers::image::{Credentials, Image, ImageError, Progress, Reference, Removal};
+use crate::drivers::image::{Credentials, Image, ImageError, Progress, Pushed, Reference, Removal};
 use crate::system::error_chain::ErrorChain;
 
 const SEND: &str = "/moby.filesync.v1.FileSend/DiffCopy";
@@ -128,13 +128,13 @@ fn annotations(attributes: &BTreeMap<String, String>) -> Result<Annotations, Sta
     Ok(annotations)
 }
 
-/// Sends all results. Returns the digest of a pushed image.
+/// Sends all results. Returns the manifest of a pushed image.
 pub(in crate::api) async fn send_outputs(
     context: &Context,
     session: &Session,
     outputs: &[Output],
     images: &[Arc<Image>],
-) -> Result<Option<String>, Status> {
+) -> Result<Option<Pushed>, Status> {
     let channel = &session.channel;
     let names = outputs.iter().flat_map(Output::pushed_names).cloned();
     let logins = auth::logins(session, names).await;
@@ -191,15 +191,14 @@ async fn push(
     context: &Context,
     name: &str,
     logins: &BTreeMap<String, Credentials>,
-) -> Result<String, ImageError> {
+) -> Result<Pushed, ImageError> {
     let reference: Reference = name.parse()?;
     let login = logins
         .get(reference.registry())
         .cloned()
         .unwrap_or_default();
     let progress = Progress::new();
-    let pushed = context.images.push(&reference, login, &progress);
-    Ok(pushed.await?.digest.to_string())
+    context.images.push(&reference, login, &progress).await
 }
 
 /// Removes images that were not asked for in the store. The build cache keeps their layers.

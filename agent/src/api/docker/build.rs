@@ -135,6 +135,10 @@ async fn build_in_session(context: Arc<Context>, request: &ApiRequest, remote: &
     };
     let received = receive_files(&context.builder, &session, &origin);
     let files = received.await.map_err(failed)?;
+    files
+        .receive_context(&session, &[String::new()], None)
+        .await
+        .map_err(failed)?;
     let (text, ignore) = (files.text.clone(), files.ignore.clone());
     let outputs = outputs(request)?;
     let mut wanted = BuildRequest {

@@ -130,7 +130,7 @@ pub(in crate::api) fn stream_build(
                 Err(error) => {
                     let _ = events.send(BuildEvent::Error {
                         message: ErrorChain(&error).to_string(),
-                        detail: error.detail().to_owned(),
+                        detail: error.detail(),
                         exit: error.exit().cloned(),
                     });
                 }
