@@ -2,6 +2,7 @@
 //!
 //!     `image build PATH`, `build SERVICE…`, `up --build` ─► BuildRequest ─► node ─► BuildEvents ─► [`progress`]
 
+pub(crate) mod bake;
 pub(crate) mod call;
 mod context;
 pub(crate) mod destination;

@@ -17,22 +17,20 @@ use crate::deploy;
 use crate::error::CliError;
 use crate::project::Context;
 
-/// Builds all of them. `change` applies the options of the command.
+/// Builds all of them.
 pub(crate) async fn build_services(
     context: &Context,
     client: &Client,
     builds: &BTreeMap<String, ServiceBuild>,
     progress: &BuildProgress,
-    change: impl Fn(&mut BuildRequest),
 ) -> Result<BTreeMap<String, Built>, CliError> {
     let mut requests = BTreeMap::new();
     let mut fetched = Vec::new();
     for (service, build) in builds {
         let failed = |error: CliError| error.context(format!("cannot build service {service}"));
         let prepared = fetched_request(context, build).await;
-        let (mut request, files) = prepared.map_err(failed)?;
+        let (request, files) = prepared.map_err(failed)?;
         fetched.extend(files);
-        change(&mut request);
         requests.insert(service.as_str(), request);
     }
     let contexts = &SentContexts::default();
@@ -192,7 +190,7 @@ pub(crate) async fn build_for(
         context.global.progress
     };
     let progress = BuildProgress::new(mode, context.progress("Building"));
-    deploy::cancellable(build_services(context, client, &wanted, &progress, |_| {})).await?;
+    deploy::cancellable(build_services(context, client, &wanted, &progress)).await?;
     for service in wanted.keys() {
         if let Some(service) = project.stack.services.get_mut(service) {
             Arc::make_mut(&mut service.container).pull_policy = PullPolicy::Missing;

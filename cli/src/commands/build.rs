@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use agent::build::BuildRequest;
 use scheduler::compose::ServiceBuild;
 
 use super::{CommandResult, push};
@@ -12,7 +11,7 @@ use crate::args::ProgressMode;
 use crate::build::call::Call;
 use crate::build::progress::BuildProgress;
 use crate::build::services::{build_services, fetched_request};
-use crate::build::{add_ssh, apply_arguments};
+use crate::build::{apply_arguments, bake};
 use crate::deploy;
 use crate::error::CliError;
 use crate::output;
@@ -39,6 +38,12 @@ pub(crate) struct Args {
     /// Check build configuration
     #[arg(long)]
     check: bool,
+    /// Print equivalent bake file
+    #[arg(long)]
+    print: bool,
+    /// Has no effect, as with BuildKit
+    #[arg(short, long, hide = true, value_name = "BYTES")]
+    memory: Option<String>,
     /// Push service images
     #[arg(long)]
     push: bool,
@@ -78,29 +83,17 @@ impl Args {
             output::note("No services to build");
             return Ok(ExitCode::SUCCESS);
         }
-        let mut template = BuildRequest::default();
-        let mut attestations = Vec::new();
-        for (kind, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
-            if let Some(value) = value {
-                let set = template.attestations.set(kind, value);
-                set.map_err(CliError::new)?;
-                attestations.push((kind, value.as_str()));
-            }
+        project
+            .builds
+            .values_mut()
+            .for_each(|build| self.apply_to(build));
+        if self.memory.is_some() {
+            output::note("warning: --memory has no effect on builds, as with BuildKit");
         }
-        apply_arguments(&mut template.args, &self.build_arg);
-        for ssh in &self.ssh {
-            add_ssh(&mut template, ssh).map_err(CliError::new)?;
+        if self.print {
+            output::line(format!("{:#}", bake::file(&project.builds, self.push)));
+            return Ok(ExitCode::SUCCESS);
         }
-        let change = |request: &mut BuildRequest| {
-            request.args.extend(template.args.clone());
-            request.ssh.extend(template.ssh.clone());
-            request.no_cache |= self.no_cache;
-            for (kind, value) in &attestations {
-                // They were checked above.
-                let _ = request.attestations.set(kind, value);
-            }
-            request.pull |= self.pull;
-        };
         if self.check {
             return check(&project.builds, context).await;
         }
@@ -111,7 +104,7 @@ impl Args {
             self.progress.unwrap_or(context.global.progress)
         };
         let progress = BuildProgress::new(mode, context.progress("Building"));
-        let building = build_services(context, &client, &project.builds, &progress, change);
+        let building = build_services(context, &client, &project.builds, &progress);
         let built: BTreeMap<_, _> = deploy::cancellable(building).await?;
         if !self.quiet {
             for (service, _) in built {
@@ -134,6 +127,16 @@ impl Args {
 }
 
 impl Args {
+    /// The options win over the file.
+    fn apply_to(&self, build: &mut ServiceBuild) {
+        apply_arguments(&mut build.args, &self.build_arg);
+        build.ssh.extend(self.ssh.clone());
+        build.no_cache |= self.no_cache;
+        build.pull |= self.pull;
+        build.provenance = self.provenance.clone().or(build.provenance.take());
+        build.sbom = self.sbom.clone().or(build.sbom.take());
+    }
+
     /// The first argument that is a directory: users of Docker write `build .`.
     fn directory(&self) -> Option<&String> {
         let mut services = self.services.iter();
