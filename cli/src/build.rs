@@ -10,6 +10,7 @@ pub(crate) mod metadata;
 pub(crate) mod progress;
 mod request;
 pub(crate) mod services;
+mod ssh;
 
 use agent::build::{BuildEvent, BuildRequest, ManifestDescriptor};
 
@@ -19,9 +20,10 @@ use crate::output;
 pub(crate) use context::SentContexts;
 use progress::BuildProgress;
 pub(crate) use request::{
-    add_caches, add_secret, add_ssh, apply_arguments, fetch_context, fetched_dockerfile,
-    read_dockerfile, read_ignore, receive_context, service_request,
+    add_caches, add_secret, apply_arguments, fetch_context, fetched_dockerfile, read_dockerfile,
+    read_ignore, receive_context, service_request,
 };
+pub(crate) use ssh::add_ssh;
 
 /// As in buildx, this variable is a build argument without being named.
 const SOURCE_DATE_EPOCH: &str = "SOURCE_DATE_EPOCH";

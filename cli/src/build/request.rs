@@ -10,6 +10,7 @@ use scheduler::compose::{Dockerfile, ServiceBuild};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::model::stack::SecretBytes;
 
+use super::add_ssh;
 use crate::error::CliError;
 
 /// The request for the image of a service. `fetched` has the files of a remote context.
@@ -204,28 +205,5 @@ pub(crate) fn add_secret(request: &mut BuildRequest, text: &str) -> Result<(), S
         }
     };
     request.secrets.insert(id, SecretBytes::new(content));
-    Ok(())
-}
-
-/// `default`, or `ID=SOCKET`
-pub(crate) fn add_ssh(request: &mut BuildRequest, text: &str) -> Result<(), String> {
-    let (id, socket) = text.split_once('=').unwrap_or((text, ""));
-    let socket = match socket {
-        "" => std::env::var_os("SSH_AUTH_SOCK")
-            .map(PathBuf::from)
-            .ok_or_else(|| {
-                format!("invalid empty ssh agent socket for {id}: make sure SSH_AUTH_SOCK is set")
-            })?,
-        socket => PathBuf::from(socket),
-    };
-    use std::os::unix::fs::FileTypeExt as _;
-    let is_socket = fs::metadata(&socket).is_ok_and(|file| file.file_type().is_socket());
-    if !is_socket {
-        let path = socket.display();
-        return Err(format!(
-            "{path} is not the socket of an SSH agent: add the key with `ssh-add`, and name the agent's socket"
-        ));
-    }
-    request.ssh.insert(id.to_owned(), socket);
     Ok(())
 }

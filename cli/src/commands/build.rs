@@ -53,7 +53,7 @@ pub(crate) struct Args {
     /// Suppress the build output
     #[arg(short, long)]
     quiet: bool,
-    /// Set SSH authentications used when building service images, as `default` or ID=SOCKET
+    /// Set SSH authentications used when building service images, as `default`, ID=SOCKET or ID=KEY
     #[arg(long, value_name = "SSH")]
     ssh: Vec<String>,
     /// Also build dependencies (transitively)

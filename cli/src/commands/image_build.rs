@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// Secret to expose to the build (format: "id=mysecret[,src=/local/secret]")
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
-    /// SSH agent socket to expose to the build, as `default` or ID=SOCKET
+    /// SSH agent socket to expose to the build, as `default`, ID=SOCKET or ID=KEY
     #[arg(long, value_name = "SSH")]
     ssh: Vec<String>,
     /// Set the networking mode for the "RUN" instructions during build

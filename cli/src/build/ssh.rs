@@ -1,0 +1,46 @@
+//! `--ssh`: the agent behind `RUN --mount=type=ssh`. For files of keys, OpenSSH's agent runs as long as this command.
+
+use std::io::{self, BufRead as _, BufReader};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use agent::build::BuildRequest;
+
+/// Adds the keys, prints the socket, and ends the agent when the standard input closes.
+const AGENT_SCRIPT: &str = r#"trap '' INT; ssh-add -q -- "$@" </dev/null && echo "$SSH_AUTH_SOCK" && cat; kill "$SSH_AGENT_PID""#;
+
+/// `default`, `ID=SOCKET` or `ID=KEY[,KEY]`
+pub(crate) fn add_ssh(request: &mut BuildRequest, text: &str) -> Result<(), String> {
+    let (id, paths) = text.split_once('=').unwrap_or((text, ""));
+    let is_socket = |path: &PathBuf| {
+        path.metadata()
+            .is_ok_and(|file| file.file_type().is_socket())
+    };
+    let socket = match paths {
+        "" => (std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from))
+            .filter(is_socket)
+            .ok_or_else(|| format!("invalid empty ssh agent socket for {id}: make sure SSH_AUTH_SOCK is set"))?,
+        path if is_socket(&path.into()) => path.into(),
+        keys => start_agent(keys).map_err(|error| format!("{keys} is not the socket of an SSH agent, and ssh-agent cannot serve it as a key: {error}"))?,
+    };
+    request.ssh.insert(id.to_owned(), socket);
+    Ok(())
+}
+
+fn start_agent(keys: &str) -> io::Result<PathBuf> {
+    let (output, writer) = io::pipe()?;
+    let mut script = Command::new("ssh-agent")
+        .args(["sh", "-c", AGENT_SCRIPT, "sh"])
+        .args(keys.split(','))
+        .stdin(Stdio::piped())
+        .stdout(writer)
+        .spawn()?;
+    let Some(socket) = BufReader::new(output).lines().next() else {
+        script.wait()?;
+        return Err(io::Error::other("ssh-add has refused it"));
+    };
+    // The kernel closes the script's input when this process ends, however it ends.
+    std::mem::forget(script);
+    socket.map(PathBuf::from)
+}
