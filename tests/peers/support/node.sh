@@ -34,7 +34,7 @@ answers() {
 
 node_start() {
     WHARFIE_IMAGES=$top/target/images WHARFIE_IMPORT=no "$top/examples/images.sh" busybox || exit 1
-    echo "registry-mirrors: [\"http://$mirror\"]" >"$temp/agent.yaml"
+    echo "registry-mirrors: [\"http://$mirror\"]" >>"$temp/agent.yaml"
     # With an address for `docker swarm init`.
     unshare --net --mount --uts --propagation private sh -c 'ip link set lo up; ip link add uplink type veth peer name beyond
         ip addr add 192.0.2.1/24 dev uplink; ip link set beyond up; ip link set uplink up; echo $$ >"$0/pid"; exec "$@"' "$temp" \
