@@ -180,7 +180,7 @@ impl Buildah {
         // The directory of the caller does not exist in the mount namespace, and buildah asks for it.
         let mut command = self.host.command("env");
         command
-            .args(["--chdir=/", "buildah"])
+            .args(["--chdir=/", "BUILDAH_RUNTIME=runc", "buildah"])
             .arg("--root")
             .arg(self.host.path("root"))
             .arg("--runroot")

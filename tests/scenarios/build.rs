@@ -9,189 +9,16 @@ use crate::registry::{Registry, only_anna};
 use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, binary, eventually};
 
-/// A Dockerfile without its first `FROM`, and what its steps print after `=> `, or the end of the error.
-struct Case(&'static str, &'static str, &'static str);
-
-/// Surprising results are those of BuildKit.
-const CASES: &[Case] = &[
-    Case(
-        "the last of ENV and ARG wins",
-        "ENV A=env\nARG A=arg\nRUN echo \"=> $A\"",
-        "arg",
-    ),
-    Case(
-        "two files become one, and the last stays",
-        "COPY f g /x\nRUN sed 's/^/=> /' /x",
-        "g",
-    ),
-    Case(
-        "a wildcard may match nothing",
-        "COPY *.none /x/\nRUN echo '=> done'",
-        "done",
-    ),
-    Case(
-        "an unknown owner is root",
-        "COPY --chown=nosuch f /f\nRUN stat -c '=> %u:%g' /f",
-        "0:0",
-    ),
-    Case(
-        "an unknown group is that of the user",
-        "COPY --chown=33:nog f /f\nRUN stat -c '=> %u:%g' /f",
-        "33:33",
-    ),
-    Case(
-        "hard links stay",
-        "RUN mkdir /l; echo x > /l/a; ln /l/a /l/b\nFROM busybox:1.35\nCOPY --from=base /l /l\nRUN stat -c '=> %h' /l/a",
-        "2",
-    ),
-    Case(
-        "a number is the group as well",
-        "COPY --chown=1000 f /a\nCOPY --chown=1000: f /b\nRUN stat -c '=> %u:%g' /a /b",
-        "1000:1000 1000:0",
-    ),
-    Case(
-        "new parents get the octal mode",
-        "COPY --chmod=600 f /new/f\nRUN stat -c '=> %a' /new /new/f",
-        "600 600",
-    ),
-    Case(
-        "directories below the destination take the mode of the source",
-        "COPY rootfs/ /\nRUN stat -c '=> %a' /tmp /",
-        "755 755",
-    ),
-    Case(
-        "a copied directory has the usual mode, those in it keep theirs",
-        "COPY d /new\nRUN stat -c '=> %a' /new /new/sub",
-        "755 750",
-    ),
-    Case(
-        "a linked copy brings its own directories",
-        "COPY --link f /tmp/\nRUN stat -c '=> %a' /tmp /tmp/f",
-        "755 644",
-    ),
-    Case(
-        "a copy writes through a link in the image",
-        "RUN echo old > /target; ln -s /target /link\nCOPY f /link\nRUN sed 's/^/=> /' /target; readlink /link | sed 's/^/=> /'",
-        "f /target",
-    ),
-    Case(
-        "a heredoc loses its backslashes, and a quoted one does not",
-        "COPY <<A <<\"B\" /t/\na\\tb $X\nA\na\\tb $X\nB\nRUN sed 's/^/=> /' /t/A /t/B",
-        "atb a\\tb $X",
-    ),
-    Case(
-        "a script has its own interpreter",
-        "RUN <<EOT\n#!/bin/sh\necho \"=> $0\"\nEOT",
-        "/dev/pipes/EOT",
-    ),
-    Case(
-        "an absent secret is an empty variable",
-        "RUN --mount=type=secret,id=no,env=V echo \"=> ${V-unset}.\"",
-        ".",
-    ),
-    Case(
-        "hosts cannot be changed",
-        "RUN echo x >> /etc/hosts || echo '=> kept'",
-        "kept",
-    ),
-    Case(
-        "archives are unpacked with their modes, and the given owner",
-        "ADD --chown=5:6 --chmod=700 a.tar.gz /d/\nRUN stat -c '=> %a:%u:%g' /d/x",
-        "644:5:6",
-    ),
-    Case(
-        "a directory of a wildcard gives its contents",
-        "COPY d/* /t/\nRUN ls /t | sed 's/^/=> /'",
-        "s x",
-    ),
-    Case(
-        "parents are kept from the mark on",
-        "COPY --parents d/./sub/s /y/\nRUN find /y -type f | sed 's/^/=> /'; stat -c '=> %a' /y/sub",
-        "/y/sub/s 750",
-    ),
-    Case(
-        "excluded files stay away",
-        "COPY --exclude=x d /m\nRUN ls /m | sed 's/^/=> /'",
-        "sub",
-    ),
-    Case(
-        "ignored files are not there",
-        "COPY . /c\nRUN ls /c/d /c/ignored 2>&1 | grep ignored | sed 's/^/=> /'",
-        "ls: /c/ignored: No such file or directory",
-    ),
-    Case(
-        "mount points leave nothing",
-        "RUN --mount=type=bind,source=f,target=/m/f --mount=type=tmpfs,target=/n stat -c '=> %a' /n\nRUN ls -d /m /n 2>&1 | grep -c 'No such' | sed 's/^/=> /'",
-        "1777 2",
-    ),
-    Case(
-        "what is written to a bind mount is lost",
-        "RUN --mount=type=bind,source=d,target=/m,rw touch /m/new; ls /m | sed 's/^/=> /'\nRUN --mount=type=bind,source=d,target=/m ls /m | sed 's/^/=> /'",
-        "new sub x sub x",
-    ),
-    Case(
-        "caches stay from step to step",
-        "RUN --mount=type=cache,target=/c touch /c/one\nRUN --mount=type=cache,target=/c ls /c | sed 's/^/=> /'",
-        "one",
-    ),
-    Case(
-        "removed and renamed files are gone",
-        "RUN mkdir /z; touch /z/a /z/b\nRUN rm /z/a; mv /z /zz\nRUN ls /zz /z 2>&1 | grep -v : | sed 's/^/=> /'",
-        "b",
-    ),
-    Case(
-        "steps have a network, unless they want none",
-        "RUN ip -4 -o addr | grep -c eth0 | sed 's/^/=> /'\nRUN --network=none ip -o link | wc -l | sed 's/^/=> /'",
-        "1 1",
-    ),
-    Case(
-        "triggers run in the next stage",
-        "ONBUILD RUN echo '=> trigger'\nFROM base",
-        "trigger",
-    ),
-    Case(
-        "a step is confined",
-        "RUN grep CapEff /proc/self/status | cut -f2 | sed 's/^/=> /'",
-        "00000000a80425fb",
-    ),
-    Case("a missing file", "COPY nope /x", "\"/nope\": not found"),
-    Case(
-        "a program that fails",
-        "RUN exit 3",
-        "did not complete successfully: exit code: 3",
-    ),
-    Case(
-        "a missing program",
-        "RUN [\"nobin\"]",
-        "did not complete successfully: exit code: 1",
-    ),
-    Case(
-        "an unknown user",
-        "USER no\nRUN true",
-        "no matching entries in passwd file",
-    ),
-    Case(
-        "the host's network",
-        "RUN --network=host true",
-        "network.host is not allowed",
-    ),
-    Case(
-        "a word that is none",
-        "RUNN x",
-        "unknown instruction: RUNN (did you mean RUN?)",
-    ),
-];
+/// Each paragraph has a name, a Dockerfile without its first `FROM`, and after `= ` what its steps print after `=> `, or the
+/// end of the error. Surprising results are those of BuildKit; `tests/peers/builders.sh` gives the cases to other builders.
+const CASES: &str = include_str!("build/cases.txt");
 
 /// The files that the cases copy.
 fn context(host: &Host) -> std::path::PathBuf {
     let directory = host.path("context");
-    let script = format!(
-        "mkdir -p {0}/d/sub {0}/rootfs/tmp && cd {0} && echo f > f && echo g > g && echo x > d/x && echo s > d/sub/s \
-         && echo i > ignored && echo ignored > .dockerignore && chmod 644 f d/x && chmod 700 d && chmod 750 d/sub \
-         && chmod 755 rootfs rootfs/tmp && tar -czf a.tar.gz -C d x",
-        directory.display()
-    );
-    host.shell(&script).succeeds();
+    let script = include_str!("build/context.sh");
+    host.run("sh", &["-c", script, "sh", directory.to_str().unwrap()])
+        .succeeds();
     directory
 }
 
@@ -200,7 +27,9 @@ fn dockerfiles_give_what_their_users_expect() {
     let host = Host::new();
     let context = context(&host);
     let mut wrong = String::new();
-    for Case(name, text, expected) in CASES {
+    for case in CASES.trim_end().split("\n\n") {
+        let (name, rest) = case.split_once('\n').unwrap();
+        let (text, expected) = rest.rsplit_once("\n= ").unwrap();
         let file = host.path("Dockerfile");
         fs::write(&file, format!("FROM busybox:1.35 AS base\n{text}\n")).unwrap();
         let ran = host.wharfie(&format!(
@@ -214,7 +43,7 @@ fn dockerfiles_give_what_their_users_expect() {
             .filter_map(|line| Some(line.split_once(" => ")?.1));
         let printed = Vec::from_iter(printed.map(str::trim)).join(" ");
         let is_right = if ran.code == 0 {
-            printed == *expected
+            printed == expected
         } else {
             ran.stderr.trim_end().ends_with(expected)
         };
