@@ -25,7 +25,7 @@ use crate::model::stack::{Stack, StackRecord};
 use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::update_order::StopFirstReason;
 use crate::plan;
-use crate::reconcile::slot;
+use crate::reconcile::{place, slot};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn deploy(
@@ -365,6 +365,11 @@ fn set_service(
         spec.content_digest.clone_from(&old.spec.content_digest);
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
+    let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {
+        staying_tasks(draft.state(), &base, &spec)
+    } else {
+        Vec::new()
+    };
     let mut service = base;
     service.removal = None;
     if returns {
@@ -412,6 +417,10 @@ fn set_service(
     service.stopped_slots.extend(&slots_to_create);
     if service != *old {
         draft.push(Change::SetService(Arc::new(service.clone())));
+    }
+    for task in staying {
+        let version = service.version;
+        draft.set_task(Task { version, ..task });
     }
     create_slots(draft, &service, &slots_to_create);
     Ok(if replace || returns {
@@ -619,8 +628,41 @@ fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>)
     }
 }
 
-/// True if the service's containers must be recreated.
+/// True if the service gets a new version.
 fn must_replace(state: &State, old: &Service, spec: &ServiceSpec, options: &DeployOptions) -> bool {
+    let may_move = options.recreate != Recreate::Never && options.start == Start::Now;
+    must_recreate(state, old, spec, options) || may_move && moves_containers(state, old, spec)
+}
+
+/// True if changed constraints send containers to other nodes. That can fail as a new image can, and needs a way back.
+fn moves_containers(state: &State, old: &Service, spec: &ServiceSpec) -> bool {
+    if old.is_job() || old.spec.placement.constraints == spec.placement.constraints {
+        return false;
+    }
+    let is_updating = old.rollout.previous.is_some() && !old.rollout.is_finished();
+    let tasks = state.service_tasks(&old.id);
+    tasks
+        .filter(|task| task.desired <= DesiredState::Running)
+        .any(|task| is_updating && task.node.is_none() || place::must_move(state, old, spec, task))
+}
+
+/// The tasks whose nodes meet the changed constraints: they belong to the new version as they are.
+fn staying_tasks(state: &State, old: &Service, spec: &ServiceSpec) -> Vec<Task> {
+    let tasks = state.service_tasks(&old.id);
+    tasks
+        .filter(|task| task.version == old.version && task.node.is_some())
+        .filter(|task| !place::must_move(state, old, spec, task))
+        .map(|task| Task::clone(task))
+        .collect()
+}
+
+/// True if all containers of the service must be recreated.
+fn must_recreate(
+    state: &State,
+    old: &Service,
+    spec: &ServiceSpec,
+    options: &DeployOptions,
+) -> bool {
     // The `pre_start` steps are part of their service.
     let name = spec.pre_start_of.as_ref().unwrap_or(&spec.name);
     let named = options.services.is_empty() || options.services.contains(name);

@@ -437,6 +437,15 @@ impl<'a> Displaced<'a> {
     }
 }
 
+/// True if a container has to leave its node under another definition of its service.
+pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -> bool {
+    let Some(node) = task.node.as_ref().and_then(|id| state.nodes.get(id)) else {
+        return false;
+    };
+    Filter::new(state, spec).is_ok_and(|filter| filter.unsuitable(node).is_some())
+        && !nodes::is_bound(state, service, task)
+}
+
 /// The nodes of a global service.
 pub(super) struct GlobalPlacement {
     filter: Result<Filter, Unschedulable>,

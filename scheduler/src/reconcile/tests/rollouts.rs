@@ -721,3 +721,31 @@ fn a_node_is_drained_beside_canaries() {
     fleet.run(60);
     assert_eq!(shown(&fleet), "1:v2 2:v1 3:v1 4:v1 | canary");
 }
+
+#[test]
+fn a_constraint_that_no_node_meets_is_rolled_back() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("web v1 x2 or-else rollback on node.hostname==n1");
+    fleet.run(60);
+    fleet.watch();
+    fleet.up("web v1 x2 or-else rollback on node.hostname==none");
+    fleet.run(60);
+    assert_eq!(shown(&fleet), "1:v1 2:v1 | updating");
+    fleet.run(600);
+    assert_eq!(fleet.rollout("web").phase, RolloutPhase::RolledBack);
+    assert_eq!(fleet.fewest["web"], 2);
+}
+
+#[test]
+fn a_changed_constraint_moves_only_the_containers_that_break_it() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("web v1 x2");
+    fleet.run(60);
+    let before = fleet.state.tasks_created;
+    for node in ["none", "n1"] {
+        fleet.up(&format!("web v1 x2 on node.hostname!={node}"));
+        fleet.run(60);
+    }
+    assert_eq!(shown(&fleet), "1:v1 2:v1 | completed");
+    assert_eq!(fleet.state.tasks_created, before + 1);
+}
