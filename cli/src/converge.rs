@@ -22,7 +22,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// may be about to free the port or the memory that it needs.
 const UNPLACED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same while a node is down, which may return soon.
+/// The same while a node is down or does not answer: it may return soon, or others take its containers.
 const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The status of a stack compared with a goal.
@@ -121,7 +121,8 @@ pub(crate) async fn converge(
 }
 
 fn unplaced_timeout(stack: &StackStatus) -> Duration {
-    if stack.has_down_nodes {
+    let mut containers = stack.services.iter().flat_map(wanted_containers);
+    if stack.has_down_nodes || containers.any(|container| container.waits_for_node.is_some()) {
         DOWN_NODE_TIMEOUT
     } else {
         UNPLACED_TIMEOUT

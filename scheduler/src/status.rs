@@ -39,7 +39,8 @@ pub struct StackStatus {
     pub removing_networks: Vec<String>,
     /// The last errors of operations that these nodes keep retrying.
     pub operation_errors: Vec<String>,
-    /// A node is down. Containers that no other node can run may start when it returns.
+    /// A node is down or, in a stream, late with its heartbeats. Containers that no other node can run may start
+    /// when it returns.
     pub has_down_nodes: bool,
 }
 

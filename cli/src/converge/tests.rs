@@ -142,3 +142,11 @@ fn a_container_is_unplaced_only_if_no_other_one_could_make_room() {
     check("db:preparing/progressing", &[]);
     check("web:pending/waiting db:running!", &[]);
 }
+
+#[test]
+fn up_waits_for_a_node_that_restarts() {
+    let mut stack = parse_stack("web:running/progressing");
+    let waits = "for node b, which does not answer".to_owned();
+    stack.services[0].containers[0].waits_for_node = Some(waits);
+    assert_eq!(unplaced_timeout(&stack), DOWN_NODE_TIMEOUT);
+}

@@ -60,6 +60,7 @@ async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender
         remote_activity.add_to(&state, &mut status);
         let suspects = raft_status.borrow_and_update().suspects.clone();
         remote_activity.add_unresponsive_nodes(&state, &suspects, &mut status);
+        status.has_down_nodes |= !suspects.is_empty();
         drop(state);
         let now = Instant::now();
         if must_send(sent.as_ref(), &status, now) {
@@ -97,6 +98,7 @@ fn must_send(sent: Option<&(StackStatus, Instant)>, status: &StackStatus, now: I
     };
     let is_same = last.removing_networks == status.removing_networks
         && last.operation_errors == status.operation_errors
+        && last.has_down_nodes == status.has_down_nodes
         && last.services == status.services
         && last.networks == status.networks
         && last.volumes == status.volumes
