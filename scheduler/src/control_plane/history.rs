@@ -172,6 +172,14 @@ pub(super) fn roll_back(
         }
     };
     let Some(target) = found.map(|found| (**found).clone()) else {
+        // The second deployment has overtaken the first one, whose containers may serve all the same.
+        let updating: Vec<String> = (state.stack_services(stack))
+            .filter(|row| row.rollout.is_unfinished_update() && row.rollout.previous.is_some())
+            .map(|row| row.spec.name.clone())
+            .collect();
+        if to.is_none() && !updating.is_empty() {
+            return services::roll_back(draft, stack, &updating, by.to_owned());
+        }
         return Err(CommandError::UnknownDeployment {
             stack: stack.to_owned(),
             number: to,

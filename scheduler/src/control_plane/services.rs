@@ -690,15 +690,9 @@ pub(super) fn abort_rollout(
     names: &[String],
     by: String,
 ) -> Result<Reply, CommandError> {
-    let is_unfinished = |service: &Arc<Service>| {
-        matches!(
-            service.rollout.phase,
-            RolloutPhase::Updating | RolloutPhase::Canary | RolloutPhase::Paused
-        )
-    };
     let unfinished: Vec<String> = find(draft.state(), stack, names)?
         .into_iter()
-        .filter(is_unfinished)
+        .filter(|service| service.rollout.is_unfinished_update())
         .map(|service| service.spec.name.clone())
         .collect();
     if unfinished.is_empty() {

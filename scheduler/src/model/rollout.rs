@@ -33,8 +33,8 @@ pub struct Rollout {
     #[serde(default)]
     pub tasks_before: u64,
     pub ended_at: Option<Timestamp>,
-    /// The version that a rollback returns to: the last completed one before the current. Its spec is
-    /// among the service's versions.
+    /// The version that a rollback returns to: the last completed one before the current, or else an older one that
+    /// has served. Its spec is among the service's versions.
     pub previous: Option<u64>,
     /// The services with `restart: true` that restart when the first container is replaced. An update that replaces none
     /// leaves them alone.
@@ -114,6 +114,14 @@ impl Rollout {
         matches!(
             self.phase,
             RolloutPhase::Completed | RolloutPhase::RolledBack
+        )
+    }
+
+    /// True for an update that goes on or is paused; false for a rollback.
+    pub fn is_unfinished_update(&self) -> bool {
+        matches!(
+            self.phase,
+            RolloutPhase::Updating | RolloutPhase::Canary | RolloutPhase::Paused
         )
     }
 

@@ -125,6 +125,7 @@ fn is_updating(state: &State, service: &Service) -> bool {
 }
 
 fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
+    remember_serving_version(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
     let is_paused = service.rollout.has_ended() || matches!(outcome, RolloutOutcome::Failed { .. });
@@ -141,6 +142,21 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         advance(draft, service, slot, mode, &mut free);
     }
     start_slots(draft, service, &slots, mode)
+}
+
+/// Gives an update a way back if it began before any version had completed: an older version that serves by now.
+fn remember_serving_version(draft: &mut Draft<'_>, service: &Service) {
+    if service.rollout.previous.is_some() || !service.rollout.is_unfinished_update() {
+        return;
+    }
+    let serving = (draft.state().service_tasks(&service.id))
+        .filter(|task| task.version < service.version && task.desired == DesiredState::Running)
+        .filter(|task| slot::is_serving(task));
+    if let Some(version) = serving.map(|task| task.version).min() {
+        let mut changed = service.clone();
+        changed.rollout.previous = Some(version);
+        draft.push(Change::SetService(Arc::new(changed)));
+    }
 }
 
 /// The number of slots that may be left without a serving container. [`start_slots`] never starts more

@@ -1,6 +1,6 @@
 //! The history of deployments, and the way back.
 
-use super::world::World;
+use super::world::{Fate, World};
 use crate::control_plane::command::{Command, DeployOptions};
 use crate::control_plane::history::{deployments, outcome};
 use crate::control_plane::{CommandError, Reply};
@@ -188,4 +188,18 @@ fn a_rollback_needs_no_canaries() {
             .all(|version| version == service.version)
     );
     assert_eq!(images(&world), "web=v1");
+}
+
+#[test]
+fn returns_to_the_serving_version_although_it_was_overtaken() {
+    for services in [&["web"][..], &[]] {
+        let mut world = World::new();
+        world.fate("v2", Fate::Exit(7));
+        world.up("web v1 x3").unwrap();
+        world.up("web v2 x3").unwrap();
+        world.finish_update();
+        back(&mut world, services, None).unwrap();
+        assert_eq!(images(&world), "web=v1");
+        assert_eq!(world.tasks(), "web.1 running, web.2 running, web.3 running");
+    }
 }
