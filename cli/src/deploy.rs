@@ -298,7 +298,8 @@ async fn failure(client: &Client, services: &[String], status: &StackStatus) -> 
             print_log_tail(client, container).await;
         }
     }
-    CliError::new(failure_report::message(&causes, status)).hint(failure_report::hint(&causes))
+    CliError::new(failure_report::message(&causes, status))
+        .hint(failure_report::hint(&causes, status))
 }
 
 async fn print_log_tail(client: &Client, container: &ContainerStatus) {

@@ -65,6 +65,9 @@ pub struct ServiceStatus {
     /// The update in progress, or the result of the last one if there is something to report.
     #[serde(default)]
     pub rollout: Option<RolloutStatus>,
+    /// Its last update is unfinished or has failed, and it has a version to return to.
+    #[serde(default)]
+    pub can_roll_back: bool,
     /// The runs of a service with a schedule.
     #[serde(default)]
     pub job: Option<Box<JobState>>,

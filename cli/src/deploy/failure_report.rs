@@ -74,6 +74,11 @@ pub(super) fn message(causes: &[&ServiceStatus], status: &StackStatus) -> String
 
 fn cause(service: &ServiceStatus) -> String {
     let Some(container) = failed_containers(service).next() else {
+        if service.phase == ServicePhase::Progressing
+            && let Some(reason) = service.containers.iter().find_map(missing_node)
+        {
+            return reason;
+        }
         return match service.reason.as_str() {
             "" => "it is not running".to_owned(),
             reason => reason.to_owned(),
@@ -98,6 +103,15 @@ fn cause(service: &ServiceStatus) -> String {
     }
 }
 
+/// The reason why a container has no node, or waits for its node.
+fn missing_node(container: &ContainerStatus) -> Option<String> {
+    if let Some(node) = &container.waits_for_node {
+        return Some(format!("waiting {node}"));
+    }
+    let is_unplaced = container.state == TaskState::Pending && container.node.is_none();
+    is_unplaced.then(|| container.reason.clone())
+}
+
 /// `; api and web were waiting for it`
 fn waiting_services(service: &ServiceStatus, status: &StackStatus) -> String {
     let names: Vec<&str> = status
@@ -116,20 +130,41 @@ fn waiting_services(service: &ServiceStatus, status: &StackStatus) -> String {
     }
 }
 
-/// The command that tells more about the first cause, or mends it.
-pub(super) fn hint(causes: &[&ServiceStatus]) -> String {
+/// The way back if there is one, and the command that tells more.
+pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
+    // The updates that wait for a cause go back with it: they would go on without it otherwise.
+    let is_affected = |service: &&ServiceStatus| {
+        matches!(service.phase, ServicePhase::Failed | ServicePhase::Waiting)
+            || causes.iter().any(|cause| cause.name == service.name)
+    };
+    let names: Vec<&str> = (status.services.iter().filter(is_affected))
+        .filter(|service| service.can_roll_back)
+        .map(|service| service.name.as_str())
+        .collect();
+    let way_back = match names.as_slice() {
+        [] => return details_hint(causes),
+        [name] => format!("`wharfie rollback {name}` reverts it to its previous version."),
+        names => format!(
+            "`wharfie rollback {}` reverts them to their previous versions.",
+            names.join(" ")
+        ),
+    };
+    if causes.iter().all(|cause| failed_rollout(cause).is_some()) {
+        return way_back;
+    }
+    format!("{} {way_back}", details_hint(causes))
+}
+
+/// The command that tells more about the first cause.
+fn details_hint(causes: &[&ServiceStatus]) -> String {
     let Some(service) = causes.first() else {
         return "`wharfie why` explains the state of each service.".to_owned();
     };
     let name = &service.name;
-    let phase = service.rollout.as_ref().map(|rollout| rollout.phase);
     let has_run = |container: &ContainerStatus| {
         container.start_error.is_none() && container.state != TaskState::Rejected
     };
-    match phase.filter(|_| failed_rollout(service).is_some()) {
-        Some(RolloutPhase::Paused) => {
-            format!("`wharfie rollback {name}` reverts it to its previous version.")
-        }
+    match failed_rollout(service) {
         Some(_) => format!("`wharfie why {name}` explains how it failed."),
         None if failed_containers(service).next().is_some_and(has_run) => {
             format!("`wharfie logs {name}` shows its full log.")

@@ -17,7 +17,7 @@ fn check_report(failed: &[&str], status: &StackStatus, expected: &str) {
     let failed: Vec<String> = failed.iter().map(|&name| name.to_owned()).collect();
     let causes = failure_report::root_causes(&failed, status);
     let message = failure_report::message(&causes, status);
-    let hint = failure_report::hint(&causes);
+    let hint = failure_report::hint(&causes, status);
     assert_eq!(format!("{message}\n{hint}"), expected);
 }
 
@@ -128,4 +128,19 @@ fn a_new_warning_is_printed_once_for_all_services_that_have_it() {
         BTreeMap::from(expected)
     );
     assert!(new_warnings(&now, &now).is_empty(), "no container is new");
+}
+
+#[test]
+fn a_failed_migration_names_the_way_back_for_all_that_waited() {
+    let mut status = parse_stack("db:failed/failed web:pending/failed");
+    for service in &mut status.services {
+        service.can_roll_back = true;
+    }
+    check_report(
+        &["web"],
+        &status,
+        "service db failed: container shop-db-1 exited with code 3; web was waiting for it\n\
+         `wharfie logs db` shows its full log. \
+         `wharfie rollback db web` reverts them to their previous versions.",
+    );
 }

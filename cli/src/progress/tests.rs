@@ -55,6 +55,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         attach: true,
         containers: vec![self::container(name, container)],
         pending_restarts: 0,
+        can_roll_back: false,
         rollout: None,
         job: None,
     }

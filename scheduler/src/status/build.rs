@@ -148,6 +148,7 @@ fn service_status(state: &State, service: &Service) -> ServiceStatus {
         pending_restarts: rolling_restart::pending(state, service)
             .map_or(0, |restart| restart.containers),
         rollout: super::rollout::of(state, service),
+        can_roll_back: super::rollout::can_roll_back(state, service),
         ..empty_status(service)
     }
 }
@@ -170,6 +171,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         attach: spec.attach,
         containers: Vec::new(),
         pending_restarts: 0,
+        can_roll_back: false,
         rollout: None,
         job: service.job.clone().filter(|_| service.is_scheduled()),
     }

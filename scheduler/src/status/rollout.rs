@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::control_plane::history;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::Service;
+use crate::model::task::TaskState;
 use crate::model::time::Timestamp;
 use crate::reconcile::rollout::progress;
 use crate::state::State;
@@ -94,6 +96,20 @@ pub(super) fn holds_nothing_back(state: &State, service: &Service) -> bool {
         && service.has_automatic_update()
         && !service.rollout.has_replaced
         && tasks.all(|task| task.version == service.version)
+}
+
+/// See [`ServiceStatus::can_roll_back`](super::ServiceStatus::can_roll_back).
+pub(super) fn can_roll_back(state: &State, service: &Service) -> bool {
+    let (Some(stack), Some(_)) = (&service.stack, service.rollout.previous) else {
+        return false;
+    };
+    // The update of a migration may complete before its program fails.
+    let mut tasks = state.slots(&service.id).values();
+    let has_failed_since = service.rollout.phase == RolloutPhase::Completed
+        && tasks.any(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected))
+        && (history::deployments(state, stack).last())
+            .is_some_and(|last| last.changed.contains(&service.spec.name));
+    service.rollout.is_unfinished_update() || has_failed_since
 }
 
 /// Rounds up, so that a pending step is never shown as due.
