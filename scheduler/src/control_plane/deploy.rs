@@ -168,10 +168,17 @@ fn schedule_dependents(
         let dependents = services::dependents(draft.state(), stack, name, &done);
         done.extend(dependents.iter().cloned());
         let service = draft.state().service_named(stack, name).cloned();
-        if let Some(service) = service.filter(|_| !dependents.is_empty()) {
-            let mut service = (*service).clone();
-            service.rollout.dependents = dependents;
-            draft.push(Change::SetService(Arc::new(service)));
+        if let Some(service) = &service {
+            // Dependents with a new version start anew anyway.
+            services::update(draft, service, |service| {
+                service
+                    .rollout
+                    .due_dependents
+                    .retain(|name| !changed.contains(name));
+                if !dependents.is_empty() {
+                    service.rollout.dependents = dependents;
+                }
+            });
         }
     }
 }

@@ -9,6 +9,7 @@
 //! The number of updated containers is not stored: it is derived from the tasks, so that a new leader
 //! continues where the last one stopped. The serialized names of the phases are Swarm's.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,10 +37,12 @@ pub struct Rollout {
     /// The version that a rollback returns to: the last completed one before the current, or else an older one that
     /// has served. Its spec is among the service's versions.
     pub previous: Option<u64>,
-    /// The services with `restart: true` that restart when the first container is replaced. An update that replaces none
-    /// leaves them alone.
+    /// The services with `restart: true` on this one. An update that replaces no container leaves them alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<String>,
+    /// The dependents after the first container was replaced. They restart when this rollout, or a later one, has finished.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub due_dependents: BTreeSet<String>,
     /// Containers that served were stopped for the new version: its failure is an outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_replaced: bool,
@@ -123,6 +126,11 @@ impl Rollout {
             self.phase,
             RolloutPhase::Updating | RolloutPhase::Canary | RolloutPhase::Paused
         )
+    }
+
+    /// True if clients or other services notice the update, so that commands wait for its end.
+    pub fn affects_others(&self) -> bool {
+        self.has_replaced || !self.due_dependents.is_empty()
     }
 
     /// True if every container was updated. A partial success has a reason: it keeps old containers.

@@ -14,7 +14,7 @@ mod progress;
 mod slots;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use self::order::of_service as update_order;
@@ -25,6 +25,7 @@ use self::slots::{RolloutMode, Slot, SlotState};
 use super::gate::{self, Gate};
 use super::place::{self, Displaced, IneligibleReason};
 use super::slot::{self, RerunCause};
+use crate::dependency;
 use crate::model::id::ContainerId;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, UpdateOrder};
@@ -96,7 +97,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                         if let Some(changed) =
                             outcome::write(&service, outcome, draft.phase_start())
                         {
-                            draft.push(Change::SetService(Arc::new(changed)));
+                            store(draft, changed);
                         }
                         None
                     }
@@ -269,7 +270,7 @@ fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
 
 fn stop(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
     if old.iter().any(|task| task.version != service.version) {
-        restart_dependents(draft, service);
+        mark_dependents(draft, service);
         record_replacement(draft, service, old);
     }
     for task in old {
@@ -292,16 +293,42 @@ fn record_replacement(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>
     }
 }
 
-/// Restarts the services that depend on the replaced one with `restart: true`. They wait for its new containers.
-fn restart_dependents(draft: &mut Draft<'_>, service: &Service) {
+/// Marks the services with `restart: true` on the replaced one for a restart. Those that use the namespaces or volumes of its
+/// containers restart at once: they lose them now.
+fn mark_dependents(draft: &mut Draft<'_>, service: &Service) {
     let known = draft.state().services.get(&service.id).cloned();
     let Some(known) = known.filter(|known| !known.rollout.dependents.is_empty()) else {
         return;
     };
+    let stack = known.stack.as_deref().unwrap_or_default();
+    let shares = |name: &String| {
+        draft
+            .state()
+            .service_named(stack, name)
+            .is_some_and(|dependent| {
+                let mut owners = dependency::shared_with(&dependent.spec).into_iter();
+                owners.any(|(_, owner)| owner == known.spec.name)
+            })
+    };
     let mut changed = (*known).clone();
     let names = std::mem::take(&mut changed.rollout.dependents);
-    draft.push(Change::SetService(Arc::new(changed)));
-    let stack = known.stack.as_deref().unwrap_or_default();
+    let (now, later) = names.into_iter().partition(shares);
+    restart_dependents(draft, service, now);
+    changed.rollout.due_dependents.extend(later);
+    store(draft, changed);
+}
+
+/// Stores a service. Its dependents restart if its rollout has finished: the new containers are good then.
+fn store(draft: &mut Draft<'_>, mut service: Service) {
+    if service.rollout.is_finished() {
+        let names = std::mem::take(&mut service.rollout.due_dependents);
+        restart_dependents(draft, &service, names);
+    }
+    draft.push(Change::SetService(Arc::new(service)));
+}
+
+fn restart_dependents(draft: &mut Draft<'_>, service: &Service, names: BTreeSet<String>) {
+    let stack = service.stack.as_deref().unwrap_or_default();
     for name in names {
         let Some(dependent) = draft.state().service_named(stack, &name).cloned() else {
             continue;
@@ -313,7 +340,7 @@ fn restart_dependents(draft: &mut Draft<'_>, service: &Service) {
         for task in slots.filter(runs).cloned().collect::<Vec<_>>() {
             draft.retire(&task, DesiredState::Shutdown, None);
             let cause = RerunCause::User(WaitsFor::Dependencies);
-            let reason = format!("restarting, because {} is replaced", known.spec.name);
+            let reason = format!("restarting, because {} is replaced", service.spec.name);
             slot::rerun(draft, &task, DesiredState::Running, cause, reason);
         }
     }

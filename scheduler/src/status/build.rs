@@ -411,7 +411,7 @@ fn of_rollout(state: &State, service: &Service) -> PhaseAndReason {
     }
     let watched = match service.rollout.phase {
         RolloutPhase::Updating => {
-            let is_watched = !service.has_automatic_update() || service.rollout.has_replaced;
+            let is_watched = !service.has_automatic_update() || service.rollout.affects_others();
             is_watched && !slot::active(state, service).is_empty()
         }
         RolloutPhase::RollingBack => !slot::active(state, service).is_empty(),

@@ -40,7 +40,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     }
     let is_hidden = match rollout.phase {
         RolloutPhase::Deploying => true,
-        RolloutPhase::Updating => service.has_automatic_update() && !rollout.has_replaced,
+        RolloutPhase::Updating => service.has_automatic_update() && !rollout.affects_others(),
         RolloutPhase::Completed => rollout.reason.is_empty(),
         RolloutPhase::Canary
         | RolloutPhase::Paused

@@ -1156,3 +1156,20 @@ fn up_takes_over_a_project_of_docker_compose() {
     let anonymous = MountSource::Anonymous { no_copy: false };
     assert!(mounts.iter().any(|mount| mount.source == anonymous));
 }
+
+#[test]
+fn dependents_restart_only_when_the_new_dependency_is_good() {
+    let mut world = World::new();
+    world.fate("v2", Fate::Exit(1));
+    for (version, restarts) in [("v1", 0), ("v2", 0), ("v3", 1)] {
+        let text = format!("web v1 needs db:started+restart\ndb {version} volume data");
+        world.up(&text).unwrap();
+        world.finish_update();
+        let trace = world.take_trace();
+        assert_eq!(
+            trace.matches("stop shop-web-1").count(),
+            restarts,
+            "{trace}"
+        );
+    }
+}
