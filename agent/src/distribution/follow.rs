@@ -3,7 +3,7 @@
 //!     leader: is it due? ─► registry: digest of the name ─► another one: deploy the service with it, as last deployed
 //!
 //! The update is an ordinary one, with its policy and an entry in the history. A registry that does not answer is asked
-//! again after the interval.
+//! again after the interval. An image that was rolled back is not deployed again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,6 +104,7 @@ async fn follow(
         .pin
         .as_ref()
         .is_some_and(|known| known.is_same(&pin))
+        || history::has_rejected(state, stack, &service.spec.name, &pin)
     {
         return Ok(());
     }

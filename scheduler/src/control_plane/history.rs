@@ -10,6 +10,7 @@ use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
 use crate::model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
+use crate::model::image::ImagePin;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::ServiceMode;
 use crate::model::stack::Stack;
@@ -57,6 +58,22 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
         }
     }
     outcome
+}
+
+/// True if a service, which has another image now, has left this one because of a failure or by a rollback.
+pub fn has_rejected(state: &State, stack: &str, service: &str, image: &ImagePin) -> bool {
+    let known: Vec<&Arc<Deployment>> = deployments(state, stack).collect();
+    // An automatic rollback adds no record.
+    let mut was_rolled_back = true;
+    for deployment in known.into_iter().rev() {
+        let spec = deployment.definition.services.get(service);
+        let pin = spec.and_then(|spec| spec.container.pin.as_ref());
+        if pin.is_some_and(|pin| pin.is_same(image)) {
+            return was_rolled_back || outcome(state, deployment) != DeploymentOutcome::Completed;
+        }
+        was_rolled_back = deployment.cause != DeploymentCause::Up;
+    }
+    false
 }
 
 /// Adds a record if the definition of the stack has changed, or containers are replaced. `before` is the state before the

@@ -49,13 +49,24 @@ impl Resolver<'_> {
             start_timeout: self.policy_duration(settings, "start_timeout"),
             progress_deadline: self.policy_duration(settings, "progress_deadline"),
             drain_timeout: self.policy_duration(settings, "drain_timeout"),
-            // Zero is off.
-            follow: self
-                .policy_duration(settings, "follow")
-                .filter(|interval| !interval.is_zero()),
+            follow: self.follow(settings),
             canary: self.canary(service, settings),
             backup: self.backup(settings),
         }
+    }
+
+    /// `follow: 10m`; zero is off.
+    fn follow(&mut self, settings: &Node) -> Option<Duration> {
+        let interval = self.policy_duration(settings, "follow");
+        let interval = interval.filter(|interval| !interval.is_zero())?;
+        if interval < Duration::from_secs(1) {
+            let title = "`follow` must be at least `1s`";
+            let help = "registries limit the rate of requests: write for example `10m`";
+            self.problems
+                .error(settings.get("follow")?.span, title)
+                .set_help(help);
+        }
+        Some(interval)
     }
 
     /// `backup: {before: …, after: …}`, each a line for the shell or a list of words.

@@ -414,3 +414,11 @@ fn mistakes_in_schedules_are_underlined() {
         "compose.yaml:1:48 `timezone` has no meaning without `schedule`\n",
     );
 }
+
+#[test]
+fn follow_does_not_flood_a_registry() {
+    check(
+        "services: {a: {image: b, x-wharfie: {follow: 1ms}}}",
+        "compose.yaml:1:46 `follow` must be at least `1s`\n",
+    );
+}

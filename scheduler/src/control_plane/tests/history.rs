@@ -2,9 +2,10 @@
 
 use super::world::{Fate, World};
 use crate::control_plane::command::{Command, DeployOptions};
-use crate::control_plane::history::{deployments, outcome};
+use crate::control_plane::history::{deployments, has_rejected, outcome};
 use crate::control_plane::{CommandError, Reply};
 use crate::model::deployment::{DeploymentCause, DeploymentOutcome};
+use crate::model::image::ImagePin;
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
     let command = Command::RollBack {
@@ -202,4 +203,24 @@ fn returns_to_the_serving_version_although_it_was_overtaken() {
         assert_eq!(images(&world), "web=v1");
         assert_eq!(world.tasks(), "web.1 running, web.2 running, web.3 running");
     }
+}
+
+#[test]
+fn an_image_that_was_rolled_back_is_not_followed_again() {
+    let pin = |id: &str| ImagePin {
+        id: id.into(),
+        digest: None,
+    };
+    let mut world = World::new();
+    for id in ["a", "b", "c"] {
+        let options = DeployOptions {
+            pins: [("web".into(), pin(id))].into(),
+            ..DeployOptions::default()
+        };
+        world.up_with("web v1", options).unwrap();
+        world.finish_update();
+    }
+    back(&mut world, &[], None).unwrap();
+    let is_rejected = |id| has_rejected(world.plane.state(), "shop", "web", &pin(id));
+    assert_eq!(["a", "c", "d"].map(is_rejected), [false, true, false]);
 }
