@@ -17,12 +17,12 @@ use self::difference::{Difference, differences};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node};
 use crate::model::id::{ContainerId, NodeId};
-use crate::model::node::{NodeDescription, NodeStatus};
+use crate::model::node::{Node, NodeDescription, NodeStatus};
 use crate::model::service::{Service, UpdateOrder};
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
 use crate::model::time::Timestamp;
-use crate::reconcile::rollout;
+use crate::reconcile::{own_volumes, rollout, slot};
 use crate::sha256::Sha256;
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
@@ -68,6 +68,9 @@ pub struct ServicePlan {
     /// Containers that are new or have no node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<Placement>,
+    /// Data that the service will not have any more, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,7 +303,36 @@ pub fn without_node(
     row.status = NodeStatus::Down;
     draft.push(Change::SetNode(Arc::new(row)));
     outlook::settle(&mut draft);
-    Ok(compare(state, draft.state(), stack))
+    let mut plan = compare(state, draft.state(), stack);
+    for service in &mut plan.services {
+        subtract_stranded(draft.state(), stack, lost, service);
+    }
+    Ok(plan)
+}
+
+/// Takes out the containers that no other node takes over: the state keeps them for the return of theirs.
+fn subtract_stranded(after: &State, stack: &str, lost: &Node, plan: &mut ServicePlan) {
+    let Some(service) = after.service_named(stack, &plan.name) else {
+        return;
+    };
+    let mut containers = running(after, service);
+    let is_stranded = |task: &Task| task.node.as_ref() == Some(&lost.id);
+    for task in containers.values().filter(|task| is_stranded(task)) {
+        let spec = own_volumes::with_names(after, &service.spec, task);
+        plan.warnings
+            .extend(slot::volumes(&spec.container).map(|volume| {
+                format!(
+                    "the data of {} in volume `{volume}` is only on {}",
+                    task.name,
+                    lost.name()
+                )
+            }));
+        if plan.action == Action::Keep {
+            plan.action = Action::Update;
+        }
+    }
+    containers.retain(|_, task| !is_stranded(task));
+    plan.containers_after = slots(&containers).len();
 }
 
 /// The digest of the definitions that a deployment to this stack starts from.
@@ -353,6 +385,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         schedule: schedule(service),
         containers_replaced: 0,
         differences: Vec::new(),
+        warnings: Vec::new(),
         replacement: None,
         restart: None,
         placements: containers
@@ -415,7 +448,19 @@ fn compare_service(
         replacement: None,
         restart: None,
         placements: changed,
+        warnings: new.map_or_else(Vec::new, |new| left_volumes(old, new)),
     }
+}
+
+/// Warns about the named volumes that only the old definition mounts.
+fn left_volumes(old: &Service, new: &Service) -> Vec<String> {
+    let before: BTreeSet<&str> = slot::volumes(&old.spec.container).collect();
+    let after = slot::volumes(&new.spec.container).collect();
+    let left = before.difference(&after);
+    left.map(|name| {
+        format!("the data in volume `{name}` is left behind: the new containers do not mount it")
+    })
+    .collect()
 }
 
 fn schedule(service: &Service) -> Option<String> {

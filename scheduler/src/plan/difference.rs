@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::model::container::{Mount, MountSource, NetworkMode, PublishedPort};
+use crate::model::container::{BindCopy, Mount, MountSource, NetworkMode, PublishedPort};
 use crate::model::http_route::HttpRoute;
 use crate::model::service::{ServiceMode, ServiceSpec};
 
@@ -55,6 +55,14 @@ fn attributes(spec: &ServiceSpec) -> BTreeMap<String, BTreeSet<String>> {
     let mut values = object(&*container);
     values.remove("pin");
     values.remove("requested");
+    values.remove("bind_copies");
+    for (path, copy) in &container.bind_copies {
+        let content = match copy {
+            BindCopy::Content { digest, .. } => digest.as_str(),
+            BindCopy::TooLarge => "too large for other nodes",
+        };
+        values.insert(format!("content of {path}"), content.into());
+    }
     let mounts = container.mounts.iter().map(mount).collect();
     let ports = container
         .ports

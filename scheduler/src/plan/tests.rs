@@ -270,3 +270,18 @@ fn foretells_a_restart_and_a_rollback() {
     assert_eq!(web.action, Action::Replace);
     assert_eq!(web.differences[0].after.as_deref(), Some("v1"));
 }
+
+#[test]
+fn warns_about_data_that_a_service_will_not_have() {
+    for db in ["db v1", "db v1 global"] {
+        let mut world = World::new();
+        world.up(&format!("{db} volume data")).unwrap();
+        world.settle();
+        let next = plan(&world, &format!("{db} volume other"));
+        assert!(next.services[0].warnings[0].contains("`shop_data` is left behind"));
+        let state = world.plane.state();
+        let lost = without_node(state, "shop", "n1", state.at).unwrap();
+        assert_eq!(shown(&lost), "db: Update 1 → 0");
+        assert!(lost.services[0].warnings[0].contains("`shop_data` is only on"));
+    }
+}

@@ -19,6 +19,9 @@ pub(super) fn render(plan: &Plan) -> String {
         for difference in &service.differences {
             let _ = writeln!(text, "      {}", changed(difference));
         }
+        for warning in &service.warnings {
+            let _ = writeln!(text, "      warning: {warning}");
+        }
         for placement in service
             .placements
             .iter()
