@@ -124,6 +124,14 @@ pub(super) fn record(
             ..(**last).clone()
         })));
     }
+    let adjusted = (before.stack_services(name))
+        .filter(|old| old.removal.is_none() && !entry.changed.contains(&old.spec.name))
+        .filter(|old| {
+            let new = draft.state().service(&old.id);
+            new.is_none_or(|new| new.removal.is_some() || new.spec != old.spec)
+        })
+        .map(|old| old.spec.name.clone())
+        .collect();
     for oldest in known.iter().take((known.len() + 1).saturating_sub(KEPT)) {
         draft.push(Change::RemoveDeployment(Deployment::key(
             name,
@@ -138,6 +146,7 @@ pub(super) fn record(
         cause: entry.cause,
         unfinished: unfinished(before, name, &entry.changed),
         changed: entry.changed,
+        adjusted,
         definition,
         outcome: None,
     })));

@@ -17,6 +17,9 @@ pub struct Deployment {
     pub cause: DeploymentCause,
     /// Services whose containers were created or replaced.
     pub changed: Vec<String>,
+    /// Services that were removed, or changed without a new version: scale, host names, policies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adjusted: Vec<String>,
     /// Services whose update began earlier and goes on: its result counts for this deployment, too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished: Vec<String>,

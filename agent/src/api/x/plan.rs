@@ -118,7 +118,7 @@ pub(super) fn deployments(context: &Context, name: &str) -> ApiResult {
         at: row.at,
         by: row.by.clone(),
         cause: row.cause,
-        changed: row.changed.clone(),
+        changed: [row.changed.as_slice(), &row.adjusted].concat(),
         outcome: history::outcome(&state, row),
     };
     let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();

@@ -224,3 +224,12 @@ fn an_image_that_was_rolled_back_is_not_followed_again() {
     let is_rejected = |id| has_rejected(world.plane.state(), "shop", "web", &pin(id));
     assert_eq!(["a", "c", "d"].map(is_rejected), [false, true, false]);
 }
+
+#[test]
+fn names_a_service_that_was_only_scaled() {
+    let mut world = World::new();
+    world.up("web v1\ndb v1").unwrap();
+    world.up("web v1 x2\ndb v1").unwrap();
+    let last = deployments(world.plane.state(), "shop").last().unwrap();
+    assert_eq!(last.adjusted, ["web"]);
+}
