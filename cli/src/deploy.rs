@@ -284,8 +284,10 @@ fn print_canary_hint(service: &ServiceStatus) {
         rollout.filter(|rollout| rollout.phase == RolloutPhase::Canary && rollout.total > 0)
     {
         let (name, updated, total) = (&service.name, rollout.updated, rollout.total);
+        let timer = (rollout.promoted_in.as_ref())
+            .map_or_else(String::new, |left| format!("; the others follow in {left}"));
         output::note(format!(
-            "{name}: {updated} of {total} containers run the new version. `wharfie rollout promote {name}` updates the others, `wharfie rollout abort {name}` reverts it."
+            "{name}: {updated} of {total} containers run the new version{timer}. `wharfie rollout promote {name}` updates the others, `wharfie rollout abort {name}` reverts it."
         ));
     }
 }

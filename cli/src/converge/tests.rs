@@ -72,6 +72,7 @@ fn check_fault(goal: Goal, fault: Option<Fault>, phase: Option<RolloutPhase>, ex
         ended_at: None,
         updated: 0,
         total: 1,
+        promoted_in: None,
         text: String::new(),
     });
     job.containers[0].fault = fault;

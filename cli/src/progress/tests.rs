@@ -389,6 +389,7 @@ fn a_paused_rollout_is_reported_with_its_reason() {
         ended_at: None,
         updated: 0,
         total: 1,
+        promoted_in: None,
         text: "paused: it broke".to_owned(),
     });
     let events = printed("web:running", Intent::Up, &[paused], "");

@@ -23,6 +23,9 @@ pub struct RolloutStatus {
     /// Serving containers of the current version.
     pub updated: u32,
     pub total: u32,
+    /// Time until the containers after the canaries follow by themselves, for display: `9m58s`.
+    #[serde(default)]
+    pub promoted_in: Option<String>,
     /// Summary for display: `2 of 5 updated, next in 10s`, `paused: …`, `rolled back: …`.
     pub text: String,
 }
@@ -54,11 +57,14 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
     let progress = progress(state, service);
     let (updated, total) = (progress.updated, progress.total);
     let reason = rollout.reason.as_str();
+    let promoted_at = progress
+        .next_at
+        .filter(|_| rollout.phase == RolloutPhase::Canary);
+    let promoted_in = promoted_at.map(|at| seconds(at.since(state.at)));
     let mut text = match rollout.phase {
         RolloutPhase::Deploying | RolloutPhase::Updating => format!("{updated} of {total} updated"),
-        RolloutPhase::Canary => match progress.next_at {
-            Some(at) => {
-                let left = seconds(at.since(state.at));
+        RolloutPhase::Canary => match &promoted_in {
+            Some(left) => {
                 format!("canary: {updated} of {total} updated, the others follow in {left}")
             }
             None => format!("canary: {updated} of {total} updated, to be promoted"),
@@ -84,6 +90,7 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
         ended_at: rollout.ended_at,
         updated,
         total,
+        promoted_in,
         text,
     })
 }
