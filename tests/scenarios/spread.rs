@@ -51,6 +51,11 @@ fn containers_reach_each_other_across_hosts_and_every_host_answers_on_a_publishe
     let answers: BTreeSet<String> = (0..6).map(|_| ask(0)).collect();
     assert_eq!(answers, both);
 
+    // A host reaches its own container through another host.
+    let through_first = format!("curl -sf --max-time 30 http://{}:8080", cluster.address(0));
+    let ask_first = |_| cluster.host(1).shell(&through_first).succeeds().stdout;
+    assert_eq!((0..6).map(ask_first).collect::<BTreeSet<_>>(), both);
+
     // By the service's name, from a container on a third host.
     let found: BTreeSet<String> = (0..6)
         .map(|_| {

@@ -123,8 +123,8 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 		type nat hook postrouting priority srcnat; policy accept;
 		meta l4proto udp ip daddr @in_host_network ip saddr != @container_subnets masquerade
 		meta l4proto udp ip6 daddr @in_host_network6 ip6 saddr != @container_subnets6 masquerade
-		ct status dnat ip daddr @preserving_source ip saddr != @container_subnets fib saddr type != local accept
-		ct status dnat ip6 daddr @preserving_source6 ip6 saddr != @container_subnets6 fib saddr type != local accept
+		ct status dnat ip daddr @preserving_source ip saddr . ip daddr != @hairpin ip saddr != @container_subnets fib saddr type != local accept
+		ct status dnat ip6 daddr @preserving_source6 ip6 saddr . ip6 daddr != @hairpin6 ip6 saddr != @container_subnets6 fib saddr type != local accept
 		ct status dnat snat ip to ip daddr map @overlay_source
 		ct status dnat snat ip6 to ip6 daddr map @overlay_source6
 		oifname @bridges fib saddr type local snat ip to ip daddr map @overlay_source

@@ -84,8 +84,15 @@ impl Firewall {
             .iter()
             .filter(|remote| remote.preserves_client_ip)
         {
-            let set = Set::PreservingSource(Family::of(remote.address));
-            self.add(set, remote.address.to_string());
+            let family = Family::of(remote.address);
+            self.add(Set::PreservingSource(family), remote.address.to_string());
+            // The container's node drops a packet that arrives with its own address as the source.
+            if Family::of(remote.node) == family {
+                self.add(
+                    Set::Hairpin(family),
+                    format!("{} . {}", remote.node, remote.address),
+                );
+            }
         }
         if self.source_address == SourceAddress::Replaced {
             return;
