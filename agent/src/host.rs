@@ -22,6 +22,7 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 
 use crate::drivers::container::Exit;
+use crate::drivers::container::log::FormerContainer;
 use crate::system::error_chain::ErrorChain;
 
 /// The containers, networks and volumes of this host, as the node knows them.
@@ -227,8 +228,8 @@ pub enum Op {
     Remove {
         container: ContainerId,
         volumes: AnonymousVolumes,
-        /// The container that has taken its place, and gets its log.
-        successor: Option<ContainerId>,
+        /// Set if its log is kept.
+        former: Option<Box<FormerContainer>>,
     },
 }
 

@@ -10,12 +10,14 @@ use scheduler::model::id::ContainerId;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
+use agent::api::x::FormerLog;
 use http_body_util::BodyExt;
 use hyper::body::{Buf, Bytes, Incoming};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
 use crate::connect::{ApiError, ByteLines, Client, Demultiplexer, Framing, StdStream, escape, url};
+use crate::converge::stack_path;
 use crate::output;
 
 mod backlog;
@@ -105,8 +107,6 @@ pub(crate) struct LogQuery {
     /// The number of lines from the end; `None` for all.
     pub(crate) tail: Option<u64>,
     pub(crate) follow: Follow,
-    /// Begins with the lines of the containers that this one has replaced.
-    pub(crate) with_former: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,6 +116,12 @@ pub(crate) enum Follow {
     No,
     /// Continues with new lines until the container ends.
     Yes,
+}
+
+/// The former containers of a stack whose logs are kept, the oldest first.
+pub(crate) async fn former(client: &Client, stack: &str) -> Result<Vec<FormerLog>, ApiError> {
+    let logs = client.get_optional(&stack_path(stack, "/former")).await?;
+    Ok(logs.unwrap_or_default())
 }
 
 /// Reads the lines of one container.
@@ -153,7 +159,26 @@ impl LogReader {
         container: &str,
         query: &LogQuery,
     ) -> Result<Self, ApiError> {
-        let path = format!("/containers/{}", escape(container));
+        Self::open_among(client, &[], container, query).await
+    }
+
+    /// Opens the log of a container that may be one of the `former` ones.
+    pub(crate) async fn open_among(
+        client: &Client,
+        former: &[FormerLog],
+        container: &str,
+        query: &LogQuery,
+    ) -> Result<Self, ApiError> {
+        let path = match former
+            .iter()
+            .find(|log| log.container.id.as_str() == container)
+        {
+            Some(log) => stack_path(
+                &log.container.stack,
+                &format!("/former/{}/{container}", log.node.as_str()),
+            ),
+            None => format!("/containers/{}", escape(container)),
+        };
         let tail = query
             .tail
             .map_or_else(|| "all".to_owned(), |lines| lines.to_string());
@@ -169,9 +194,6 @@ impl LogReader {
         parameters.extend(until.iter().map(|until| ("until", until.as_str())));
         if query.follow == Follow::Yes {
             parameters.push(("follow", "1"));
-        }
-        if query.with_former {
-            parameters.push(("former", "1"));
         }
         let (body, framing) = client
             .open_logs(&url(&format!("{path}/logs"), &parameters))

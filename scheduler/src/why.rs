@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::http_route::RouteTls;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeStatus};
+use crate::model::rollout::RolloutPhase;
 use crate::model::schedule::JobState;
 use crate::model::service::Service;
 use crate::model::task::{Task, TaskState};
@@ -27,7 +28,7 @@ use crate::state::State;
 use crate::status::{self, ServicePhase};
 
 /// Number of listed failures: more of them rarely help.
-const FAILURES: usize = 5;
+pub const FAILURES: usize = 5;
 
 /// The explanation for one service; see the module header.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ pub struct Why {
     /// Running containers that are unhealthy, each with the result of its health check.
     #[serde(default)]
     pub unhealthy: Vec<String>,
-    /// Settings that the nodes with its containers cannot apply, and host names without a certificate.
+    /// Settings that the nodes with its containers cannot apply, host names without a certificate, and a rollback.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The runs of a service with a schedule.
@@ -151,7 +152,7 @@ fn unhealthy(state: &State, service: &Service) -> Vec<String> {
         .collect()
 }
 
-/// The warnings of all containers, without duplicates, and about certificates that cannot be had.
+/// The warnings of all containers, without duplicates, about certificates that cannot be had, and about a rollback.
 fn warnings(state: &State, service: &Service) -> Vec<String> {
     let warnings: BTreeSet<&String> = running(state, service)
         .flat_map(|task| task.status.warnings.iter())
@@ -165,7 +166,18 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         let failure = state.certificates.get(host)?.failure.as_ref()?;
         Some(format!("no new certificate for {host}: {}", failure.reason))
     });
-    warnings.into_iter().cloned().chain(certificates).collect()
+    let rollback = (service.rollout.phase == RolloutPhase::RolledBack).then(|| {
+        format!(
+            "the last update was rolled back: {}",
+            service.rollout.reason
+        )
+    });
+    warnings
+        .into_iter()
+        .cloned()
+        .chain(certificates)
+        .chain(rollback)
+        .collect()
 }
 
 fn unreachable_peers(state: &State, service: &Service) -> Vec<UnreachablePeer> {

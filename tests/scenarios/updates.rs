@@ -246,6 +246,14 @@ fn a_log_goes_on_over_updates_and_ends_with_the_service() {
     assert_eq!(logs("--tail 2 web"), "release 2\nrelease 3\n");
     let own = host.wharfie("container logs app-web-1").succeeds();
     assert_eq!(own.stdout, "release 3\n");
+    let broken = "services: {web: {image: 'busybox:1.35', command: sh -c 'echo broken; exit 7', healthcheck: {test: 'false'}}}";
+    host.compose("app", broken, "up -d").fails_with(1);
+    host.wharfie("-p app rollback web").succeeds();
+    host.compose("app", broken, "scale web=0").succeeds();
+    assert_eq!(logs("web"), "release 1\nrelease 2\nrelease 3\nbroken\n");
+    host.wharfie("-p app why web")
+        .says("exit code 7")
+        .says("| broken");
     host.wharfie("-p app down -t0").succeeds();
     host.compose(
         "app",

@@ -30,6 +30,8 @@
 //! | `GET /x/ui/tokens`, `DELETE /x/ui/tokens/{name}` | → [`UiTokenView`](ui_tokens::UiTokenView)s |
 //! | `GET /x/stacks` | → [`StackSummary`]s |
 //! | `GET /x/stacks/{name}` | → [`StackStatus`](scheduler::status::StackStatus) |
+//! | `GET /x/stacks/{name}/former` | → a list of [`FormerLog`] |
+//! | `GET /x/stacks/{name}/former/{node}/{id}/logs` | → a log, as from Docker |
 //! | `GET /x/stacks/{name}/why/{service}` | → [`Why`](scheduler::why::Why) |
 //! | `GET /x/stacks/{name}/watch` | → one `StackStatus` per line, now and after each change |
 
@@ -39,6 +41,7 @@ pub mod cluster_backup;
 pub(in crate::api) mod deploy;
 mod deploy_check;
 mod exposed_port;
+mod former;
 mod history;
 mod image_resolution;
 mod images;
@@ -63,6 +66,7 @@ use scheduler::model::service::ServiceSpec;
 use scheduler::model::stack::Stack;
 use serde::{Deserialize, Serialize};
 
+pub use self::former::FormerLog;
 pub use self::history::{HistoryAnswer, NodeHistory};
 pub use self::ingress::{CertificateStatus, IngressStatus, RouteStatus};
 pub use self::jobs::{JobRequested, JobSummary};
@@ -101,6 +105,17 @@ pub(super) async fn route(
         ("POST", ["stacks", name, "down"]) => stack_actions::down(&context, request, name).await,
         ("POST", ["stacks", name, "run"]) => run::run(&context, request, name).await,
         ("POST", ["stacks", name, "jobs", service]) => jobs::run(&context, name, service).await,
+        ("GET", ["stacks", name, "former"]) => former::list(&context, name).await,
+        ("GET", ["stacks", name, "former", node, id, "logs"]) => {
+            former::logs(&context, request, name, node, id).await
+        }
+        ("GET", ["host", "former", name]) => former::host_list(&context, name).await,
+        ("GET", ["host", "former", name, id, "logs"]) => {
+            former::host_logs(&context, request, name, id).await
+        }
+        ("POST", ["host", "former", name, "remove"]) => {
+            former::host_remove(&context, &request, name).await
+        }
         ("GET", ["jobs"]) => jobs::list(&context),
         ("POST", ["stacks", name, action]) => {
             stack_actions::run_action(&context, request, name, action).await

@@ -32,6 +32,7 @@ use crate::cluster::{self, Membership};
 use crate::distribution::follow;
 use crate::distribution::registry::HostedRegistry;
 use crate::drivers::container::ExitEvent;
+use crate::drivers::container::log::FormerLogs;
 use crate::host::OpError;
 use crate::host::linux::{Drivers, LinuxHost};
 use crate::monitoring::Monitoring;
@@ -124,6 +125,17 @@ pub(super) struct TaskConfig {
     pub(super) shutdown: CancellationToken,
 }
 
+/// Deletes the logs of former containers when they are too old, also those of stacks that never change.
+async fn expire_logs(logs: FormerLogs) {
+    let mut hours = tokio::time::interval(std::time::Duration::from_secs(3600));
+    loop {
+        hours.tick().await;
+        let logs = logs.clone();
+        let expire = move || logs.expire(std::time::SystemTime::now());
+        let _ = crate::system::tasks::spawn_blocking(expire).await;
+    }
+}
+
 /// The running tasks. All of them end with the node loop.
 pub(super) struct Tasks {
     node_loop: JoinHandle<Result<(), OpError>>,
@@ -143,6 +155,7 @@ impl Tasks {
 
         let mut background = JoinSet::new();
         background.spawn(allocator::trim_when_idle(manager.states()).boxed());
+        background.spawn(expire_logs(containers.former_logs()).boxed());
         background.spawn(follow::run(manager.clone(), puller).boxed());
         if let Some((registry, listener)) = config.registry {
             background.spawn(registry.serve(listener, config.shutdown.clone()).boxed());

@@ -47,6 +47,7 @@ use super::{
 };
 use crate::build::is_step_network;
 use crate::distribution::puller::Puller;
+use crate::drivers::container::log::FormerContainer;
 use crate::drivers::container::{Containers, ExitEvent, ObservedContainer, Phase as DriverPhase};
 use crate::drivers::dns::NameServers;
 use crate::drivers::http_ingress::IngressProcess;
@@ -157,15 +158,15 @@ impl LinuxHost {
         &self,
         container: &ContainerId,
         volumes: AnonymousVolumes,
-        successor: Option<&ContainerId>,
+        former: Option<&FormerContainer>,
     ) -> Result<(), OpError> {
         let drivers = &self.drivers;
         // A container that was prepared but never started has not been released.
         drivers.secrets.remove(container).await?;
-        if let Some(successor) = successor
-            && let Err(error) = drivers.containers.hand_over_log(container, successor).await
+        if let Some(former) = former
+            && let Err(error) = drivers.containers.keep_log(former.clone()).await
         {
-            warn!(%container, %error, "cannot keep the log of a replaced container");
+            warn!(%container, %error, "cannot keep the log of a removed container");
         }
         drivers.containers.remove(container).await?;
         if volumes == AnonymousVolumes::Keep {
@@ -325,8 +326,8 @@ impl Host for LinuxHost {
             Op::Remove {
                 container,
                 volumes,
-                successor,
-            } => self.remove(container, *volumes, successor.as_ref()).await?,
+                former,
+            } => self.remove(container, *volumes, former.as_deref()).await?,
         }
         Ok(Done::Ok)
     }

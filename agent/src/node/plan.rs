@@ -24,6 +24,7 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use scheduler::reconcile::restart;
 
+use crate::drivers::container::log::FormerContainer;
 use crate::drivers::container::spec::parse_signal;
 use crate::host::{
     AnonymousVolumes, ContainerPhase, Draining, Hooks, HostContainer, Observed, Op, Run, StopStage,
@@ -470,24 +471,26 @@ impl Planner<'_> {
             Op::Remove {
                 container: id.clone(),
                 volumes,
-                successor: self.successor(id),
+                former: self.former(id).map(Box::new),
             },
             because,
         );
     }
 
-    /// The container on this host that has taken the place of another one.
-    fn successor(&self, id: &ContainerId) -> Option<ContainerId> {
+    /// The record for the log of a container, if the log outlives it.
+    fn former(&self, id: &ContainerId) -> Option<FormerContainer> {
         let tasks = &self.wanted.assignment.tasks;
-        let old = tasks.iter().find(|task| task.container == *id)?;
-        let successor = tasks.iter().rfind(|task| {
-            task.container != *id
-                && task.desired <= DesiredState::Running
-                && (&task.stack, &task.service, task.slot) == (&old.stack, &old.service, old.slot)
-        })?;
-        // Its files exist once it is prepared.
-        let is_prepared = self.observed.containers.contains_key(&successor.container);
-        is_prepared.then(|| successor.container.clone())
+        let task = tasks.iter().find(|task| task.container == *id)?;
+        let request = task.stop.as_ref().filter(|request| request.keeps_log)?;
+        Some(FormerContainer {
+            id: id.clone(),
+            name: task.name.clone(),
+            stack: task.stack.clone()?,
+            service: task.service.clone(),
+            slot: task.slot,
+            created_at: task.created_at,
+            failure: request.failure.clone(),
+        })
     }
 
     fn step(&mut self, op: Op, because: &str) {

@@ -1,4 +1,4 @@
-//! `logs`: prints the output of the stack's containers, and of those that they have replaced, merged by time.
+//! `logs`: prints the output of the stack's containers, and of its former ones, merged by time.
 
 use scheduler::compose::Color;
 use std::process::ExitCode;
@@ -20,6 +20,9 @@ use crate::project::Context;
 
 /// Delay before a broken watch is opened again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Each log takes a connection, and a process may have only 1024 open files.
+const MAX_FORMER_LOGS: usize = 300;
 
 /// View output from containers
 #[derive(Debug, clap::Args)]
@@ -78,41 +81,54 @@ impl Args {
             since: time(&self.since)?,
             until: time(&self.until)?,
             tail: self.tail,
-            with_former: true,
             ..LogQuery::default()
         };
         let Some(client) = context.existing_node().await? else {
             return Ok(ExitCode::SUCCESS);
         };
         let mut containers = docker::list_containers(&client, &project.name).await?;
+        let mut former = log::former(&client, &project.name).await?;
         project.check(&self.services, |name| {
             containers
                 .iter()
                 .any(|container| container.service() == name)
+                || former.iter().any(|log| log.container.service == name)
         })?;
         containers.retain(|container| self.selects(container.service(), container.number()));
+        former.retain(|log| self.selects(&log.container.service, log.container.slot));
+        former.drain(..former.len().saturating_sub(MAX_FORMER_LOGS));
+        let is_former = |id: &str| former.iter().any(|log| log.container.id.as_str() == id);
+        // A container is in both lists while it is being removed.
+        containers.retain(|container| !is_former(&container.id));
         if let Some(index) = self.index
             && let [service] = &self.services[..]
             && containers.is_empty()
+            && former.is_empty()
         {
             let title = format!("service \"{service}\" is not running container #{index}");
             return Err(CliError::new(title));
         }
         let mut printer = LogPrinter::new(self.style(context));
-        for container in &containers {
-            printer.expect(&container.log_name());
-        }
         let follows = self.follow && query.until.is_none_or(|until| until > now);
         let named = containers.iter().map(|container| {
             let id = ContainerId::new(container.id.clone());
             (id, container.log_name())
         });
-        let logs = Backlogs::open(&client, named.collect(), &query).await?;
+        let named_former = former.iter().map(|log| {
+            let name = container_label(&project.name, &log.container.name);
+            (log.container.id.clone(), name)
+        });
+        let named: Vec<_> = named_former.chain(named).collect();
+        for (_, name) in &named {
+            printer.expect(name);
+        }
+        let logs = Backlogs::open(&client, &former, named, &query).await?;
         if !follows {
             logs.print(&mut printer, UnfinishedLine::Print).await;
             return Ok(ExitCode::SUCCESS);
         }
         let mut positions = logs.print(&mut printer, UnfinishedLine::Leave).await;
+        positions.retain(|(id, _)| !is_former(id.as_str()));
         if self.tail.is_some() {
             for (id, position) in &mut positions {
                 *position = position.recounted(&client, id).await?;

@@ -3,18 +3,19 @@
 
 use std::process::ExitCode;
 
+use agent::api::x::FormerLog;
 use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::model::task::TaskState;
 use scheduler::status::ServicePhase;
-use scheduler::why::{Failure, Waiting, Why};
+use scheduler::why::{FAILURES, Failure, Waiting, Why};
 
 use super::resource::ListFormat;
 use super::{CommandResult, job};
 use crate::connect::{ApiError, Client, escape};
 use crate::converge;
 use crate::error::CliError;
-use crate::log::{LogQuery, LogReader};
+use crate::log::{self, LogQuery, LogReader};
 use crate::nodes::{unreachable_peers, warn_about_cluster};
 use crate::output::{self, Table};
 use crate::project::Context;
@@ -40,7 +41,7 @@ impl Args {
         let client = context.client().await?;
         let Some(service) = &self.service else {
             let services = explain_all(&client, &project.name).await?;
-            self.print(&client, &services).await?;
+            self.print(&client, &project.name, services).await?;
             return Ok(ExitCode::SUCCESS);
         };
         let why = match explain(&client, &project.name, service).await {
@@ -52,14 +53,23 @@ impl Args {
             }
             Err(error) => return Err(error.into()),
         };
-        self.print(&client, &[why]).await?;
+        self.print(&client, &project.name, vec![why]).await?;
         Ok(ExitCode::SUCCESS)
     }
 
     /// Prints a single line for a service without problems, unless it is the only one.
-    async fn print(&self, client: &Client, services: &[Why]) -> Result<(), CliError> {
+    async fn print(
+        &self,
+        client: &Client,
+        stack: &str,
+        mut services: Vec<Why>,
+    ) -> Result<(), CliError> {
+        let former = log::former(client, stack).await?;
+        for why in &mut services {
+            add_former_failures(why, &former);
+        }
         let mut parts = Vec::new();
-        for why in services {
+        for why in &services {
             if self.format == ListFormat::Json {
                 output::line(serde_json::to_string(why)?);
                 continue;
@@ -71,7 +81,7 @@ impl Args {
             let lines = why
                 .failures
                 .iter()
-                .map(|failure| last_line(client, failure));
+                .map(|failure| last_line(client, &former, failure));
             parts.push(text(why, &join_all(lines).await, Timestamp::now()));
         }
         if self.format == ListFormat::Table {
@@ -81,6 +91,29 @@ impl Args {
         }
         Ok(())
     }
+}
+
+/// Adds the failures of the containers that the service does not have any more.
+fn add_former_failures(why: &mut Why, former: &[FormerLog]) {
+    for log in former {
+        let container = &log.container;
+        if let Some(failure) = &container.failure
+            && container.service == why.service
+            && why.failures.iter().all(|known| known.id != container.id)
+        {
+            why.failures.push(Failure {
+                id: container.id.clone(),
+                name: container.name.clone(),
+                node: Some(log.node_name.clone()),
+                at: failure.at,
+                exit_code: failure.exit_code,
+                reason: failure.reason.clone(),
+            });
+        }
+    }
+    why.failures
+        .sort_by_key(|failure| std::cmp::Reverse(failure.at));
+    why.failures.truncate(FAILURES);
 }
 
 /// Prints the warnings of the node about its host.
@@ -156,12 +189,12 @@ fn join_parts(parts: &[String]) -> String {
 }
 
 /// Reads the last line of a failed container's log.
-async fn last_line(client: &Client, failure: &Failure) -> LastLine {
+async fn last_line(client: &Client, former: &[FormerLog], failure: &Failure) -> LastLine {
     let query = LogQuery {
         tail: Some(1),
         ..LogQuery::default()
     };
-    let reader = LogReader::open(client, failure.id.as_str(), &query)
+    let reader = LogReader::open_among(client, former, failure.id.as_str(), &query)
         .await
         .ok()?;
     let line = reader.all().await.ok()?.pop()?;

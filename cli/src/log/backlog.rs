@@ -3,6 +3,9 @@
 //!     web:  1 2 3 8     1 2 3 are printed together: the next line of another container is younger
 //!     db:   4 9
 
+use std::collections::BTreeMap;
+
+use agent::api::x::FormerLog;
 use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::model::id::ContainerId;
@@ -41,11 +44,13 @@ impl Backlogs {
     /// Returns the error of the last log if none can be read.
     pub(crate) async fn open(
         client: &Client,
+        former: &[FormerLog],
         containers: Vec<(ContainerId, String)>,
         query: &LogQuery,
     ) -> Result<Self, ApiError> {
         let open = async |(container, name): (ContainerId, String)| {
-            let mut reader = LogReader::open(client, container.as_str(), query).await?;
+            let mut reader =
+                LogReader::open_among(client, former, container.as_str(), query).await?;
             let lines = reader.next().await?.unwrap_or_default();
             Ok::<_, ApiError>(Backlog {
                 container,
@@ -71,7 +76,26 @@ impl Backlogs {
         for error in &failed {
             output::note(format!("warning: {error}"));
         }
-        Ok(Self(logs))
+        let mut logs = Self(logs);
+        if let Some(tail) = query.tail.filter(|_| !former.is_empty()) {
+            logs.share_tail(usize::try_from(tail).unwrap_or(usize::MAX))
+                .await?;
+        }
+        Ok(logs)
+    }
+
+    /// Leaves `tail` lines to all containers with the same name together, those of the last containers. It reads them ahead.
+    async fn share_tail(&mut self, tail: usize) -> Result<(), ApiError> {
+        let mut left = BTreeMap::new();
+        for log in self.0.iter_mut().rev() {
+            while let Some(lines) = log.reader.next().await? {
+                log.lines.extend(lines);
+            }
+            let left = left.entry(log.name.clone()).or_insert(tail);
+            log.lines.drain(..log.lines.len().saturating_sub(*left));
+            *left -= log.lines.len();
+        }
+        Ok(())
     }
 
     /// Prints all lines, the oldest first, and returns the positions where followers continue.

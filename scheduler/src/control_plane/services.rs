@@ -526,7 +526,7 @@ pub(super) fn remove_task(
         signal: kill.then(|| "SIGKILL".to_owned()),
         grace_seconds: kill.then_some(0),
         remove_volumes: volumes != Volumes::Keep,
-        drain: None,
+        ..StopRequest::default()
     };
     let is_other = |other: &Arc<Task>| {
         other.slot == task.slot && other.container != task.container && is_up(other)

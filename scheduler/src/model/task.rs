@@ -146,6 +146,20 @@ pub struct StopRequest {
     /// ended or this time has passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain: Option<Duration>,
+    /// With `Remove`: the service goes on without the container, and the node keeps its log.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_log: bool,
+    /// The node keeps this with the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<LastFailure>>,
+}
+
+/// The last failure of a container that leaves its service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastFailure {
+    pub at: Timestamp,
+    pub exit_code: Option<i32>,
+    pub reason: String,
 }
 
 /// The observed state of a task. From `Preparing` on, its node reports it.

@@ -19,7 +19,7 @@ use crate::assignment::build::spec_of;
 use crate::model::id::NodeId;
 use crate::model::node::{Node, NodeStatus};
 use crate::model::service::Service;
-use crate::model::task::{DesiredState, Task, TaskState, TaskStatus, WaitsFor};
+use crate::model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -88,7 +88,8 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
         reason => format!(": {reason}"),
     };
     let reason = format!("node {} is down{why}", node.name());
-    draft.desire(task, DesiredState::Remove, None);
+    let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
+    draft.desire(task, DesiredState::Remove, Some(&request));
     let status = TaskStatus {
         finished_at: Some(draft.now),
         ..TaskStatus::new(TaskState::Orphaned, draft.now, reason)

@@ -103,6 +103,7 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
         remove_volumes: renewed,
         ..StopRequest::default()
     };
+    let request = slot::keeping_log(draft.state(), task, &request);
     draft.desire(task, DesiredState::Remove, Some(&request));
 }
 

@@ -16,7 +16,7 @@ use super::place;
 use super::slot::{self, RerunCause};
 use crate::model::service::{RestartCondition, RestartPolicy, Service};
 use crate::model::task::{
-    DesiredState, Fault, Health, HealthStatus, Task, TaskState, TaskStatus, WaitsFor,
+    DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use crate::model::time::Timestamp;
 use crate::state::{Draft, State};
@@ -292,7 +292,8 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     );
     next.status = TaskStatus::new(TaskState::New, draft.now, reason);
     draft.set_task(next);
-    draft.desire(task, DesiredState::Remove, None);
+    let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
+    draft.desire(task, DesiredState::Remove, Some(&request));
     true
 }
 

@@ -189,7 +189,7 @@ fn advance(
     // After a rollback the newer containers are removed, once the old version serves again.
     for task in &slot.newer {
         if slot::is_serving(new) || !slot::is_serving(task) {
-            draft.retire(task, DesiredState::Remove, Some(&service.stop));
+            slot::dismiss(draft, service, task, DesiredState::Remove);
         }
     }
     // Successive updates may have left several old containers: one is enough.
@@ -256,7 +256,7 @@ fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
         .filter(|task| task.container != best.container)
     {
         // A stopped container would be restarted, as the last one of its slot.
-        draft.retire(task, DesiredState::Remove, Some(&service.stop));
+        slot::dismiss(draft, service, task, DesiredState::Remove);
     }
 }
 
@@ -274,7 +274,7 @@ fn stop(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
         record_replacement(draft, service, old);
     }
     for task in old {
-        draft.retire(task, DesiredState::Shutdown, Some(&service.stop));
+        slot::dismiss(draft, service, task, DesiredState::Shutdown);
     }
 }
 

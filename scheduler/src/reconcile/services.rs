@@ -127,7 +127,8 @@ fn drop_earlier_versions(draft: &mut Draft<'_>, service: &Service) {
         .cloned()
         .collect();
     for task in earlier {
-        draft.desire(&task, DesiredState::Remove, Some(&service.stop));
+        let request = slot::keeping_log(draft.state(), &task, &service.stop);
+        draft.desire(&task, DesiredState::Remove, Some(&request));
     }
 }
 
@@ -141,6 +142,6 @@ fn trim(draft: &mut Draft<'_>, service: &Service) {
         .cloned()
         .collect();
     for task in surplus {
-        draft.retire(&task, DesiredState::Remove, Some(&service.stop));
+        slot::dismiss(draft, service, &task, DesiredState::Remove);
     }
 }

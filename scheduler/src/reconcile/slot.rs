@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::place;
+use super::{place, rollout};
 use crate::model::container::{ContainerSpec, MountSource};
 use crate::model::id::NodeId;
 use crate::model::schedule::JobRun;
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode};
 use crate::model::task::{
-    DesiredState, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
+    DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use crate::model::time::Timestamp;
 use crate::state::{Draft, State};
@@ -191,6 +191,40 @@ pub fn restart(draft: &mut Draft<'_>, task: &Task, request: &StopRequest, waits_
     }
     draft.desire(task, DesiredState::Shutdown, Some(request));
     run_again(draft, task, waits_for, "restarted by the user");
+}
+
+/// The request for a container that its service goes on without: its log and its last failure outlive it.
+pub(super) fn keeping_log(state: &State, task: &Task, request: &StopRequest) -> StopRequest {
+    let failure = state
+        .container_tasks(&task.container)
+        .rev()
+        .find_map(|run| {
+            let Some(reason) = rollout::failure(state, run) else {
+                // A stopped container does not show any more that it was unhealthy.
+                return run.stop.as_ref()?.failure.clone();
+            };
+            Some(Box::new(LastFailure {
+                at: run.status.finished_at.unwrap_or(run.status.at),
+                exit_code: run.status.exit_code,
+                reason,
+            }))
+        });
+    StopRequest {
+        keeps_log: true,
+        failure,
+        ..request.clone()
+    }
+}
+
+/// Drains and ends a container that its service goes on without.
+pub(super) fn dismiss(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    task: &Task,
+    desired: DesiredState,
+) {
+    let request = keeping_log(draft.state(), task, &service.stop);
+    draft.retire(task, desired, Some(&request));
 }
 
 /// The container that a command about the whole service means: while an update goes on, the new one.

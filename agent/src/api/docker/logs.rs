@@ -68,32 +68,13 @@ pub(super) fn container_logs(
     container: ContainerRef,
 ) -> ApiResult {
     check_params(params)?;
-    let format = LogFormat {
-        stdout: params.flag("stdout"),
-        stderr: params.flag("stderr"),
-        timestamps: params.flag("timestamps"),
-        encoding: Encoding::of_tty(container.spec().container.tty),
-        grouping,
-    };
-    let follow = if params.flag("follow") {
-        Follow::Yes
-    } else {
-        Follow::No
-    };
-    let query = LogQuery {
-        // Docker takes any text that is not a number for `all`.
-        tail: params.get("tail").and_then(|tail| tail.parse().ok()),
-        since: time_param(params, "since")?,
-        until: time_param(params, "until")?,
-        follow,
-        // Of wharfie's own client: Docker's have only the container's lines.
-        with_former: params.flag("former"),
-    };
+    let encoding = Encoding::of_tty(container.spec().container.tty);
+    let (format, query) = parse_params(params, encoding, grouping)?;
     let (body_tx, response) = response::stream(format.encoding.content_type());
     let path = context.containers.log_path(&container.id);
     let is_stored = container.spec().container.logging.driver != LogDriver::None;
     let end = LogEnd::new();
-    if follow == Follow::Yes {
+    if query.follow == Follow::Yes {
         tasks::spawn(end_with_container(
             context.watch(),
             container.id,
@@ -130,6 +111,46 @@ pub(super) fn container_logs(
     Ok(response)
 }
 
+/// The log of a former container, whose newest file is `path`.
+pub(in crate::api) async fn former_logs(request: &ApiRequest, path: &Path) -> ApiResult {
+    check_params(&request.params)?;
+    let grouping = Grouping::for_client(request.header("user-agent"));
+    let (format, query) = parse_params(&request.params, Encoding::of_tty(false), grouping)?;
+    let end = LogEnd::new();
+    end.close();
+    let reader = LogReader::open(path, query, end).await;
+    let reader = reader.map_err(|error| EngineError::internal(&error))?;
+    let (body_tx, response) = response::stream(format.encoding.content_type());
+    tasks::spawn(async move { copy(reader, format, &body_tx).await });
+    Ok(response)
+}
+
+fn parse_params(
+    params: &Params,
+    encoding: Encoding,
+    grouping: Grouping,
+) -> Result<(LogFormat, LogQuery), EngineError> {
+    let format = LogFormat {
+        stdout: params.flag("stdout"),
+        stderr: params.flag("stderr"),
+        timestamps: params.flag("timestamps"),
+        encoding,
+        grouping,
+    };
+    let query = LogQuery {
+        // Docker takes any text that is not a number for `all`.
+        tail: params.get("tail").and_then(|tail| tail.parse().ok()),
+        since: time_param(params, "since")?,
+        until: time_param(params, "until")?,
+        follow: if params.flag("follow") {
+            Follow::Yes
+        } else {
+            Follow::No
+        },
+    };
+    Ok((format, query))
+}
+
 /// Writes the log so far to a client that attaches to the container.
 pub(super) async fn replay(
     path: &Path,
@@ -149,7 +170,6 @@ pub(super) async fn replay(
         since: None,
         until: None,
         follow: Follow::No,
-        with_former: false,
     };
     // Without a file, the container has not written anything.
     let Ok(mut reader) = LogReader::open(path, query, LogEnd::new()).await else {

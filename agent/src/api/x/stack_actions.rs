@@ -1,6 +1,8 @@
 //! `POST /x/stacks/{name}/{down,start,stop,restart,scale,kill,rm,rollback,pause_rollout,resume_rollout,promote_rollout,abort_rollout}`,
 //! and `POST /x/stacks/{name}/plan/{action}`, which foretells what they change.
 
+use std::sync::Arc;
+
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, Dependents, RunningContainers, Volumes};
 use scheduler::model::task::{Task, TaskState};
@@ -19,7 +21,7 @@ use crate::api::{Context, proxy};
 use crate::drivers::container::spec::parse_signal;
 
 /// `POST /x/stacks/{name}/down`
-pub(super) async fn down(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn down(context: &Arc<Context>, mut request: ApiRequest, name: &str) -> ApiResult {
     let body: DownRequest = request.json().await?;
     let volumes = if body.volumes && body.keep_named_volumes {
         Volumes::DeleteAnonymous
@@ -28,11 +30,13 @@ pub(super) async fn down(context: &Context, mut request: ApiRequest, name: &str)
     };
     let command = Command::RemoveStack {
         stack: name.to_owned(),
-        services: body.services,
+        services: body.services.clone(),
         volumes,
         grace_seconds: body.timeout,
     };
-    execute(context, command).await
+    let response = execute(context, command).await?;
+    super::former::remove(context, name, body.services).await;
+    Ok(response)
 }
 
 fn volumes(delete: bool) -> Volumes {

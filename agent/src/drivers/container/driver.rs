@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
 use super::health::HealthRecord;
+use super::log::{FormerContainer, FormerLogs};
 use super::protocol::{Reply, Request};
 use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
 use super::session::{self, AttachInput, AttachOutput, ExecSession};
@@ -130,10 +131,15 @@ impl Containers {
         self.directory(id).join(super::LOG)
     }
 
-    /// Keeps the log of a container with the one that replaces it.
-    pub async fn hand_over_log(&self, from: &ContainerId, to: &ContainerId) -> io::Result<()> {
-        let (from, to) = (self.log_path(from), self.log_path(to));
-        blocking(move || super::log::hand_over(&from, &to)).await
+    /// The logs of removed containers.
+    pub fn former_logs(&self) -> FormerLogs {
+        FormerLogs(self.root.with_file_name("former-logs"))
+    }
+
+    /// Keeps the log of a container that is about to be removed.
+    pub async fn keep_log(&self, container: FormerContainer) -> io::Result<()> {
+        let (logs, log) = (self.former_logs(), self.log_path(&container.id));
+        blocking(move || logs.keep(&container, &log)).await
     }
 
     /// The container's writable layer; missing before its first run.

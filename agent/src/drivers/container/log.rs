@@ -16,7 +16,7 @@ mod message;
 mod read;
 mod write;
 
-pub use former::hand_over;
+pub use former::{FormerContainer, FormerLogs};
 pub(super) use forward::LogForwarder;
 pub use message::LogForwarding;
 pub use read::{Follow, LogEnd, LogEntries, LogQuery, LogReader};

@@ -27,7 +27,6 @@ use tokio::io::unix::AsyncFd;
 use tokio_util::sync::CancellationToken;
 
 use super::files::{self, OpenFile};
-use super::former;
 use super::{LastTime, LogEntry, LogTag, Stream, TAG_AT, TEXT_AT, TIME_LEN, parse_entry};
 use crate::system::tasks::blocking;
 
@@ -45,8 +44,6 @@ pub struct LogQuery {
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     pub follow: Follow,
-    /// Begins with the lines of the containers that this one has replaced.
-    pub with_former: bool,
 }
 
 /// Controls if the reader waits for new entries after the last one.
@@ -148,15 +145,10 @@ impl LogReader {
             Follow::Yes => DirectoryWatch::of_directory(path),
             Follow::No => DirectoryWatch::Unwatched,
         };
-        let (tail, since, with_former) = (query.tail, query.since, query.with_former);
+        let (tail, since) = (query.tail, query.since);
         let owned = path.to_owned();
         let (files, offset) = blocking::<_, io::Error>(move || {
-            let mut files = files::open_all(&owned)?;
-            if with_former {
-                let mut former = files::open_all(&former::path(&owned))?;
-                former.append(&mut files);
-                files = former;
-            }
+            let files = files::open_all(&owned)?;
             let (index, offset) = match tail {
                 Some(lines) => start_of_tail(&files, lines)?,
                 None => (0, 0),
