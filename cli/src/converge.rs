@@ -309,6 +309,8 @@ fn has_failed(service: &ServiceStatus, goal: Goal) -> bool {
             Goal::Healthy => {
                 service.phase == ServicePhase::Failed
                     || wanted_containers(service).any(is_unhealthy)
+                    || service.phase == ServicePhase::Settled
+                        && wanted_containers(service).any(ContainerStatus::is_paused)
             }
         }
 }

@@ -132,6 +132,15 @@ pub struct ContainerStatus {
     pub warnings: Vec<String>,
 }
 
+impl ContainerStatus {
+    /// True if its health check waits for the end of a pause. Nodes report no other pauses.
+    pub fn is_paused(&self) -> bool {
+        self.state == TaskState::Running
+            && self.desired == DesiredState::Running
+            && self.health.as_ref().is_some_and(|health| health.is_paused)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceStatus {
     pub name: String,

@@ -208,3 +208,36 @@ fn up_wait_fails_for_a_program_that_fails_at_once() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_paused_dependency_is_named_and_not_probed() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db:
+{SLEEP}    restart: always
+    healthcheck: {{test: 'sleep 0.2', interval: 100ms, retries: 1}}
+  web:
+{SLEEP}    depends_on: {{db: {{condition: service_healthy}}}}
+"
+    );
+    let up = |words: &str| host.compose("app", &file, &format!("up -d --wait {words}"));
+    let says = |text: &str| {
+        let said = up("db").stderr;
+        said.contains(text).then_some(()).ok_or(said)
+    };
+    up("db").succeeds();
+    host.wharfie("-p app pause db").succeeds();
+    eventually("the pause is reported", || says("app-db-1 is paused"));
+    host.compose("app", &file, "up -d")
+        .fails_with(1)
+        .says("`wharfie unpause db`");
+    host.wharfie("-p app why web")
+        .says("dependency db is paused");
+    host.wharfie("-p app unpause db").succeeds();
+    eventually("its end is reported", || says("Healthy"));
+    up("web").succeeds();
+    assert_eq!(host.inspect("app-db-1")["RestartCount"], 0);
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}

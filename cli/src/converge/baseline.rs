@@ -168,7 +168,7 @@ impl Baseline {
 
     fn has_no_new_probe(&self, container: &ContainerStatus) -> bool {
         let before = self.unhealthy.get(&container.id);
-        before.is_some() && before == unhealthy_run(container).as_ref()
+        before.is_some() && !container.is_paused() && before == unhealthy_run(container).as_ref()
     }
 }
 

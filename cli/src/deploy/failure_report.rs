@@ -50,6 +50,7 @@ pub(super) fn failed_containers(service: &ServiceStatus) -> impl Iterator<Item =
         let has_failed = matches!(container.state, TaskState::Failed | TaskState::Rejected)
             || container.start_error.is_some()
             || container.unhealthy_reason.is_some()
+            || container.is_paused()
             || is_crash_looping(service, container);
         has_failed && !container.one_off && container.desired != DesiredState::Remove
     })
@@ -85,6 +86,9 @@ fn cause(service: &ServiceStatus) -> String {
         };
     };
     let name = &container.name;
+    if container.is_paused() {
+        return format!("container {name} is paused");
+    }
     if let Some(reason) = &container.start_error {
         return format!("container {name} cannot be started: {reason}");
     }
@@ -166,6 +170,9 @@ fn details_hint(causes: &[&ServiceStatus]) -> String {
     };
     match failed_rollout(service) {
         Some(_) => format!("`wharfie why {name}` explains how it failed."),
+        None if failed_containers(service).any(ContainerStatus::is_paused) => {
+            format!("`wharfie unpause {name}` lets it go on.")
+        }
         None if failed_containers(service).next().is_some_and(has_run) => {
             format!("`wharfie logs {name}` shows its full log.")
         }

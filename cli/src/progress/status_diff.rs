@@ -456,6 +456,7 @@ impl StatusDiff {
                 .get(&format!("Container {}", now.name))
                 .is_some_and(|event| matches!(event.text, "Waiting" | "Healthy" | "Unhealthy"));
         match &now.health {
+            Some(_) if now.is_paused() => ("Paused", EventStatus::Warning, String::new()),
             Some(health) if is_awaited => match health.status {
                 // A container in a crash loop is not reported as waiting after each start.
                 HealthStatus::Starting if now.restarted_after.is_some() => {

@@ -98,6 +98,7 @@ fn container(service: &str, shorthand: &str) -> ContainerStatus {
             failing_streak,
             retries: 5,
             last_probe: Some("connection refused".to_owned()),
+            is_paused: false,
         }),
         current: true,
         one_off: false,

@@ -247,6 +247,9 @@ pub struct Health {
     pub retries: u32,
     /// Exit code and first line of output of the last probe.
     pub last_probe: Option<String>,
+    /// The container is paused: no probe runs, and the other fields stay as they are.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 impl Health {

@@ -118,6 +118,7 @@ fn step(draft: &Draft<'_>, service: &Service, task: &Arc<Task>, ends: bool) -> O
                 failing_streak: 0,
                 retries: 1,
                 last_probe: None,
+                is_paused: false,
             }));
         }
         Some(Change::Observe(task.id.clone(), Box::new(status)))

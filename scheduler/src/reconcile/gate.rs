@@ -275,6 +275,9 @@ fn of_health(name: &str, health: Option<&Health>) -> Gate {
             "dependency {name} cannot become healthy: it has no health check"
         ));
     };
+    if health.is_paused {
+        return Gate::Failed(format!("dependency {name} is paused"));
+    }
     let detail = health
         .failures()
         .map_or_else(String::new, |failures| format!(" ({failures})"));

@@ -133,6 +133,7 @@ fn task(name: &str, number: usize, words: &str) -> Task {
                     failing_streak: 0,
                     retries: 3,
                     last_probe: None,
+                    is_paused: false,
                 }));
             }
             Some(_) => unreachable!("{word}"),

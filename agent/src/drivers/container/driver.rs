@@ -47,6 +47,8 @@ pub struct Containers {
     exec_root: PathBuf,
     spawner: Arc<Spawner>,
     exit_tx: mpsc::Sender<ExitEvent>,
+    /// Changes when any container is paused or unpaused.
+    freezer_tx: tokio::sync::watch::Sender<()>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
     /// Of exit codes and writable layers.
@@ -107,6 +109,7 @@ impl Containers {
                 exec_root,
                 spawner,
                 exit_tx,
+                freezer_tx: tokio::sync::watch::Sender::new(()),
                 creating: Mutex::default(),
                 durability,
             }))
@@ -357,7 +360,22 @@ impl Containers {
 
     async fn freeze(&self, id: &ContainerId, target: FreezerState) -> Result<(), ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        blocking(move || Ok(cgroup.freeze(target)?)).await
+        let freezer_tx = self.freezer_tx.clone();
+        blocking(move || {
+            let result = cgroup.freeze(target);
+            freezer_tx.send_replace(());
+            Ok(result?)
+        })
+        .await
+    }
+
+    /// Returns as soon as [`Self::is_paused`] differs from `was_paused`.
+    pub async fn pause_changed(&self, id: &ContainerId, was_paused: bool) {
+        let mut freezer_rx = self.freezer_tx.subscribe();
+        while self.is_paused(id).unwrap_or(false) == was_paused {
+            // The sender lives as long as `self`.
+            let _ = freezer_rx.changed().await;
+        }
     }
 
     /// Changes the limits of a container: at once if it runs, and for the start of one that is prepared.

@@ -95,6 +95,7 @@ pub struct HealthMonitor {
     status: HealthStatus,
     failing_streak: u32,
     recent: VecDeque<Probe>,
+    paused_at: Option<Timestamp>,
 }
 
 impl HealthMonitor {
@@ -107,6 +108,7 @@ impl HealthMonitor {
             status,
             failing_streak: 0,
             recent: VecDeque::new(),
+            paused_at: None,
         }
     }
 
@@ -154,6 +156,17 @@ impl HealthMonitor {
         self.recent.push_back(probe);
     }
 
+    pub fn pause(&mut self, now: Timestamp) {
+        self.paused_at.get_or_insert(now);
+    }
+
+    /// Ends a pause, if there is one. Its time does not count towards the start period.
+    pub fn unpause(&mut self, now: Timestamp) {
+        if let Some(paused_at) = self.paused_at.take() {
+            self.started_at = self.started_at.plus(now.since(paused_at));
+        }
+    }
+
     /// The current health.
     pub fn health(&self) -> Health {
         Health {
@@ -161,6 +174,7 @@ impl HealthMonitor {
             failing_streak: self.failing_streak,
             retries: self.check.retries,
             last_probe: self.recent.back().map(|probe| probe.summary(&self.check)),
+            is_paused: self.paused_at.is_some(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Runs the health check of one running container, and reports changes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::model::id::ContainerId;
@@ -14,6 +15,7 @@ use crate::drivers::container::health::{
 };
 use crate::drivers::container::{ContainerError, Containers, ExecRequest};
 use crate::host::Run;
+use crate::system::clock::Clock;
 use crate::system::tasks;
 
 /// Docker keeps this much of a probe's output.
@@ -44,17 +46,15 @@ impl LinuxHost {
         };
         let watching = tasks::spawn(async move {
             loop {
-                tokio::time::sleep_until(clock.instant(monitor.next_probe_at())).await;
-                let started_at = clock.now();
-                let (outcome, output) = probe(&containers, &id, monitor.check()).await;
-                let probe = Probe {
-                    started_at,
-                    finished_at: clock.now(),
-                    outcome,
-                    output,
-                };
-                record.add(probe.result(monitor.check()));
-                monitor.record_probe(probe);
+                if reported.is_paused {
+                    containers.pause_changed(&id, true).await;
+                    monitor.unpause(clock.now());
+                } else if let Some(probe) = next_probe(&containers, &id, &monitor, clock).await {
+                    record.add(probe.result(monitor.check()));
+                    monitor.record_probe(probe);
+                } else {
+                    monitor.pause(clock.now());
+                }
                 let health = monitor.health();
                 record.health = health.clone();
                 write_record(&containers, &id, &record).await;
@@ -90,7 +90,7 @@ impl LinuxHost {
 
 /// Compares without the output of probes, which is no reason for an event.
 fn is_same(a: &Health, b: &Health) -> bool {
-    a.status == b.status && a.failing_streak == b.failing_streak
+    a.status == b.status && a.failing_streak == b.failing_streak && a.is_paused == b.is_paused
 }
 
 /// Written without fsync: losing the record costs no more than one probe.
@@ -103,6 +103,39 @@ async fn write_record(containers: &Containers, id: &ContainerId, record: &Health
     if let Err(error) = written {
         debug!(container = %id, %error, "cannot write the health record of a container");
     }
+}
+
+/// Runs the next probe at its time. Returns `None` as soon as the container is paused.
+async fn next_probe(
+    containers: &Arc<Containers>,
+    id: &ContainerId,
+    monitor: &HealthMonitor,
+    clock: Clock,
+) -> Option<Probe> {
+    let mut paused = std::pin::pin!(containers.pause_changed(id, false));
+    tokio::select! {
+        biased;
+        () = &mut paused => return None,
+        () = tokio::time::sleep_until(clock.instant(monitor.next_probe_at())) => {}
+    }
+    let started_at = clock.now();
+    let (containers, id, check) = (containers.clone(), id.clone(), monitor.check().clone());
+    let mut probing = Box::pin(async move { probe(&containers, &id, &check).await });
+    let (outcome, output) = tokio::select! {
+        biased;
+        () = paused => {
+            // The probe is frozen too. Its result does not count, but its timeout must still end it.
+            tasks::spawn(async move { drop(probing.await) });
+            return None;
+        }
+        ended = &mut probing => ended,
+    };
+    Some(Probe {
+        started_at,
+        finished_at: clock.now(),
+        outcome,
+        output,
+    })
 }
 
 async fn probe(

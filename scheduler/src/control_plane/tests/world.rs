@@ -395,6 +395,7 @@ fn health_of(status: HealthStatus) -> Health {
         failing_streak: if failing { 2 } else { 0 },
         retries: 3,
         last_probe: failing.then(|| "connection refused".into()),
+        is_paused: false,
     }
 }
 

@@ -299,6 +299,7 @@ impl Fleet {
                 failing_streak: 0,
                 retries: 3,
                 last_probe: None,
+                is_paused: false,
             };
             let status = TaskStatus {
                 started_at: Some(self.now),

@@ -196,6 +196,7 @@ fn task<'a>(
                     failing_streak: 0,
                     retries: 3,
                     last_probe: None,
+                    is_paused: false,
                 }));
             }
             Some(_) => unreachable!("{word}"),
