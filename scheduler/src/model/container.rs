@@ -659,6 +659,12 @@ pub struct Security {
     pub seccomp: SeccompProfile,
     /// Leaves `/proc` and `/sys` unmasked and writable.
     pub unconfined_system_paths: bool,
+    /// Replaces the default list of masked paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masked_paths: Option<Vec<String>>,
+    /// Replaces the default list of read-only paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only_paths: Option<Vec<String>>,
     /// AppArmor profile, or `unconfined`; the host's default if absent.
     pub apparmor: Option<String>,
 }

@@ -45,6 +45,8 @@ pub struct Config {
     pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     pub entrypoint: Option<CommandLine>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub network_disabled: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mac_address: String,
     pub on_build: Option<Vec<String>>,

@@ -65,8 +65,27 @@ const LOG_OPTIONS: [&str; 10] = [
     "max-buffer-size",
 ];
 
-/// Warnings for the client about settings that wharfie replaces.
+/// Warnings for the client about settings that wharfie replaces or cannot apply.
 pub(crate) fn warnings(host: &HostConfig) -> Vec<String> {
+    let is_label = |option: &String| option.starts_with("label") && !option.ends_with("disable");
+    let without_effect = [
+        ("`HostConfig.Cgroup`", !host.cgroup.is_empty()),
+        ("`HostConfig.KernelMemory`", host.kernel_memory > 0),
+        ("`HostConfig.KernelMemoryTCP`", host.kernel_memory_tcp > 0),
+        (
+            "An SELinux label",
+            host.security_opt.iter().flatten().any(is_label),
+        ),
+    ];
+    without_effect
+        .into_iter()
+        .filter(|(_, is_set)| *is_set)
+        .map(|(setting, _)| format!("{setting} has no effect."))
+        .chain(log_warnings(host))
+        .collect()
+}
+
+fn log_warnings(host: &HostConfig) -> Vec<String> {
     let driver = host.log_config.r#type.as_str();
     if !MISSING_LOG_DRIVERS.contains(&driver) {
         return (host.log_config.config.keys())
@@ -138,6 +157,10 @@ fn check_joined(spec: &ContainerSpec, env: &CreateEnv<'_>) -> Result<(), EngineE
 /// Refuses fields that wharfie would have to ignore.
 fn check_supported(host: &HostConfig) -> Result<(), EngineError> {
     let unsupported_fields = [
+        (
+            "Isolation",
+            !matches!(host.isolation.as_str(), "" | "default"),
+        ),
         (
             "Runtime",
             !matches!(host.runtime.as_str(), "" | OWN_RUNTIME),
@@ -548,10 +571,20 @@ fn device(mapping: &super::config::DeviceMapping) -> Device {
 }
 
 fn security(host: &HostConfig) -> Result<Security, EngineError> {
+    let mut paths = host
+        .masked_paths
+        .iter()
+        .chain(&host.readonly_paths)
+        .flatten();
+    if let Some(path) = paths.find(|path| !path.starts_with('/') || *path == "/") {
+        return Err(bad_request(format!(
+            "`HostConfig.MaskedPaths` and `ReadonlyPaths` take absolute paths below `/`, not `{path}`"
+        )));
+    }
     let mut security = Security {
-        // The docker CLI sends `systempaths=unconfined` as two empty lists, and `inspect` returns them.
-        unconfined_system_paths: host.masked_paths.as_ref().is_some_and(Vec::is_empty)
-            && host.readonly_paths.as_ref().is_some_and(Vec::is_empty),
+        // The docker CLI sends `systempaths=unconfined` as two empty lists.
+        masked_paths: host.masked_paths.clone(),
+        read_only_paths: host.readonly_paths.clone(),
         ..Security::default()
     };
     for option in host.security_opt.iter().flatten() {
@@ -618,6 +651,9 @@ pub(super) fn restart(host: &HostConfig) -> Result<RestartPolicy, EngineError> {
 }
 
 fn network(body: &CreateBody, env: &CreateEnv<'_>) -> Result<NetworkMode, EngineError> {
+    if body.config.network_disabled {
+        return Ok(NetworkMode::None);
+    }
     let mode = body.host_config.network_mode.as_str();
     let endpoints = &body.networking_config.endpoints_config;
     match mode.split_once(':') {

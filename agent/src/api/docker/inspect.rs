@@ -315,6 +315,7 @@ fn config(view: &View<'_>) -> Config {
         attach_stdin: requested.attach_stdin,
         attach_stdout: requested.attach_stdout,
         attach_stderr: requested.attach_stderr,
+        network_disabled: requested.network_disabled,
         exposed_ports: exposed_ports(view),
         tty: spec.tty,
         open_stdin: spec.stdin_open,

@@ -11,7 +11,7 @@
 //! files.
 
 mod command;
-mod confinement;
+pub(crate) mod confinement;
 mod defaults;
 mod mounts;
 mod resources;

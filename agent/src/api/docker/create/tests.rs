@@ -171,7 +171,8 @@ fn the_output_of_inspect_can_be_created_again() {
         image_ports: &[],
     };
     let mut created = ContainerSpec::clone(&service(None, &again, &env).unwrap().container);
-    created.security.unconfined_system_paths = false;
+    created.security.masked_paths = None;
+    created.security.read_only_paths = None;
     created.requested = None;
     assert_eq!(created, spec);
 }
@@ -262,5 +263,20 @@ fn refuses_settings_that_the_network_of_another_container_has() {
     refuses(
         r#"{"Image":"bb","HostConfig":{"NetworkMode":"container:db","PortBindings":{"80/tcp":[{"HostPort":"80"}]}}}"#,
         "conflicting options: port publishing and the container type network mode",
+    );
+}
+
+#[test]
+fn confinement_that_a_client_asks_for_is_applied_or_refused() {
+    use crate::drivers::container::spec::confinement::SystemPaths;
+    let spec = container(
+        r#"{"Image":"bb","NetworkDisabled":true,"HostConfig":{"MaskedPaths":["/a"],"ReadonlyPaths":["/b"]}}"#,
+    );
+    assert_eq!(spec.network, NetworkMode::None);
+    assert_eq!(SystemPaths::of(&spec).masked, ["/a"]);
+    assert_eq!(SystemPaths::of(&spec).read_only, ["/b"]);
+    refuses(
+        r#"{"Image":"bb","HostConfig":{"Isolation":"hyperv"}}"#,
+        "`HostConfig.Isolation` is not supported by wharfie",
     );
 }

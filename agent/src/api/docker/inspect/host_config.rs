@@ -12,6 +12,7 @@ use super::{View, create_request};
 use crate::api::docker::config::{self, DeviceMapping, HostConfig, LogConfig, Ulimit};
 use crate::api::docker::create::{DEFAULT_NETWORK, OWN_RUNTIME};
 use crate::api::docker::{mounts, ports};
+use crate::drivers::container::spec::confinement::SystemPaths;
 
 pub(super) fn host_config(view: &View<'_>) -> HostConfig {
     let service = view.container.spec();
@@ -98,13 +99,7 @@ pub(in crate::api::docker) fn host_config_of(spec: &ContainerSpec) -> HostConfig
     let (binds, mount_points) = mounts::to_docker(&spec.mounts);
     let non_empty = |list: &Vec<String>| Some(list.clone()).filter(|list| !list.is_empty());
     let limits = &spec.resources;
-    let has_system_paths = spec.privileged || spec.security.unconfined_system_paths;
-    let protected = |paths: &[&str]| {
-        if has_system_paths {
-            return Some(Vec::new());
-        }
-        Some(paths.iter().map(|path| (*path).to_owned()).collect())
-    };
+    let paths = SystemPaths::of(spec);
     HostConfig {
         binds: Some(binds).filter(|binds| !binds.is_empty()),
         mounts: mount_points,
@@ -158,32 +153,11 @@ pub(in crate::api::docker) fn host_config_of(spec: &ContainerSpec) -> HostConfig
         init: spec.init.then_some(true),
         pids_limit: limits.pids_limit,
         ulimits: ulimits(&spec.ulimits),
-        masked_paths: protected(&MASKED_PATHS),
-        readonly_paths: protected(&READONLY_PATHS),
+        masked_paths: Some(paths.masked),
+        readonly_paths: Some(paths.read_only),
         ..HostConfig::default()
     }
 }
-
-const MASKED_PATHS: [&str; 10] = [
-    "/proc/asound",
-    "/proc/acpi",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/sys/firmware",
-];
-
-const READONLY_PATHS: [&str; 5] = [
-    "/proc/bus",
-    "/proc/fs",
-    "/proc/irq",
-    "/proc/sys",
-    "/proc/sysrq-trigger",
-];
 
 fn ulimits(limits: &BTreeMap<String, container::Ulimit>) -> Vec<Ulimit> {
     let limit = |(name, limit): (&String, &container::Ulimit)| Ulimit {

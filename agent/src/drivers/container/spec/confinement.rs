@@ -35,22 +35,24 @@ const READ_ONLY: [&str; 5] = [
     "/proc/sysrq-trigger",
 ];
 
-pub(super) struct SystemPaths {
-    pub(super) masked: Vec<String>,
-    pub(super) read_only: Vec<String>,
+/// The paths that a container cannot read, and those that it cannot write.
+pub(crate) struct SystemPaths {
+    pub(crate) masked: Vec<String>,
+    pub(crate) read_only: Vec<String>,
 }
 
 impl SystemPaths {
-    pub(super) fn of(container: &ContainerSpec) -> Self {
-        if container.privileged || container.security.unconfined_system_paths {
-            return Self {
-                masked: Vec::new(),
-                read_only: Vec::new(),
-            };
-        }
+    /// A container's own lists count even if it is privileged, as in Docker.
+    pub(crate) fn of(container: &ContainerSpec) -> Self {
+        let security = &container.security;
+        let paths = |own: &Option<Vec<String>>, default: &[&str]| match own {
+            Some(own) => own.clone(),
+            None if container.privileged || security.unconfined_system_paths => Vec::new(),
+            None => default.iter().map(|path| (*path).to_owned()).collect(),
+        };
         Self {
-            masked: MASKED.map(str::to_owned).to_vec(),
-            read_only: READ_ONLY.map(str::to_owned).to_vec(),
+            masked: paths(&security.masked_paths, &MASKED),
+            read_only: paths(&security.read_only_paths, &READ_ONLY),
         }
     }
 }

@@ -650,6 +650,7 @@ fn security_options_remove_confinement() {
         seccomp: SeccompProfile::Unconfined,
         unconfined_system_paths: true,
         apparmor: Some("unconfined".to_owned()),
+        ..Security::default()
     };
     let change = |input: &mut TestInput| input.container.security = security.clone();
     assert_eq!(show("/process/noNewPrivileges", change), "true");
