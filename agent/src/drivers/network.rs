@@ -194,8 +194,9 @@ struct DriverState {
     ingress: IngressPorts,
     source_address: SourceAddress,
     forwarding_guard: ForwardingGuard,
-    /// Conflicts with other firewalls, as sentences for users.
-    warnings: Vec<String>,
+    conflicts: firewall_conflict::Conflicts,
+    /// The warnings about other firewalls that the log has already.
+    logged_warnings: Vec<String>,
     /// The virtual addresses that each container's namespace has.
     balanced: HashMap<ContainerId, Balanced>,
     /// Changes of interfaces that have not succeeded (yet).
@@ -612,7 +613,21 @@ impl Networks {
 
     /// Conflicts with other firewalls of this host, as sentences for users.
     pub fn warnings(&self) -> Vec<String> {
-        self.state().warnings.clone()
+        self.warnings_with(Vec::new())
+    }
+
+    /// As [`Self::warnings`], with ports that containers without IPv6 are about to publish on IPv6.
+    pub fn warnings_with(&self, mut proxied: Vec<(u16, Protocol)>) -> Vec<String> {
+        if !firewall_conflict::is_reachable_by_ipv6() {
+            return self.state().conflicts.warnings(&[]);
+        }
+        let state = self.state();
+        let held = state.held.values().flatten().chain(state.ingress.held());
+        proxied.extend(
+            held.filter(|held| held.proxies_remote_ipv6())
+                .map(|held| (held.port.port, held.port.protocol)),
+        );
+        state.conflicts.warnings(&proxied)
     }
 
     /// Containers with interfaces or ports on this host. The caller disconnects those that do not run any more.

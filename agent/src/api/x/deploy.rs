@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use scheduler::model::cluster::Secret;
-use scheduler::model::container::{BindCopy, MountSource, NetworkMode, PullPolicy};
+use scheduler::model::container::{BindCopy, MountSource, NetworkMode, Protocol, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
 use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
@@ -157,7 +157,7 @@ impl Prepared {
         context.publish_routes().await;
         let mut warnings = images.warnings;
         warnings.extend(own_warnings);
-        warnings.extend(context.networks.warnings());
+        warnings.extend(context.networks.warnings_with(proxied_ports(&stack)));
         warnings.extend(other_directory_warning(&context.state(), &stack));
         let keeps_orphans = options.orphans == Orphans::Keep;
         let answer = context.command(Command::Deploy { stack, options }).await?;
@@ -322,6 +322,24 @@ fn orphans_warning(orphans: &[String]) -> Option<String> {
             "Found orphan containers ({names}) for this project. If you removed or renamed this service in your compose file, you can run this command with the --remove-orphans flag to clean it up."
         )
     })
+}
+
+/// The ports that IPv6 clients will reach through the userland proxy, as far as the file alone tells it.
+fn proxied_ports(stack: &Stack) -> Vec<(u16, Protocol)> {
+    if stack
+        .networks
+        .values()
+        .any(|network| network.external || network.enable_ipv6)
+    {
+        return Vec::new();
+    }
+    stack
+        .services
+        .values()
+        .flat_map(|service| &service.container.ports)
+        .filter(|port| port.host_ip.is_none())
+        .filter_map(|port| Some((port.published?.0, port.protocol)))
+        .collect()
 }
 
 /// Warns if the stack was deployed from another directory whose files still exist. Two projects with the

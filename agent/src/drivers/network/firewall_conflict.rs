@@ -4,34 +4,156 @@
 //! bridges are accepted automatically (see [`iptables`](super::iptables)). Other tables are never changed; the
 //! warning names the command that the administrator can run.
 
-use super::nftables;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// One warning for each chain that drops packets of containers. `own` is the name of our tables.
-pub(super) async fn warnings(own: &str) -> Vec<String> {
-    let chains = nftables::run_query(&["list", "chains"]).await;
-    let mut warnings = Vec::new();
-    for chain in dropping_chains(&chains, own) {
-        let (family, table) = (chain.family.as_str(), chain.table.as_str());
-        // The administrator has accepted our bridges (`wh-…`) already.
-        let rules = nftables::run_query(&["list", "table", family, table]).await;
-        if !rules.contains("\"wh-") {
-            warnings.push(chain.warning());
-        }
-    }
-    warnings
+use scheduler::model::container::Protocol;
+
+use super::{iptables, nftables};
+
+/// The kernel allows no deeper jumps between chains.
+const MAX_JUMPS: usize = 16;
+
+/// The chains of other firewalls that drop all packets that they have no rule for.
+#[derive(Default)]
+pub(super) struct Conflicts {
+    forward: Vec<DroppingChain>,
+    /// IPv6 clients of containers without IPv6 come through the userland proxy, so they must pass these.
+    ipv6_input: Vec<DroppingChain>,
 }
 
-/// A chain whose policy drops forwarded packets.
+impl Conflicts {
+    /// `own` is the name of our tables.
+    pub(super) async fn detect(own: &str) -> Self {
+        // Without the elements of sets: block lists have many thousands.
+        let listing = nftables::run_query(&["--terse", "--stateless", "list", "ruleset"]).await;
+        let mut conflicts = Self::parse(&listing, own);
+        for chain in std::mem::take(&mut conflicts.forward) {
+            // The administrator has accepted our bridges (`wh-…`) already.
+            let rules = nftables::run_query(&["list", "table", &chain.family, &chain.table]).await;
+            if !rules.contains("\"wh-") {
+                conflicts.forward.push(chain);
+            }
+        }
+        let legacy = iptables::legacy_ipv6_rules().await;
+        conflicts.ipv6_input.extend(dropping_legacy_input(&legacy));
+        conflicts
+    }
+
+    /// Parses the output of `nft list ruleset`. Pure.
+    fn parse(listing: &str, own: &str) -> Self {
+        let mut conflicts = Self::default();
+        for text in listing.split("\n}") {
+            let header = text.lines().find(|line| line.starts_with("table "));
+            let words: Vec<&str> = header.unwrap_or_default().split(' ').collect();
+            let [_, family, table, ..] = words[..] else {
+                continue;
+            };
+            if table == own || family == "bridge" {
+                continue;
+            }
+            let chains = chains(text);
+            for (name, lines) in &chains {
+                let Some(hook) = lines
+                    .iter()
+                    .find_map(|line| line.strip_prefix("type filter hook "))
+                else {
+                    continue;
+                };
+                let drops = drops_the_rest(&chains, name, MAX_JUMPS)
+                    .unwrap_or(hook.contains("policy drop"));
+                if !drops && table != "firewalld" {
+                    continue;
+                }
+                let chain = DroppingChain {
+                    family: family.to_owned(),
+                    table: table.to_owned(),
+                    chain: (*name).to_owned(),
+                    port_rules: port_rules(text),
+                };
+                if hook.starts_with("forward") && !chain.is_iptables() {
+                    conflicts.forward.push(chain);
+                } else if hook.starts_with("input") && matches!(family, "ip6" | "inet") {
+                    conflicts.ipv6_input.push(chain);
+                }
+            }
+        }
+        conflicts
+    }
+
+    /// One warning for each chain that drops packets of containers, or those for the `proxied` ports.
+    pub(super) fn warnings(&self, proxied: &[(u16, Protocol)]) -> Vec<String> {
+        let input = self
+            .ipv6_input
+            .iter()
+            .filter_map(|chain| chain.input_warning(proxied));
+        self.forward
+            .iter()
+            .map(DroppingChain::warning)
+            .chain(input)
+            .collect()
+    }
+}
+
+/// True if the host has an IPv6 address of global scope, apart from those of our bridges.
+pub(super) fn is_reachable_by_ipv6() -> bool {
+    let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+    addresses.lines().any(|line| {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        matches!(words[..], [_, _, _, "00", _, name] if !name.starts_with("wh-"))
+    })
+}
+
+/// A chain that drops packets by its policy, or by a rule without a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct DroppingChain {
     family: String,
     table: String,
     chain: String,
+    /// The rules of its table that name destination ports.
+    port_rules: Vec<String>,
 }
 
 impl DroppingChain {
     fn is_firewalld(&self) -> bool {
         self.table == "firewalld"
+    }
+
+    fn is_iptables(&self) -> bool {
+        self.table == "filter"
+            && self.family != "inet"
+            && matches!(self.chain.as_str(), "FORWARD" | "INPUT")
+    }
+
+    /// Leaves out ports that a rule names: the administrator has decided about them.
+    fn input_warning(&self, proxied: &[(u16, Protocol)]) -> Option<String> {
+        let closed: BTreeSet<(u16, &str)> = proxied
+            .iter()
+            .map(|(port, protocol)| (*port, protocol.as_str()))
+            .filter(|(port, _)| !self.port_rules.iter().any(|rule| names_port(rule, *port)))
+            .collect();
+        let (port, protocol) = closed.first()?;
+        let Self {
+            family,
+            table,
+            chain,
+            ..
+        } = self;
+        let command = if self.is_firewalld() {
+            format!("firewall-cmd --add-port={port}/{protocol}")
+        } else if self.is_iptables() {
+            format!("ip6tables -I INPUT -p {protocol} --dport {port} -j ACCEPT")
+        } else {
+            format!("nft insert rule {family} {table} {chain} {protocol} dport {port} accept")
+        };
+        let others = match closed.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "the host's firewall drops incoming IPv6 packets (table {family} {table}, chain {chain}), so \
+             only IPv4 clients may reach the published port {port}/{protocol}{others}; accept the others with \
+             `{command}`, or give the network `enable_ipv6: true`"
+        ))
     }
 
     fn warning(&self) -> String {
@@ -45,6 +167,7 @@ impl DroppingChain {
             family,
             table,
             chain,
+            ..
         } = self;
         let rule = format!("nft insert rule {family} {table} {chain}");
         format!(
@@ -55,31 +178,85 @@ impl DroppingChain {
     }
 }
 
-/// Parses the output of `nft list chains`. Pure.
-fn dropping_chains(listing: &str, own: &str) -> Vec<DroppingChain> {
-    let mut chains = Vec::new();
-    let (mut family, mut table, mut chain) = ("", "", "");
-    for line in listing.lines().map(str::trim) {
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        match words.as_slice() {
-            ["table", of, name, "{"] => (family, table) = (of, name),
-            ["chain", name, "{"] => chain = name,
-            ["type", "filter", "hook", "forward", ..] => {
-                // The chain of iptables-nft has this name.
-                let is_iptables = table == "filter" && chain == "FORWARD";
-                let drops = line.contains("policy drop") || table == "firewalld";
-                if drops && !is_iptables && table != own && family != "bridge" {
-                    chains.push(DroppingChain {
-                        family: family.to_owned(),
-                        table: table.to_owned(),
-                        chain: chain.to_owned(),
-                    });
+/// The lines of each chain of a table.
+fn chains(table: &str) -> BTreeMap<&str, Vec<&str>> {
+    table
+        .split("\n\tchain ")
+        .skip(1)
+        .filter_map(|text| {
+            let (name, body) = text.split_once(" {")?;
+            let lines = body.lines().take_while(|line| *line != "\t}");
+            Some((name, lines.map(str::trim).collect()))
+        })
+        .collect()
+}
+
+/// Follows a packet that meets no condition: true if a rule drops it, false if one accepts it, else `None`.
+fn drops_the_rest(chains: &BTreeMap<&str, Vec<&str>>, name: &str, jumps: usize) -> Option<bool> {
+    let jumps = jumps.checked_sub(1)?;
+    for rule in chains.get(name)? {
+        let rule = rule.replace("xt target \"REJECT\"", "reject");
+        let unquoted = rule.split('"').step_by(2);
+        let words: Vec<&str> = unquoted.flat_map(str::split_ascii_whitespace).collect();
+        match without_logging(&words) {
+            ["drop" | "reject", ..] => return Some(true),
+            ["accept", ..] => return Some(false),
+            ["return", ..] => return None,
+            ["goto", target, ..] => return drops_the_rest(chains, target, jumps),
+            ["jump", target, ..] => {
+                if let Some(drops) = drops_the_rest(chains, target, jumps) {
+                    return Some(drops);
                 }
             }
             _ => {}
         }
     }
-    chains
+    None
+}
+
+/// Skips the statements at the beginning of a rule that only count or log.
+fn without_logging<'a>(words: &'a [&'a str]) -> &'a [&'a str] {
+    match words {
+        ["counter" | "name" | "log" | "prefix", rest @ ..]
+        | [
+            "packets" | "bytes" | "level" | "flags" | "group",
+            _,
+            rest @ ..,
+        ] => without_logging(rest),
+        _ => words,
+    }
+}
+
+/// Parses the output of `ip6tables-legacy -S`.
+fn dropping_legacy_input(rules: &str) -> Option<DroppingChain> {
+    let drops = ["-P INPUT DROP", "-A INPUT -j DROP", "-A INPUT -j REJECT"]
+        .iter()
+        .any(|rule| rules.contains(rule));
+    drops.then(|| DroppingChain {
+        family: "ip6".to_owned(),
+        table: "filter".to_owned(),
+        chain: "INPUT".to_owned(),
+        port_rules: port_rules(rules),
+    })
+}
+
+/// The text behind `dport` of each rule that has it.
+fn port_rules(table: &str) -> Vec<String> {
+    table
+        .lines()
+        .filter_map(|rule| Some(rule.split_once("dport")?.1.to_owned()))
+        .collect()
+}
+
+/// True for the port, a range with it, and any named set, whose elements are not listed.
+fn names_port(rule: &str, port: u16) -> bool {
+    rule.split([' ', ',']).any(|word| {
+        let (first, last) = word.split_once(['-', ':']).unwrap_or((word, word));
+        match (first.parse::<u16>(), last.parse::<u16>()) {
+            (Ok(first), Ok(last)) => (first..=last).contains(&port),
+            _ => word.starts_with('@'),
+        }
+    })
 }
 
 #[cfg(test)]
@@ -93,8 +270,7 @@ mod tests {
                 "table {table} {{\n\tset s {{\n\t\ttype ifname\n\t}}\n\tchain {chain} {{\n\
                  \t\ttype filter hook {hook} priority filter; policy {policy};\n\t}}\n}}\n"
             );
-            let chains = dropping_chains(&listing, "wharfie");
-            let warnings: Vec<String> = chains.iter().map(DroppingChain::warning).collect();
+            let warnings = Conflicts::parse(&listing, "wharfie").warnings(&[]);
             let is_expected = warnings.iter().any(|warning| warning.contains(expected));
             assert_eq!(warnings.len(), usize::from(!expected.is_empty()), "{table}");
             assert!(expected.is_empty() || is_expected, "{warnings:?}");
@@ -112,6 +288,35 @@ mod tests {
             "accept",
             "firewall-cmd",
         );
-        assert!(dropping_chains("chain {\ntype filter hook forward policy drop", "w").len() <= 1);
+    }
+
+    #[track_caller]
+    fn check_rules(hook: &str, rules: &str, expected: usize) {
+        let listing = format!(
+            "table ip first {{\n}}\ntable inet my {{\n\tchain end {{\n\t\tdrop\n\t}}\n\n\tchain base {{\n\
+             \t\ttype filter hook {hook} priority filter; policy accept;\n{rules}\n\t}}\n}}\n"
+        );
+        let warnings = Conflicts::parse(&listing, "wharfie").warnings(&[(8080, Protocol::Tcp)]);
+        assert_eq!(warnings.len(), expected, "{warnings:?}");
+    }
+
+    #[test]
+    fn a_firewall_that_drops_by_its_last_rule_is_named() {
+        check_rules("forward", "ct state established accept\ndrop", 1);
+        check_rules("forward", "reject with icmpx admin-prohibited", 1);
+        check_rules("forward", "counter log prefix \"a b\" level info drop", 1);
+        check_rules("forward", "jump end", 1);
+        check_rules("forward", "ct state invalid drop", 0);
+        check_rules("forward", "accept\ndrop", 0);
+    }
+
+    #[test]
+    fn a_firewall_that_closes_a_published_port_for_ipv6_is_named() {
+        check_rules("input", "tcp dport 22 accept\ndrop", 1);
+        check_rules("input", "tcp dport { 22, 8000-8100 } accept\ndrop", 0);
+        let legacy =
+            dropping_legacy_input("-P INPUT DROP\n-A INPUT -p tcp --dport 80 -j ACCEPT").unwrap();
+        assert!(legacy.input_warning(&[(80, Protocol::Tcp)]).is_none());
+        assert!(legacy.input_warning(&[(81, Protocol::Tcp)]).is_some());
     }
 }

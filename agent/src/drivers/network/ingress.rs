@@ -49,7 +49,11 @@ impl IngressPorts {
 
     /// The host's ports that are bound for services.
     pub(super) fn bound(&self) -> impl Iterator<Item = &BoundPort> {
-        self.held.values().flatten().map(|held| &held.port)
+        self.held().map(|held| &held.port)
+    }
+
+    pub(super) fn held(&self) -> impl Iterator<Item = &HeldPort> {
+        self.held.values().flatten()
     }
 
     /// Tells the loopback proxies the current containers of the services.

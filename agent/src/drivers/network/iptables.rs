@@ -85,6 +85,15 @@ pub(super) fn is_legacy_in_use() -> bool {
         .any(|backend| backend.names.is_some() && backend.is_in_use())
 }
 
+/// The rules of legacy ip6tables, which `nft` does not list; empty if there are none or they cannot be read.
+pub(super) async fn legacy_ipv6_rules() -> String {
+    let [.., legacy_ipv6] = BACKENDS;
+    if !legacy_ipv6.is_in_use() {
+        return String::new();
+    }
+    legacy_ipv6.run(&["-w", "-S"], "").await.unwrap_or_default()
+}
+
 impl Backend {
     /// True if a `FORWARD` chain exists.
     fn is_in_use(self) -> bool {

@@ -54,6 +54,10 @@ impl LoopbackProxy {
         Ok(Self { targets, task })
     }
 
+    pub(super) fn has_ipv4_targets(&self) -> bool {
+        self.targets.borrow().iter().any(SocketAddr::is_ipv4)
+    }
+
     /// Sets the containers that new connections go to, round-robin.
     pub(super) fn set_targets(&self, targets: Vec<SocketAddr>) {
         self.targets.send_if_modified(|current| {

@@ -27,6 +27,17 @@ pub(super) struct HeldPort {
 }
 
 impl HeldPort {
+    /// True if IPv6 clients on other hosts come through the proxy.
+    pub(super) fn proxies_remote_ipv6(&self) -> bool {
+        let address = self.port.host_ip;
+        address.is_ipv6()
+            && !address.is_loopback()
+            && self
+                .proxy
+                .as_ref()
+                .is_some_and(LoopbackProxy::has_ipv4_targets)
+    }
+
     /// Passes connections that no firewall rule can redirect to these containers: connections to `::1`, and
     /// from IPv6 to a container with IPv4 only, or the other way round. Does nothing for a port without such
     /// connections.

@@ -153,8 +153,10 @@ impl Networks {
     /// Checks the networks and restores their settings.
     async fn repair(&self, change: HostChange) -> Result<(), NetworkError> {
         if change == HostChange::Tables {
-            self.log_conflicts().await;
+            let conflicts = firewall_conflict::Conflicts::detect(&self.instance.table()).await;
+            self.state().conflicts = conflicts;
         }
+        self.log_conflicts();
         self.forget_lost_interfaces().await?;
         // No network is created or removed meanwhile: a half-created one would look damaged.
         let _all = self.change_lock.write().await;
@@ -298,9 +300,9 @@ impl Networks {
     }
 
     /// Logs each conflict with another firewall once.
-    async fn log_conflicts(&self) {
-        let warnings = firewall_conflict::warnings(&self.instance.table()).await;
-        let before = std::mem::replace(&mut self.state().warnings, warnings.clone());
+    fn log_conflicts(&self) {
+        let warnings = self.warnings();
+        let before = std::mem::replace(&mut self.state().logged_warnings, warnings.clone());
         for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
             tracing::warn!("{warning}");
         }
