@@ -161,6 +161,8 @@ pub enum Purpose {
     /// To print the project: unsupported attributes are warnings, and the files of secrets and configs
     /// are not read.
     Show,
+    /// To pull or push images: as `Show`, but unset variables of other services cause no errors.
+    Images,
     /// To validate the project: unsupported attributes are errors, and the files of secrets and configs
     /// are not read.
     Check,

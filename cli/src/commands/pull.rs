@@ -52,7 +52,7 @@ impl Args {
         let selection = ServiceSelection::new(&self.services, dependencies(!self.include_deps));
         // Secrets, and errors that keep services from running, do not matter for a pull.
         let steps = Steps {
-            purpose: Purpose::Show,
+            purpose: Purpose::Images,
             ..Steps::default()
         };
         let project = context.load(selection, steps, Warnings::Hidden)?;

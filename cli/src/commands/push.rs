@@ -35,7 +35,7 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let selection = ServiceSelection::new(&self.services, dependencies(!self.include_deps));
         let steps = Steps {
-            purpose: Purpose::Show,
+            purpose: Purpose::Images,
             ..Steps::default()
         };
         let project = context.load(selection, steps, Warnings::Hidden)?;

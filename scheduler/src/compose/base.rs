@@ -49,6 +49,7 @@ pub(super) fn load_bases(
         };
         let loaded = load_alone(all.clone(), &options, context, problems);
         for name in &options.services {
+            problems.inherit_unset_errors(name);
             if !loaded.contains_key(name) {
                 report_missing_build(name, all, problems);
             }

@@ -80,6 +80,7 @@ fn substitute(
     let mut unset = Vec::new();
     let text = template.substitute(&lookup, &mut unset);
     for name in unset {
+        problems.add_unset(span, &name);
         warn_unset(&name, span, problems);
     }
     text

@@ -129,6 +129,9 @@ impl Assembler<'_> {
                 self.report_missing_base(name, span, service.file, service.services);
                 return None;
             }
+            if service.is_own_file {
+                self.problems.inherit_unset_errors(name);
+            }
             let base = ServiceRef {
                 name,
                 referrer,

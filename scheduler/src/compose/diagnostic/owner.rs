@@ -1,7 +1,7 @@
 //! The service or resource that a diagnostic is limited to.
 //!
 //! `up web` ignores diagnostics of services that `web` does not need. Only diagnostics about running a
-//! service have an owner: a required variable without a value, an unsupported attribute, any warning.
+//! service have an owner: an error that an unset variable causes, an unsupported attribute, any warning.
 //! Mistakes in the text, such as an unknown key, have none and are always reported.
 
 use crate::compose::document::{Node, Text};
@@ -22,6 +22,10 @@ impl Owner {
             section: section.into(),
             name: name.into(),
         })
+    }
+
+    pub(in crate::compose) fn is_service(&self) -> bool {
+        &*self.section == "services"
     }
 
     /// True if the model contains the service or resource.

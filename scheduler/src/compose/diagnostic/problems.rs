@@ -22,6 +22,8 @@ pub(in crate::compose) struct Problems {
     allowances: Allowances,
     /// Values after interpolation, by the span of the text with the variables.
     interpolated: BTreeMap<Span, String>,
+    /// The first unset variable of each text that has one.
+    unset: BTreeMap<Span, String>,
     origins: Origins,
     /// The service or resource that is being loaded.
     owner: Option<Owner>,
@@ -86,6 +88,11 @@ impl Problems {
         self.interpolated.insert(span, value.to_owned());
     }
 
+    /// Records that a variable of a text has become an empty string.
+    pub(in crate::compose) fn add_unset(&mut self, span: Span, name: &str) {
+        self.unset.entry(span).or_insert_with(|| name.to_owned());
+    }
+
     /// Sets the owner of the diagnostics that follow.
     pub(in crate::compose) fn set_owner(&mut self, owner: Option<Owner>) {
         self.owner = owner;
@@ -115,6 +122,31 @@ impl Problems {
         }
     }
 
+    /// Reports the errors that unset variables caused in a service again for the current owner, which is based on
+    /// that service and would silently lack the invalid values.
+    pub(in crate::compose) fn inherit_unset_errors(&mut self, service: &str) {
+        let base = Owner::new("services", service);
+        let is_unset = |location: &Location| self.unset.contains_key(&location.span);
+        let by_span: BTreeMap<Span, &Diagnostic> = self
+            .errors()
+            .filter(|error| error.owner == base)
+            .filter_map(|error| {
+                Some((
+                    error.location.as_ref().filter(|at| is_unset(at))?.span,
+                    error,
+                ))
+            })
+            .collect();
+        let inherited: Vec<Diagnostic> = by_span
+            .into_values()
+            .map(|error| Diagnostic {
+                owner: self.owner.clone(),
+                ..error.clone()
+            })
+            .collect();
+        self.diagnostics.extend(inherited);
+    }
+
     /// Drops the diagnostics whose owner is not needed.
     pub(in crate::compose) fn retain_owners(&mut self, is_needed: &dyn Fn(&Owner) -> bool) {
         self.diagnostics
@@ -127,12 +159,16 @@ impl Problems {
         title: impl Into<String>,
     ) -> &mut Diagnostic {
         let location = self.location(span);
-        self.push(Diagnostic::new(
-            Severity::Error,
-            None,
-            location,
-            title.into(),
-        ))
+        // Other services may do without the variable. `config` fails as that of Docker Compose does.
+        let is_limited = self.purpose != Purpose::Show && self.unset.contains_key(&span);
+        let owner = self
+            .owner
+            .clone()
+            .filter(|owner| is_limited && owner.is_service());
+        self.push(Diagnostic {
+            owner,
+            ..Diagnostic::new(Severity::Error, None, location, title.into())
+        })
     }
 
     pub(in crate::compose) fn warn(
@@ -168,7 +204,9 @@ impl Problems {
         title: impl Into<String>,
     ) -> &mut Diagnostic {
         match self.purpose {
-            Purpose::Name | Purpose::Show => self.warn(Rule::NoEffect, span, title),
+            Purpose::Name | Purpose::Show | Purpose::Images => {
+                self.warn(Rule::NoEffect, span, title)
+            }
             Purpose::Check | Purpose::Run => {
                 self.error_for_owner(span, title).set_code("unsupported")
             }
@@ -277,7 +315,12 @@ impl Problems {
     fn interpolated_label(&self, diagnostic: &Diagnostic) -> Option<String> {
         let span = diagnostic.location.as_ref()?.span;
         let value = self.interpolated.get(&span)?;
-        Some(format!("the value is `{value}`"))
+        Some(match self.unset.get(&span) {
+            Some(name) => {
+                format!("the value is `{value}`, because the variable `{name}` is not set")
+            }
+            None => format!("the value is `{value}`"),
+        })
     }
 
     fn trail(&self, diagnostic: &Diagnostic) -> Vec<(Location, String)> {

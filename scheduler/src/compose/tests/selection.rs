@@ -13,6 +13,9 @@ const INVALID: &[&str] = &[
     "{image: x, env_file: missing.env}",
     "{image: x, label_file: missing.env}",
     "{image: '${GONE:?}'}",
+    "{image: x, volumes: ['${GONE}:/d']}",
+    "{image: x, ports: ['${GONE}:${GONE}']}",
+    "{image: x, mem_limit: '${GONE}', cpus: $GONE, init: $GONE, stop_grace_period: $GONE}",
     "{image: x, cpus: '${GONE:?}', ports: ['${GONE:?}:80'], volumes: ['${GONE:?}:/v']}",
     "{image: x, security_opt: ['seccomp:missing.json']}",
     "{image: x, networks: [missing]}",
@@ -211,4 +214,15 @@ secrets: {s: {environment: SET}}
         errors.contains("service `plain` has no `build`"),
         "{errors}"
     );
+}
+
+#[test]
+fn an_unset_variable_is_named_to_all_services_that_inherit_its_text() {
+    for db in ["{<<: *app}", "{extends: app}"] {
+        let app = "{image: x, volumes: ['${GONE}:/d']}";
+        let mut case = Case::new(&format!("services:\n  app: &app {app}\n  db: {db}\n"));
+        case.options.services = vec!["db".to_owned()];
+        let errors = format!("{:?}", case.load().unwrap_err().errors);
+        assert!(errors.contains("`GONE` is not set"), "{db}: {errors}");
+    }
 }
