@@ -32,7 +32,7 @@ use crate::api::Events;
 use crate::api::proxy::ProxyServer;
 use crate::build::{Builder, SandboxConfig, Sandboxes};
 use crate::cluster::identity::{IdentityStoreError, Store};
-use crate::cluster::manager::ManagerError;
+use crate::cluster::manager::{ManagerError, is_log_readable};
 use crate::cluster::{ClusterError, Membership, MembershipConfig, transition};
 use crate::distribution::registry::{HostedRegistry, RegistryServerError};
 use crate::drivers::network::networkd;
@@ -156,7 +156,7 @@ async fn serve(
     config.listen.push(for_containers);
     let _lock = process::lock(&config.data_root)?;
     data_formats::check(&config.data_root)?;
-    let key = NodeKey::open(&config.data_root)?;
+    let key = open_key(&config.data_root)?;
     let identity_store = Store::new(&config.data_root, &key)?;
     let transition = transition::complete(&config.data_root, &identity_store)?;
     let node = node_id::read_or_create(&config.data_root, &identity_store)?;
@@ -353,6 +353,15 @@ async fn open_builder(config: &DaemonConfig, drivers: &Drivers) -> Result<Arc<Bu
     });
     let (images, puller) = (drivers.images.clone(), drivers.puller.clone());
     Ok(Arc::new(Builder::new(images, puller, sandboxes.await?)))
+}
+
+fn open_key(root: &Path) -> Result<NodeKey, RunError> {
+    // A node in a cluster has an identity, a standalone host has a log.
+    let decrypts_state = |key: &NodeKey| {
+        let identity = Store::new(root, key).and_then(|store| store.identity());
+        matches!(identity, Ok(Some(_))) || is_log_readable(&root.join("manager/wal"), key)
+    };
+    Ok(NodeKey::open(root, decrypts_state)?)
 }
 
 fn open_assignment_store(root: &Path, key: &NodeKey) -> Result<AssignmentStore, RunError> {

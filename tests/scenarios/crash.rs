@@ -72,6 +72,33 @@ fn what_ended_while_the_node_was_dead_is_known_with_code_and_log() {
 }
 
 #[test]
+fn one_damaged_key_file_does_not_cost_the_node() {
+    let mut host = Host::new();
+    host.compose("app", &format!("services:\n  web:\n{SLEEP}"), "up -d")
+        .succeeds();
+    let pid = host.inspect("app-web-1")["State"]["Pid"].clone();
+    let key = std::fs::read(host.path("data/node.key")).unwrap();
+    for (name, length) in [
+        ("key", None),
+        ("key", Some(9)),
+        ("key.copy", Some(32)),
+        ("key", Some(32)),
+    ] {
+        host.kill_agent();
+        let file = host.path(&format!("data/node.{name}"));
+        match length {
+            None => std::fs::remove_file(&file).unwrap(),
+            Some(length) => std::fs::write(&file, vec![1; length]).unwrap(),
+        }
+        host.start_agent();
+        assert_eq!(std::fs::read(&file).unwrap(), key, "{name} {length:?}");
+        assert_eq!(host.inspect("app-web-1")["State"]["Pid"], pid);
+    }
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn a_host_that_lost_its_node_id_is_the_same_node_again() {
     let mut host = Host::new();
     host.compose("app", &format!("services:\n  web:\n{SLEEP}"), "up -d")

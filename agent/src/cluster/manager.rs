@@ -49,6 +49,7 @@ use self::forward::LeaderForwarder;
 use self::outbox::{Outbox, RaftTransport};
 use self::read_index::ReadIndex;
 pub use self::wal::WalError;
+pub(crate) use self::wal::is_log_readable;
 use crate::cluster::peer::Peers;
 use crate::cluster::peer::address_book::AddressBook;
 use crate::system::clock::{AdvancingClock, wall_time};

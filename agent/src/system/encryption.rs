@@ -5,15 +5,27 @@
 //! The key file is created at the first start and never leaves the host. Without it, a copy of the raft log, a
 //! snapshot or the assignment is worthless. Each purpose has its own key, so that a file cannot be passed off
 //! as another one. AES-256-GCM also authenticates: a file with a changed bit is rejected.
+//!
+//! `DATA/node.key.copy` has the same bytes. Each start restores one of the two from the other if necessary.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use thiserror::Error;
+
+use super::durable;
+
+/// The files of a data root that a new key would make unreadable.
+const ENCRYPTED_FILES: [&str; 4] = [
+    "manager/wal",
+    "manager/snapshot",
+    "manager.copy",
+    "cluster/identity",
+];
 
 /// The first bytes of all encrypted data.
 const MAGIC: &[u8; 8] = b"WHFSEAL1";
@@ -27,10 +39,16 @@ pub type KeySalt = [u8; 32];
 /// An error of encryption or decryption.
 #[derive(Debug, Error)]
 pub enum EncryptionError {
-    #[error("cannot read or create the node's key {path}")]
+    #[error("cannot create the node's key {path}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("the node's key {path} is damaged: it has {length} bytes instead of {KEY_LEN}")]
-    Damaged { path: PathBuf, length: usize },
+    #[error(
+        "node.key and node.key.copy in {root} are missing or damaged, and the node's state is encrypted with that key: put \
+         node.key back, or move `manager`, `manager.copy` and `cluster` out of that directory to start without stacks, \
+         then deploy them again, join the cluster again or use `wharfie cluster restore`"
+    )]
+    Lost { root: PathBuf },
+    #[error("node.key and node.key.copy in {root} differ: move the damaged one away")]
+    Ambiguous { root: PathBuf },
     #[error(
         "the node's key {path} can be read by other users (mode {mode:o}): it must have mode 600"
     )]
@@ -54,38 +72,50 @@ impl std::fmt::Debug for NodeKey {
 }
 
 impl NodeKey {
-    /// Reads the key of the node with this data root. The first call creates it.
+    /// Reads the key of the node with this data root. Creates one only if nothing is encrypted yet.
+    /// `decrypts_state` decides between a key and a copy that differ.
     ///
     /// # Errors
     ///
-    /// Returns [`EncryptionError`] when the file cannot be read or written, is not a key, or may be read
+    /// Returns [`EncryptionError`] when the key is lost, cannot be created, or may be read
     /// by others than its owner.
-    pub fn open(data_root: &Path) -> Result<Self, EncryptionError> {
-        let path = data_root.join("node.key");
-        let io = |source| EncryptionError::Io {
-            path: path.clone(),
-            source,
+    pub fn open(
+        data_root: &Path,
+        decrypts_state: impl Fn(&Self) -> bool,
+    ) -> Result<Self, EncryptionError> {
+        let paths = ["node.key", "node.key.copy"].map(|name| data_root.join(name));
+        let found = [read_key(&paths[0])?, read_key(&paths[1])?];
+        let has_state = ENCRYPTED_FILES
+            .iter()
+            .any(|name| data_root.join(name).exists());
+        let root = data_root.to_owned();
+        let key = match found {
+            [Some(key), Some(copy)] if key != copy && has_state => [key, copy]
+                .into_iter()
+                .find(|key| decrypts_state(&Self::from_bytes(key)))
+                .ok_or(EncryptionError::Ambiguous { root })?,
+            [Some(key), _] | [None, Some(key)] => key,
+            [None, None] if has_state => return Err(EncryptionError::Lost { root }),
+            [None, None] => rand::random(),
         };
-        let bytes = match File::open(&path) {
-            Ok(mut file) => {
-                let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
-                if mode & 0o077 != 0 {
-                    return Err(EncryptionError::Exposed { path, mode });
-                }
-                let mut bytes = Vec::with_capacity(KEY_LEN);
-                file.read_to_end(&mut bytes).map_err(io)?;
-                bytes
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                create_key(&path).map_err(io)?
-            }
-            Err(source) => return Err(io(source)),
-        };
-        if bytes.len() != KEY_LEN {
-            let length = bytes.len();
-            return Err(EncryptionError::Damaged { path, length });
+        if has_state && found[0] != Some(key) {
+            tracing::warn!(path = %paths[0].display(), "the node's key is missing or damaged; restoring it from its copy");
         }
-        Ok(Self::from_bytes(&bytes))
+        let outdated = paths
+            .into_iter()
+            .zip(found)
+            .filter(|(_, old)| *old != Some(key));
+        for (path, _) in outdated {
+            match durable::replace(&path, &key) {
+                Ok(()) => {}
+                // The other file has the key, so a full disk does not stop the node.
+                Err(error) if found.contains(&Some(key)) => {
+                    tracing::warn!(path = %path.display(), %error, "cannot write the node's key");
+                }
+                Err(source) => return Err(EncryptionError::Io { path, source }),
+            }
+        }
+        Ok(Self::from_bytes(&key))
     }
 
     fn from_bytes(bytes: &[u8]) -> Self {
@@ -128,27 +158,19 @@ impl NodeKey {
     }
 }
 
-/// Creates the key. It is written to a temporary file and linked to its place, not renamed as in
-/// [`durable`](crate::system::durable): if two processes start at once, both use the first key.
-fn create_key(path: &Path) -> io::Result<Vec<u8>> {
-    let key: [u8; KEY_LEN] = rand::random();
-    let temporary = path.with_extension(format!("key.{}", std::process::id()));
-    let mut file = File::options()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(&key)?;
-    file.sync_all()?;
-    let linked = fs::hard_link(&temporary, path);
-    fs::remove_file(&temporary)?;
-    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()?;
-    match linked {
-        Ok(()) => Ok(key.to_vec()),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read(path),
-        Err(error) => Err(error),
+/// `None` if the file is missing, unreadable or of another length.
+fn read_key(path: &Path) -> Result<Option<[u8; KEY_LEN]>, EncryptionError> {
+    let key = fs::read(path)
+        .ok()
+        .and_then(|bytes| <[u8; KEY_LEN]>::try_from(bytes).ok());
+    let mode = fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode() & 0o777);
+    if key.is_some() && mode & 0o077 != 0 {
+        return Err(EncryptionError::Exposed {
+            path: path.to_owned(),
+            mode,
+        });
     }
+    Ok(key)
 }
 
 /// Encrypts and decrypts for one purpose.

@@ -97,6 +97,13 @@ impl WalError {
     }
 }
 
+/// True if the log exists and can be read with this key. Changes nothing.
+pub(crate) fn is_log_readable(path: &Path, key: &NodeKey) -> bool {
+    fs::read(path).is_ok_and(|bytes| {
+        read(path, &bytes, key).is_ok_and(|(records, ..)| records != Records::default())
+    })
+}
+
 /// The log, open for appending.
 pub(super) struct Wal {
     path: PathBuf,

@@ -36,8 +36,14 @@ fn rejects_data_with_a_changed_bit() {
 #[test]
 fn the_key_is_created_once_and_readable_by_its_owner_only() {
     let root = tempfile::tempdir().unwrap();
-    let first = NodeKey::open(root.path()).unwrap().encryptor("x").unwrap();
-    let again = NodeKey::open(root.path()).unwrap().encryptor("x").unwrap();
+    let first = NodeKey::open(root.path(), |_| true)
+        .unwrap()
+        .encryptor("x")
+        .unwrap();
+    let again = NodeKey::open(root.path(), |_| true)
+        .unwrap()
+        .encryptor("x")
+        .unwrap();
     assert_eq!(
         again.decrypt(&first.encrypt(b"it").unwrap()).unwrap(),
         b"it"
@@ -47,21 +53,28 @@ fn the_key_is_created_once_and_readable_by_its_owner_only() {
     assert_eq!(mode, 0o600);
 
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    let exposed = NodeKey::open(root.path());
+    let exposed = NodeKey::open(root.path(), |_| true);
     assert!(matches!(exposed, Err(EncryptionError::Exposed { .. })));
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    fs::write(&path, b"short").unwrap();
-    let damaged = NodeKey::open(root.path());
-    assert!(matches!(
-        damaged,
-        Err(EncryptionError::Damaged { length: 5, .. })
-    ));
+}
+
+#[test]
+fn no_new_key_is_made_beside_encrypted_state() {
+    let root = tempfile::tempdir().unwrap();
+    fs::write(root.path().join("manager.copy"), MAGIC).unwrap();
+    let lost = NodeKey::open(root.path(), |_| true);
+    assert!(matches!(lost, Err(EncryptionError::Lost { .. })));
+    assert!(!root.path().join("node.key").exists());
 }
 
 #[test]
 fn another_host_cannot_decrypt() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let encryptor = |root: &Path| NodeKey::open(root).unwrap().encryptor("x").unwrap();
+    let encryptor = |root: &Path| {
+        NodeKey::open(root, |_| true)
+            .unwrap()
+            .encryptor("x")
+            .unwrap()
+    };
     let encrypted = encryptor(here.path()).encrypt(b"it").unwrap();
     assert!(matches!(
         encryptor(there.path()).decrypt(&encrypted),

@@ -127,7 +127,7 @@ fn the_log_cannot_be_read_without_the_key() {
     let bytes = fs::read(&path).unwrap();
     assert!(!bytes.windows(9).any(|part| part == b"swordfish"));
     let other = tempfile::tempdir().unwrap();
-    let stolen = Wal::open(&path, &NodeKey::open(other.path()).unwrap());
+    let stolen = Wal::open(&path, &NodeKey::open(other.path(), |_| true).unwrap());
     assert!(matches!(stolen, Err(WalError::Damaged { .. })));
 }
 
