@@ -188,7 +188,7 @@ async fn serve(
     });
     let role = match role.await {
         Err(RunError::Manager(ManagerError::OtherNode { node })) => {
-            warn!(%node, "DATA/node-id is wrong: restoring the id from the manager's log");
+            warn!(%node, data_root = %config.data_root.display(), "the file node-id is wrong: restoring the id from the manager's log");
             node_id::write(&config.data_root, &node)?;
             return Ok(ExitReason::Restart(kept_sockets));
         }

@@ -241,3 +241,15 @@ fn a_paused_dependency_is_named_and_not_probed() {
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_missing_device_of_a_volume_is_named() {
+    let host = Host::new();
+    let volume = "{driver_opts: {type: none, o: bind, device: /nope}}";
+    let file = format!("services:\n  a:\n{SLEEP}    volumes: ['v:/v']\nvolumes:\n  v: {volume}\n");
+    host.compose("app", &file, "up -d")
+        .fails_with(1)
+        .says("device /nope");
+    host.wharfie("-p app down -v").succeeds();
+    host.leaves_nothing();
+}

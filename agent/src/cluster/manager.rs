@@ -100,7 +100,7 @@ pub enum ManagerError {
         "the manager's log belongs to node {node}, which was this host's id before it was lost"
     )]
     OtherNode { node: NodeId },
-    #[error("the manager's log in {dir} belongs to another node: restore DATA/node-id, or move {dir} and {dir}.copy away to start without its state", dir = .dir.display())]
+    #[error("the manager's log in {dir} belongs to another node: restore the file node-id beside it, or move {dir} and {dir}.copy away to start without its state", dir = .dir.display())]
     UnknownNode { dir: PathBuf },
     #[error("cannot continue from the manager's log")]
     Raft(#[from] RaftError),

@@ -35,7 +35,7 @@ pub(super) fn read_or_create(root: &Path, store: &Store) -> Result<NodeId, RunEr
         (Some(written), None) => Ok(written),
         (Some(written), Some(certified)) if written == certified => Ok(written),
         (_, Some(certified)) => {
-            warn!(node = %certified, "DATA/node-id is wrong: restoring the id from the node's certificate");
+            warn!(node = %certified, data_root = %root.display(), "the file node-id is wrong: restoring the id from the node's certificate");
             write(root, &certified)?;
             Ok(certified)
         }

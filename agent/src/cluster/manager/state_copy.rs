@@ -59,7 +59,8 @@ pub(super) fn open(
     }
     tracing::error!(
         reason,
-        "cannot read DATA/manager: continuing with the copy of this host's state"
+        path = %config.dir.display(),
+        "cannot read the manager's log: continuing with the copy of this host's state"
     );
     restore(config, &copy).map_err(|source| ManagerError::Directory {
         path: config.dir.clone(),

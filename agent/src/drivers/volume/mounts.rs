@@ -31,7 +31,9 @@ pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeErr
             Some(text.as_str()).filter(|text| !text.is_empty()),
         )
     };
-    let failed = |errno: Errno| io_error("mount", data)(errno.into());
+    let failed = |errno: Errno| {
+        io_error("mount the volume's device", Path::new(&options.device))(errno.into())
+    };
     mount(options.flags).map_err(failed)?;
     // mount(2) ignores other flags of a bind mount; a remount sets them ("Creating a bind mount").
     if options.flags.contains(MsFlags::MS_BIND) && options.flags != MsFlags::MS_BIND {
