@@ -253,3 +253,17 @@ fn a_missing_device_of_a_volume_is_named() {
     host.wharfie("-p app down -v").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn nothing_starts_in_the_namespace_of_a_service_without_containers() {
+    let host = Host::new();
+    for key in ["network_mode", "pid", "ipc"] {
+        let file =
+            format!("services:\n  a:\n{SLEEP}    scale: 0\n  b:\n{SLEEP}    {key}: service:a\n");
+        host.compose("app", &file, "up -d")
+            .fails_with(1)
+            .says("with a, which is scaled to 0");
+        host.wharfie("-p app down -t 0").succeeds();
+    }
+    host.leaves_nothing();
+}

@@ -11,7 +11,7 @@ use super::{restart, slot};
 use crate::dependency;
 use crate::model::id::ServiceId;
 use crate::model::node::NodeStatus;
-use crate::model::service::{Dependency, DependencyCondition, Service};
+use crate::model::service::{Dependency, DependencyCondition, Service, ServiceMode};
 use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, WaitsFor};
 use crate::state::{Draft, State, is_on_node};
 
@@ -135,6 +135,14 @@ fn check_dependencies(state: &State, service: &Service, depth: usize) -> Gate {
     let Some(stack) = &service.stack else {
         return Gate::Open;
     };
+    for (kind, name) in dependency::shared_with(&service.spec) {
+        let owner = state.service_named(stack, name);
+        if owner.is_some_and(|owner| owner.spec.mode == ServiceMode::Replicated { replicas: 0 }) {
+            return Gate::Failed(format!(
+                "cannot share `{kind}` with {name}, which is scaled to 0"
+            ));
+        }
+    }
     let mut waiting = None;
     for (name, dependency) in conditions(service) {
         match check_dependency(state, stack, name, dependency, depth) {

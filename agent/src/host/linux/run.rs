@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Weak};
 
 use scheduler::assignment::{AssignedNetwork, AssignedTask};
-use scheduler::model::container::{NetworkMode, PublishedPort};
+use scheduler::model::container::{NamespaceMode, NetworkMode, PublishedPort};
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::task::Health;
 use scheduler::model::time::Timestamp;
@@ -36,9 +36,38 @@ pub(super) async fn report_lost_interfaces(host: Weak<LinuxHost>, mut lost: watc
     }
 }
 
+/// Refuses a start without the container whose namespace is shared. Restarts and `run --no-deps` wait for no dependency.
+fn check_joins(run: &Run) -> Result<(), OpError> {
+    let spec = &run.task.spec;
+    let is_shared = |mode: &NamespaceMode| {
+        matches!(
+            mode,
+            NamespaceMode::Container(_) | NamespaceMode::Service(_)
+        )
+    };
+    let shares_network = matches!(
+        spec.network,
+        NetworkMode::Container(_) | NetworkMode::Service(_)
+    );
+    for (kind, shares) in [
+        ("network", shares_network),
+        ("pid", is_shared(&spec.pid)),
+        ("ipc", is_shared(&spec.ipc)),
+    ] {
+        if shares && !run.task.joins.contains_key(kind) {
+            return Err(OpError {
+                reason: format!("the container whose {kind} namespace it shares does not exist"),
+                exit_code: Some(125),
+            });
+        }
+    }
+    Ok(())
+}
+
 impl LinuxHost {
     pub(super) async fn start(&self, run: &Run) -> Result<Done, OpError> {
         let task = &run.task;
+        check_joins(run)?;
         let image = self.image(run).await?;
         if !task.joins.is_empty() {
             self.write_bundle(run, &image).await?;
