@@ -261,6 +261,10 @@ fn what_cannot_be_started_ends_with_dockers_codes_and_its_reason() {
     let exec = |words: &str| host.wharfie(&format!("-p app exec -T web {words}"));
     exec("no-such-program").fails_with(127);
     exec("/bin").fails_with(126);
+    for option in ["-u missing", "-w /missing"] {
+        host.wharfie(&format!("-p app exec -T {option} web true"))
+            .fails_with(126);
+    }
     for words in ["up -d bad", "up bad"] {
         host.compose("app", &file, words)
             .fails_with(1)

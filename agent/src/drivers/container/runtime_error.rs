@@ -62,6 +62,16 @@ impl RuntimeError {
         }
     }
 
+    /// The error of an exec. Docker's exit code is 126 for each step before the program.
+    pub(super) fn of_exec(self) -> ContainerError {
+        let is_before_program = self.step != FailedStep::Program;
+        let mut error = ContainerError::from(self);
+        if is_before_program && let ContainerError::Start { code, .. } = &mut error {
+            *code = 126;
+        }
+        error
+    }
+
     /// The error as a text for users, in Docker's words where Docker has the same error.
     pub(super) fn message(&self) -> String {
         let reason = self

@@ -80,7 +80,7 @@ impl ExecSession {
             match connection.receive_reply().await.map_err(lost)? {
                 (Reply::Terminal, master) => terminal = master,
                 (Reply::ExecStarted { pid }, _) => break pid,
-                (Reply::Failed(error), _) => return Err(error.into()),
+                (Reply::Failed(error), _) => return Err(error.of_exec()),
                 (other, _) => return Err(unexpected_reply(container, &other)),
             }
         };
