@@ -38,6 +38,17 @@ impl Files for Disk {
         read(File::open(path)?)
     }
 
+    fn head(&self, path: &Path) -> Vec<u8> {
+        // Pipes, devices and files of `/proc` have no length, and reading them may block.
+        let length = path.metadata().map_or(0, |metadata| metadata.len());
+        let mut head = Vec::new();
+        if length > 0 && remote::is_readable(path, &self.environment) {
+            // A file that cannot be read has no head.
+            let _ = File::open(path).and_then(|file| file.take(4096).read_to_end(&mut head));
+        }
+        head
+    }
+
     fn exists(&self, path: &Path) -> bool {
         path.exists()
     }

@@ -73,6 +73,11 @@ pub trait Files {
     /// Returns the error of the read.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
+    /// At least the first line of a script; empty for anything but a readable regular file.
+    fn head(&self, path: &Path) -> Vec<u8> {
+        self.read(path).unwrap_or_default()
+    }
+
     fn exists(&self, path: &Path) -> bool;
 
     /// Fetches a remote Compose file, so that it can be read from a local path.

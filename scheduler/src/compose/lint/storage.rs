@@ -75,12 +75,14 @@ impl Linter<'_> {
     /// Checks mounted shell scripts for Windows line endings: scripts that are mounted themselves, and those
     /// in mounted directories that the service's command names.
     pub(super) fn scripts(&mut self, service: &Service<'_>) {
-        let words: Vec<&str> = ["entrypoint", "command"]
+        let directory = Path::new(service.node.get_str("working_dir").unwrap_or_default());
+        let words: Vec<_> = ["entrypoint", "command"]
             .into_iter()
             .filter_map(|key| service.node.get(key))
             .flat_map(|node| node.items().iter().chain([node]))
             .filter_map(Node::as_str)
             .flat_map(str::split_whitespace)
+            .map(|word| directory.join(word))
             .collect();
         for volume in service.items("volumes") {
             let (Some(source), Some(target)) = (volume.get("source"), volume.get_str("target"))
@@ -93,7 +95,7 @@ impl Linter<'_> {
             }
             let in_directory = words
                 .iter()
-                .filter_map(|word| Path::new(word).strip_prefix(target).ok())
+                .filter_map(|word| word.strip_prefix(target).ok())
                 .map(|rest| path.join(rest));
             let mut scripts = [path.to_owned()].into_iter().chain(in_directory);
             let Some(script) = scripts.find(|script| self.has_windows_line_endings(script)) else {
@@ -111,12 +113,12 @@ impl Linter<'_> {
     }
 
     fn has_windows_line_endings(&self, script: &Path) -> bool {
-        if script.extension().is_none_or(|extension| extension != "sh") {
-            return false;
-        }
-        let text = self.files.read(script).unwrap_or_default();
-        let first_line = text.split(|byte| *byte == b'\n').next();
-        first_line.is_some_and(|line| line.ends_with(b"\r"))
+        let has_suffix = script
+            .extension()
+            .is_some_and(|extension| extension == "sh");
+        let text = self.files.head(script);
+        let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        has_suffix && line.ends_with(b"\r") || line.starts_with(b"#!") && line.ends_with(b"sh\r")
     }
 
     /// Checks secrets and configs for missing files.

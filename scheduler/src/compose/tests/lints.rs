@@ -161,6 +161,11 @@ fn scripts_with_windows_line_endings() {
     check_script("./bin/entry.sh:/in/entry.sh", "#!/bin/sh\r\n", found);
     check_script("./bin:/in", "#!/bin/sh\ntrue\n", "");
     check_script("./bin:/elsewhere", "#!/bin/sh\r\n", "");
+    check(
+        "=== compose.yaml\nservices:\n {a: {volumes: ['./bin:/in'], image: 'x:1', working_dir: /in, command: ./start}}\n\
+         === bin\n\n=== bin/start\n#!/usr/bin/env sh\r\n",
+        "compose.yaml:2:17 [windows-line-endings] /shop/bin/start has Windows line endings\n",
+    );
 }
 
 /// Checks the warnings that `up` prints.
