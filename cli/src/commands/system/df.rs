@@ -136,7 +136,10 @@ impl DiskUsage {
     fn summary_rows(&self) -> [SummaryRow; 4] {
         let used_images = self.images.iter().filter(|image| image.containers > 0);
         // Layers that several images share are freed only with the last of these.
-        let used: u64 = used_images.clone().map(ImageUsage::unique_size).sum();
+        // The API does not say which images share them, so the largest share counts: at least that much stays.
+        let shared = used_images.clone().map(|image| image.shared_size).max();
+        let unique: u64 = used_images.clone().map(ImageUsage::unique_size).sum();
+        let used = unique + shared.unwrap_or(0);
         let inactive = self
             .containers
             .iter()
@@ -348,7 +351,7 @@ mod tests {
         };
         assert!(
             summary(&usage.summary_rows())
-                .contains("Images          2         1         1kB       600B (60%)\n")
+                .contains("Images          2         1         1kB       400B (40%)\n")
         );
     }
 }
