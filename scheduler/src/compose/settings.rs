@@ -19,7 +19,8 @@ use super::diagnostic::{Diagnostic, LoadError, Problems, Severity};
 use super::document::{Entry, Node, Value, parse};
 use super::lint::Lints;
 use super::schema::{
-    ANY_INT, Attribute, COUNT, LABELS, ListMerge, ONE_OR_MORE, Schema, TEXT_MAP, ignored, supported,
+    ANY_INT, Attribute, COUNT, LABELS, ListMerge, ONE_OR_MORE, Schema, TEXT_MAP, ignored,
+    supported, unsupported,
 };
 use super::value;
 use crate::log_driver;
@@ -164,6 +165,9 @@ static ULIMITS: Schema = Schema::Map(&Schema::Either(
     ]),
 ));
 
+const SUBNET_HINT: &str = "remove it; to choose the subnets of all networks, write `default-address-pools: [{base: 10.200.0.0/16, size: 24}]`";
+const IPV6_HINT: &str = "remove it, and write `enable_ipv6: true` for the networks that need IPv6";
+
 static SETTINGS: &[Attribute] = &[
     supported(
         "acme",
@@ -191,6 +195,10 @@ static SETTINGS: &[Attribute] = &[
         ]),
     ),
     supported("data-root", &Schema::Path),
+    unsupported("bip", &Schema::Any, SUBNET_HINT),
+    unsupported("fixed-cidr", &Schema::Any, SUBNET_HINT),
+    unsupported("fixed-cidr-v6", &Schema::Any, IPV6_HINT),
+    unsupported("ipv6", &Schema::Any, IPV6_HINT),
     ignored("debug", &Schema::Bool, "write `log-level: debug` instead"),
     supported(
         "default-address-pools",
@@ -796,6 +804,12 @@ mod tests {
         let error = read(Path::new("/etc/wharfie/agent.yaml"), text).unwrap_err();
         let titles: Vec<_> = error.errors.iter().map(Diagnostic::title).collect();
         assert_eq!(titles, expected, "{error}");
+    }
+
+    #[test]
+    fn bip_of_a_daemon_json_leads_to_the_address_pools() {
+        let error = read(Path::new("/agent.yaml"), "bip: 10.9.0.1/24").unwrap_err();
+        assert!(format!("{error:?}").contains("default-address-pools"));
     }
 
     #[test]
