@@ -267,3 +267,17 @@ fn nothing_starts_in_the_namespace_of_a_service_without_containers() {
     }
     host.leaves_nothing();
 }
+
+#[test]
+fn up_with_wait_fails_for_a_program_that_keeps_failing() {
+    let host = Host::new();
+    let file = format!(
+        "services:\n{}",
+        typo("a").replace("nosuchprogram", "'false'")
+    );
+    host.compose("app", &file, "up -d --wait")
+        .fails_with(1)
+        .says("service a failed");
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}

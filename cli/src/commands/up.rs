@@ -168,6 +168,9 @@ pub(super) fn parse_scale(text: &str) -> Result<(String, u32), String> {
 /// has failed by then.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
 
+/// A longer `restart_policy.delay` repeats a program on purpose, and `--wait` does not wait for the next run.
+const MAX_AWAITED_RESTART_DELAY: Duration = Duration::from_secs(60);
+
 /// A deployment that has not been sent to the node.
 struct PreparedDeployment {
     client: Client,
@@ -434,35 +437,49 @@ impl Args {
                 convergence => convergence,
             }
         };
-        let converging = converge::converge(
-            &deployment.client,
-            &deployment.stack.name,
-            deployment.revision,
-            &mut status_diff,
-            &mut progress,
-            has_reached,
-        );
+        let (client, stack) = (&deployment.client, &deployment.stack.name);
+        let converging = async {
+            // A crash loop ends this loop: `converge` counts the restarts.
+            loop {
+                let (convergence, status) = converge::converge(
+                    client,
+                    stack,
+                    deployment.revision,
+                    &mut status_diff,
+                    &mut progress,
+                    &has_reached,
+                )
+                .await?;
+                if goal != Goal::Healthy
+                    || convergence != Convergence::Reached
+                    || !has_new_unchecked_containers(deployment, &status)
+                {
+                    return Ok::<_, CliError>((convergence, status));
+                }
+                tokio::time::sleep(CONFIRMATION_DELAY).await;
+                let later = converge::status(client, stack).await?;
+                let confirmed = converge::reached(&later, &deployment.scope, goal);
+                if matches!(confirmed, Convergence::Failed(_)) {
+                    return Ok((confirmed, later));
+                }
+                if !has_restarted(&deployment.scope, &status, &later) {
+                    return Ok((convergence, status));
+                }
+            }
+        };
         let limited = async {
             let Some(seconds) = self.wait_timeout.filter(|_| self.wait) else {
-                return Ok(converging.await?);
+                return converging.await;
             };
             match tokio::time::timeout(Duration::from_secs(seconds), converging).await {
-                Ok(result) => Ok(result?),
+                Ok(result) => result,
                 Err(_) => Err(CliError::new(format!(
                     "application not healthy after {seconds}s"
                 ))),
             }
         };
-        let (mut convergence, mut status): (Convergence, StackStatus) =
+        let (convergence, status): (Convergence, StackStatus) =
             deploy::interruptible(limited).await?;
-        if goal == Goal::Healthy && has_new_unchecked_containers(deployment, &status) {
-            tokio::time::sleep(CONFIRMATION_DELAY).await;
-            let later = converge::status(&deployment.client, &deployment.stack.name).await?;
-            let confirmed = converge::reached(&later, &deployment.scope, goal);
-            if matches!(confirmed, Convergence::Failed(_)) {
-                (convergence, status) = (confirmed, later);
-            }
-        }
         deploy::print_new_warnings(&deployment.before, &status);
         deploy::finish(&deployment.client, &convergence, &status).await
     }
@@ -484,6 +501,26 @@ fn images(stack: &Stack) -> Vec<String> {
     services
         .map(|service| service.container.image.clone())
         .collect()
+}
+
+/// True if a restart policy has started a container again between two statuses, or is about to.
+fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -> bool {
+    let known: BTreeSet<_> = earlier
+        .services
+        .iter()
+        .flat_map(|service| &service.containers)
+        .map(|container| &container.task)
+        .collect();
+    later
+        .services
+        .iter()
+        .filter(|service| scope.contains(&service.name))
+        .flat_map(|service| &service.containers)
+        .filter(|container| !container.one_off)
+        .any(|container| match container.next_attempt {
+            Some(attempt) => attempt.since(container.at) <= MAX_AWAITED_RESTART_DELAY,
+            None => container.restarted_after.is_some() && !known.contains(&container.task),
+        })
 }
 
 /// True if containers were started that no health check watches.
