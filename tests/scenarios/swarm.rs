@@ -273,7 +273,7 @@ fn docker_between_roles(host: &Host, words: &str) -> Ran {
 
 #[test]
 fn docker_node_and_service_work_on_a_cluster() {
-    let cluster = Cluster::of(1, 1);
+    let mut cluster = Cluster::of(1, 1);
     let (manager, worker) = (cluster.host(0), cluster.host(1));
     let nodes = "node ls --format '{{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}'";
     shows(
@@ -317,6 +317,19 @@ fn docker_node_and_service_work_on_a_cluster() {
         logs.contains("@node0 ") && logs.contains("@node1 "),
         "{logs}"
     );
+
+    // A lost node has no running tasks, and does not hide the logs of the others.
+    cluster.host_mut(1).kill_agent();
+    let manager = cluster.host(0);
+    shows(manager, "service ls --format {{.Replicas}}", &["1/1"]);
+    let tasks = "service ps each --format '{{.Node}} {{.DesiredState}}'";
+    shows(manager, tasks, &["node0 Running", "node1 Shutdown"]);
+    docker(manager, "service logs -t each")
+        .succeeds()
+        .says("| here")
+        .says("cannot read the log");
+    cluster.host_mut(1).start_agent();
+    let (manager, worker) = (cluster.host(0), cluster.host(1));
 
     docker(
         manager,

@@ -26,7 +26,8 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::{Context, proxy};
-use crate::system::tasks;
+use crate::system::clock::wall_time;
+use crate::system::{tasks, time_format};
 
 /// A longer line reaches the client in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
@@ -91,9 +92,7 @@ async fn send_all(
                 tasks::spawn(async move {
                     let sent = send(&context, &task, &query, &options, &body_tx).await;
                     if let Err(error) = sent {
-                        let text = format!("cannot read the log of {}: {error}\n", task.name);
-                        let frame = options.encoding.encode(StreamType::System, text.as_bytes());
-                        let _ = body_tx.send(frame).await;
+                        let _ = body_tx.send(error_line(&task, &error, &options)).await;
                     }
                 });
             }
@@ -110,6 +109,18 @@ async fn send_all(
             () = body_tx.closed() => return,
         }
     }
+}
+
+/// An error as a line of the task. After a frame of the type for errors, clients would not read the other tasks.
+fn error_line(task: &Task, error: &EngineError, options: &LogOptions) -> Bytes {
+    let mut line = format!("cannot read the log of {}: {error}\n", task.name);
+    if options.has_details {
+        line = format!("{} {line}", details(task));
+    }
+    if options.has_timestamps {
+        line = format!("{} {line}", time_format::rfc3339(wall_time()));
+    }
+    options.encoding.encode(StreamType::Stderr, line.as_bytes())
 }
 
 /// The last run of each container that has written something, or may have.

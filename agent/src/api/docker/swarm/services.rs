@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::describe;
 use super::name::ServiceName;
+use super::tasks::{is_down, swarm_state};
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::filters::Filters;
@@ -217,7 +218,12 @@ fn status(state: &State, service: &Service) -> Value {
         task.version == service.version && task.status.state == TaskState::Complete
     };
     let completed = tasks().filter(is_complete).count();
-    let total = slot::layout(state, service).len();
+    let total = slot::layout(state, service)
+        .values()
+        .filter(|node| !is_down(state, node.as_ref()))
+        .count();
+    let running =
+        tasks().filter(|task| is_running(task) && swarm_state(state, task) == TaskState::Running);
     let desired = match service.spec.mode {
         ServiceMode::ReplicatedJob { concurrent, .. } if concurrent > 0 => {
             let concurrent = usize::try_from(concurrent).unwrap_or(usize::MAX);
@@ -231,7 +237,7 @@ fn status(state: &State, service: &Service) -> Value {
         }
     };
     json!({
-        "RunningTasks": tasks().filter(is_running).count(),
+        "RunningTasks": running.count(),
         "DesiredTasks": desired,
         "CompletedTasks": if service.is_job() { completed } else { 0 },
     })

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use scheduler::control_plane::find_node;
 use scheduler::model::container::PublishMode;
+use scheduler::model::id::NodeId;
 use scheduler::model::network::Attachment;
+use scheduler::model::node::NodeStatus;
 use scheduler::model::service::{Service, ServiceMode, ServiceSpec};
-use scheduler::model::task::{DesiredState, Task, TaskState};
+use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use scheduler::state::State;
 use serde_json::{Value, json};
 
@@ -26,6 +28,8 @@ pub(super) struct ServiceTask<'a> {
     pub(super) service: &'a Arc<Service>,
     name: ServiceName,
     pub(super) spec: &'a ServiceSpec,
+    /// See [`swarm_state`].
+    state: TaskState,
 }
 
 impl<'a> ServiceTask<'a> {
@@ -36,6 +40,7 @@ impl<'a> ServiceTask<'a> {
             task,
             service,
             name: ServiceName::of(service)?,
+            state: swarm_state(state, task),
             spec: service.versions.get(&task.version).unwrap_or(&service.spec),
         })
     }
@@ -52,6 +57,26 @@ impl<'a> ServiceTask<'a> {
             _ => self.task.slot,
         }
     }
+}
+
+/// The state of a task in Swarm, where `running` means that it can serve: proxies send requests to all such tasks.
+pub(super) fn swarm_state(state: &State, task: &Task) -> TaskState {
+    let health = task.status.health.as_ref();
+    match task.status.state {
+        ended if ended.is_terminal() => ended,
+        _ if is_down(state, task.node.as_ref()) => TaskState::Orphaned,
+        TaskState::Running
+            if health.is_some_and(|health| health.status != HealthStatus::Healthy) =>
+        {
+            TaskState::Starting
+        }
+        other => other,
+    }
+}
+
+pub(super) fn is_down(state: &State, node: Option<&NodeId>) -> bool {
+    node.and_then(|id| state.nodes.get(id))
+        .is_some_and(|node| node.status == NodeStatus::Down)
 }
 
 /// `GET /tasks`
@@ -136,6 +161,9 @@ pub(super) fn find<'a>(state: &'a State, text: &str) -> Result<ServiceTask<'a>, 
 /// A container that has ended by itself and will not run again is shut down in Swarm, except for the completed part of a job.
 fn desired_state(found: &ServiceTask<'_>) -> &'static str {
     match found.task.desired {
+        DesiredState::Ready | DesiredState::Running if found.state == TaskState::Orphaned => {
+            "shutdown"
+        }
         DesiredState::Ready => "ready",
         DesiredState::Running => "running",
         DesiredState::Shutdown
@@ -183,8 +211,12 @@ fn view(state: &State, found: &ServiceTask<'_>) -> Value {
 
 fn task_status(found: &ServiceTask<'_>) -> Value {
     let status = &found.task.status;
-    let reason = status.reason.as_str();
-    let is_problem = match status.state {
+    let reason = match found.state {
+        TaskState::Orphaned if !status.state.is_terminal() => "its node is down",
+        TaskState::Starting if status.state == TaskState::Running => "not healthy",
+        _ => status.reason.as_str(),
+    };
+    let is_problem = match found.state {
         TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => true,
         TaskState::New
         | TaskState::Assigned
@@ -198,8 +230,8 @@ fn task_status(found: &ServiceTask<'_>) -> Value {
     let mut body = json!({
         "Timestamp": rfc3339(status.at),
         // The serialized names are Swarm's.
-        "State": status.state,
-        "Message": if is_problem || reason.is_empty() { json!(status.state) } else { json!(reason) },
+        "State": found.state,
+        "Message": if is_problem || reason.is_empty() { json!(found.state) } else { json!(reason) },
         "PortStatus": { "Ports": host_ports(found) },
     });
     if is_problem && !reason.is_empty() {
@@ -270,4 +302,25 @@ fn generic_resources(task: &Task) -> Value {
         }
     }
     Value::Array(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::docker::testing::draw;
+
+    #[test]
+    fn a_task_counts_as_running_once_it_is_healthy() {
+        for (drawing, expected) in [
+            ("c running", TaskState::Running),
+            ("c running health=starting", TaskState::Starting),
+            ("c running health=unhealthy", TaskState::Starting),
+            ("c running health=healthy", TaskState::Running),
+            ("c failed health=starting", TaskState::Failed),
+        ] {
+            let state = draw(drawing);
+            let task = state.tasks.values().next().unwrap();
+            assert_eq!(swarm_state(&state, task), expected, "{drawing}");
+        }
+    }
 }
