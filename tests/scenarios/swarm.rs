@@ -98,6 +98,10 @@ fn docker_stack_deploys_updates_and_removes_a_stack() {
         host.exec("shop", "client", page).stdout,
         "configured\nconfigured\n"
     );
+    host.exec("shop", "client", "wget -qO- http://tasks.shop_web/words")
+        .succeeds();
+    let found = "ps -f name=shop_web -f label=com.docker.stack.namespace=shop --format {{.Names}}";
+    shows(&host, found, &["shop-web-1", "shop-web-2"]);
     let logs = docker(&host, "service logs shop_web").succeeds();
     let said = |text: &str| {
         logs.stdout

@@ -23,6 +23,9 @@ pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// The label of `docker stack` with the stack of a resource.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The stack of services that belong to none in Docker.
+pub const NO_STACK: &str = "default";
 /// `True` for a container of `run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 

@@ -18,6 +18,7 @@ use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
 use super::phase::{Phase, health_name};
+use super::swarm::ServiceName;
 use super::volumes;
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
@@ -59,7 +60,11 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
     let mut rows = Vec::new();
     for container in &containers {
         let name = &container.task.name;
-        if !names.matches(name) && !names.matches(&format!("/{name}")) {
+        // Scripts find the containers of a service by the beginning of their names in Swarm.
+        let in_swarm = ServiceName::of(&container.service)
+            .map(|service| format!("{}.{}.", service.full(), container.task.slot));
+        let is_wanted = |name: &str| names.matches(name) || names.matches(&format!("/{name}"));
+        if !is_wanted(name) && !in_swarm.as_deref().is_some_and(is_wanted) {
             continue;
         }
         let details = details.get(&container.id).unwrap_or(&no_details);

@@ -46,6 +46,7 @@ use crate::api::x;
 
 pub(super) use self::cluster::{info, ping_status};
 pub(super) use self::describe::labels_with_stack;
+pub(super) use self::name::ServiceName;
 
 /// Containers have ten seconds to stop, unless their definition says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::service::{Dependency, DependencyCondition, Service, ServiceSpec};
+use crate::model::service::{
+    Dependency, DependencyCondition, NO_STACK, STACK_LABEL, Service, ServiceSpec,
+};
 use crate::model::task::Task;
 use crate::sha256::Sha256;
 use crate::state::State;
@@ -27,6 +29,9 @@ pub fn labels(
     let Some(stack) = &service.stack else {
         return labels;
     };
+    if !service.is_standalone() && stack != NO_STACK {
+        labels.insert(STACK_LABEL.to_owned(), stack.clone());
+    }
     let one_off = if service.is_one_off() {
         "True"
     } else {

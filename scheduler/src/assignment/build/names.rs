@@ -3,7 +3,7 @@
 //! | name | service with one container | with several and a virtual IP |
 //! |---|---|---|
 //! | service, aliases, `hostname`, `STACK_SERVICE` | its address while it runs | the virtual IP |
-//! | `tasks.SERVICE` | its address | the addresses of all serving containers |
+//! | `tasks.SERVICE`, `tasks.STACK_SERVICE` | its address | the addresses of all serving containers |
 //! | container, short id | its address | its address |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +164,7 @@ impl ServiceNames {
                 self.add_all(alias, virtual_addresses);
             }
         }
-        if let Some(name) = name {
+        for name in name.into_iter().chain(&full_name) {
             self.add_all(&format!("tasks.{name}"), containers);
         }
         // As for names, and for published ports.

@@ -7,12 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use scheduler::model::service::{STACK_LABEL, Service};
+use scheduler::model::service::{NO_STACK, STACK_LABEL, Service};
 
 use crate::api::error::{EngineError, bad_request};
-
-/// The stack of services that belong to none in Docker.
-const NO_STACK: &str = "default";
 
 /// The longest name that Docker accepts: that of a host.
 const MAX_NAME_LEN: usize = 63;
