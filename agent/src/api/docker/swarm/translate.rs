@@ -34,6 +34,7 @@ use crate::api::docker::create::{self, DEFAULT_NETWORK, environment, text};
 use crate::api::docker::network_ids::predefined_id;
 use crate::api::docker::{lookup, mounts};
 use crate::api::error::{EngineError, bad_request};
+use crate::drivers::image::Reference;
 
 /// Swarm's delay before a restart.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
@@ -220,7 +221,11 @@ fn container(
         return Err(unsupported(field, &wanted.isolation));
     }
     let words = |words: &Vec<String>| Some(words.clone()).filter(|words| !words.is_empty());
-    own.image.clone_from(&wanted.image);
+    // The docker CLI sends `nginx` back as `nginx:latest`, which must not replace the containers.
+    let canonical = |image: &str| Some(image.parse::<Reference>().ok()?.canonical());
+    if canonical(&own.image).is_none_or(|image| Some(image) != canonical(&wanted.image)) {
+        own.image.clone_from(&wanted.image);
+    }
     own.labels = own_labels(&wanted.labels);
     own.entrypoint = words(&wanted.command);
     own.command = words(&wanted.args);

@@ -264,3 +264,13 @@ fn a_mount_has_the_options_of_its_volume() {
         assert_eq!(volumes["disk"].driver_opts["type"], "tmpfs");
     }
 }
+
+#[test]
+fn another_spelling_of_the_image_replaces_no_containers() {
+    let current = richer();
+    for image in ["nginx:latest", "docker.io/library/nginx"] {
+        let mut wanted = described(&current);
+        wanted["TaskTemplate"]["ContainerSpec"]["Image"] = json!(image);
+        assert_eq!(translate(wanted, Some(&current)).unwrap(), current);
+    }
+}
