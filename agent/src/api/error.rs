@@ -272,6 +272,13 @@ fn docker_message(error: &CommandError) -> String {
         CommandError::ContainerRunning { name } => format!(
             "You cannot remove a running container {name}. Stop the container before attempting removal or force remove"
         ),
+        CommandError::NotAManager { managers } => format!(
+            "{error}, and only managers create or change containers, networks and volumes: run this command on a manager{}, or make this node one with `docker node promote` there",
+            managers
+                .first()
+                .map(|address| format!(" ({address})"))
+                .unwrap_or_default()
+        ),
         other => other.to_string(),
     }
 }

@@ -38,3 +38,10 @@ fn errors_have_docker_s_status_and_message() {
         "409 You cannot remove a running container c. Stop the container before attempting removal or force remove",
     );
 }
+
+#[test]
+fn a_worker_tells_docker_s_clients_where_to_go() {
+    let managers = vec!["10.0.0.1".to_owned()];
+    let text = EngineError::from(CommandError::NotAManager { managers }).to_string();
+    assert!(text.contains("on a manager (10.0.0.1)"), "{text}");
+}
