@@ -11,7 +11,7 @@ use super::command::{Reply, RunningContainers, Volumes};
 use super::deploy::ports_are_free;
 use super::{resource, services};
 use crate::assignment::build::interfaces;
-use crate::control_plane::error::{CommandError, ExternalResource};
+use crate::control_plane::error::CommandError;
 use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::network::Network;
@@ -175,11 +175,7 @@ fn attach_networks(draft: &mut Draft<'_>, task: &Task) -> Result<(), CommandErro
         let network = state.network_named(&request.network);
         let Some(network) = network.filter(|network| !network.removing) else {
             let network = request.network.clone();
-            let missing = vec![ExternalResource {
-                kind: "network".into(),
-                name: network,
-            }];
-            return Err(CommandError::MissingExternal { missing });
+            return Err(CommandError::UnknownNetwork { network });
         };
         for address in request.fixed_addresses() {
             check_address(state, network, address, task)?;

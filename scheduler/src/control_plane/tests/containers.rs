@@ -431,7 +431,7 @@ fn a_standalone_container_holds_its_static_address_while_it_runs() {
     world.command(remove()).unwrap();
     let missing = world.command(start(&new)).unwrap_err();
     assert!(
-        matches!(missing, CommandError::MissingExternal { .. }),
+        matches!(missing, CommandError::UnknownNetwork { .. }),
         "{missing}"
     );
     world.command(front()).unwrap();
