@@ -592,3 +592,26 @@ fn streams_that_clients_break_off_leave_nothing_behind() {
     });
     host.wharfie("container rm -f cc").succeeds();
 }
+
+#[test]
+fn resize_a_failed_exec_and_commit_have_the_events_of_docker() {
+    let host = Host::new();
+    let body = json!({"Image": "busybox:1.35", "Cmd": ["sleep", "1000000"], "Tty": true});
+    create(&host, "box", &body);
+    post(&host, "/containers/box/start", &Value::Null);
+    post(&host, "/containers/box/resize?h=9&w=9", &Value::Null);
+    host.wharfie("container exec box nope").fails_with(127);
+    post(&host, "/commit?container=box", &Value::Null);
+    let socket = host.path("run/wharfie.sock");
+    let events = host.shell(&format!(
+        "curl -s --unix-socket {} \"http://x/events?since=1&until=$(date +%s.%N)\"",
+        socket.display()
+    ));
+    let expected = ["resize", "exec_start: nope", "pause", "commit", "unpause"];
+    let actions: Vec<Value> = (events.stdout.lines())
+        .map(|line| serde_json::from_str::<Value>(line).unwrap()["Action"].take())
+        .filter(|action| expected.iter().any(|name| action == name))
+        .collect();
+    assert_eq!(actions, expected);
+    host.wharfie("container rm -f box").succeeds();
+}

@@ -99,6 +99,10 @@ pub(in crate::api) async fn resize(context: &Context, request: &ApiRequest, id: 
             .resize(&container.id, rows, columns)
             .await?;
     }
+    let size = [("height", rows.to_string()), ("width", columns.to_string())];
+    context
+        .events
+        .container_with(&context.state(), &container, "resize", size);
     response::empty(StatusCode::OK)
 }
 

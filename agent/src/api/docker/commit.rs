@@ -23,7 +23,7 @@ pub(in crate::api) async fn commit(context: &Context, mut request: ApiRequest) -
         .get("container")
         .ok_or_else(|| bad_request("the request names no container"))?;
     let (container, inspected) = containers::inspect_one(context, id).await?;
-    let id = container.id;
+    let id = container.id.clone();
     let Some(observed) = context.containers.observe(&id).await else {
         return Err(EngineError::Conflict(format!(
             "container {} is on another node: commit it there",
@@ -78,19 +78,26 @@ pub(in crate::api) async fn commit(context: &Context, mut request: ApiRequest) -
         .map_err(ImageError::from)?;
     let pauses = !matches!(params.get("pause"), Some("0" | "false"));
     let pauses = pauses && !context.containers.is_paused(&id).unwrap_or(true);
-    if pauses {
-        // Fails for a container that does not run, whose files do not change.
-        let _ = context.containers.pause(&id).await;
+    let publish = |action| {
+        context
+            .events
+            .container(&context.state(), &container, action)
+    };
+    // Fails for a container that does not run, whose files do not change.
+    if pauses && context.containers.pause(&id).await.is_ok() {
+        publish("pause");
     }
     let changed = context.containers.writable_layer(&id);
     let committed = context
         .images
         .commit(changed, document, name.into_iter().collect())
         .await;
-    if pauses {
-        let _ = context.containers.unpause(&id).await;
+    if committed.is_ok() {
+        publish("commit");
+    }
+    if pauses && context.containers.unpause(&id).await.is_ok() {
+        publish("unpause");
     }
     let image = committed?.id.to_string();
-    context.events.image(&image, &image, "commit");
     response::json_with_status(StatusCode::CREATED, &json!({ "Id": image }))
 }

@@ -458,7 +458,7 @@ impl Events {
         self.container_with(state, container, "exec_die", attributes);
     }
 
-    fn container_with<const N: usize>(
+    pub(super) fn container_with<const N: usize>(
         &self,
         state: &State,
         container: &ContainerRef,

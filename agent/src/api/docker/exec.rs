@@ -278,13 +278,14 @@ async fn launch(
     process: ExecRequest,
 ) -> Result<ExecSession, ContainerError> {
     let action = format!("exec_start: {}", process.args.join(" "));
+    context
+        .events
+        .container(&context.state(), &exec.container, &action);
     let started = context.containers.exec(&exec.container.id, process).await;
     match &started {
         Ok(session) => {
             let (pid, control) = (session.pid, session.control.clone());
             exec.phase.send_replace(ExecPhase::Running { pid, control });
-            let state = context.state();
-            context.events.container(&state, &exec.container, &action);
         }
         Err(error) => {
             let code = match error {
