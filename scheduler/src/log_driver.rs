@@ -5,8 +5,9 @@
 //! Source: Docker's manual, "Journald logging driver", "Syslog logging driver" and "Customize log driver output".
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use gotmpl::FuncMap;
+use gotmpl::{FuncMap, TemplateError, Value, ValueFunc};
 use serde::{Deserialize, Serialize};
 
 use crate::go_template;
@@ -57,6 +58,13 @@ pub struct TagValues<'a> {
     pub name: &'a str,
     pub image_id: &'a str,
     pub image_name: &'a str,
+    /// The node's.
+    pub hostname: &'a str,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// `NAME=value`
+    pub environment: Vec<String>,
+    pub labels: BTreeMap<String, String>,
 }
 
 type Options = BTreeMap<String, String>;
@@ -101,7 +109,17 @@ pub fn destination(
         },
         _ => return Ok(None),
     };
-    tag(options, &TagValues::default())?;
+    // A template may cut a piece out of a value.
+    let text = &"0".repeat(64);
+    let example = TagValues {
+        id: text,
+        name: text,
+        image_id: text,
+        image_name: text,
+        hostname: text,
+        ..TagValues::default()
+    };
+    tag(options, &example)?;
     Ok(Some(destination))
 }
 
@@ -112,22 +130,58 @@ pub fn destination(
 /// Returns [`LogOptionError`] for an invalid template.
 pub fn tag(options: &Options, values: &TagValues<'_>) -> Result<String, LogOptionError> {
     let image_hash = values.image_id.trim_start_matches("sha256:");
-    let fields = BTreeMap::from([
-        ("ID", values.id.get(..12).unwrap_or_default()),
-        ("FullID", values.id),
-        ("Name", values.name),
-        ("ImageID", image_hash.get(..12).unwrap_or_default()),
-        ("ImageFullID", values.image_id),
-        ("ImageName", values.image_name),
-        ("DaemonName", "wharfie"),
-    ]);
+    let fields = serde_json::json!({
+        "ID": values.id.get(..12).unwrap_or_default(),
+        "FullID": values.id,
+        "Name": values.name,
+        "ImageID": image_hash.get(..12).unwrap_or_default(),
+        "ImageFullID": values.image_id,
+        "ImageName": values.image_name,
+        "DaemonName": "wharfie",
+        "Hostname": values.hostname,
+        "Command": values.command.join(" "),
+        "ContainerID": values.id,
+        "ContainerName": format!("/{}", values.name),
+        "ContainerImageID": values.image_id,
+        "ContainerImageName": values.image_name,
+        "ContainerEntrypoint": values.command.first().map_or("", String::as_str),
+        "ContainerArgs": values.command.get(1..).unwrap_or_default(),
+        "ContainerEnv": values.environment,
+        "ContainerLabels": values.labels,
+    });
     option(options, "tag", "{{.ID}}", |text| {
         let template =
-            go_template::parse("tag", text, FuncMap::new()).map_err(|mistake| mistake.message)?;
+            go_template::parse("tag", text, tag_functions()).map_err(|mistake| mistake.message)?;
         gotmpl::to_value(&fields)
             .and_then(|data| template.execute_to_string(&data))
             .map_err(|error| error.to_string())
     })
+}
+
+fn tag_functions() -> FuncMap {
+    let function = |name: &'static str, apply: fn(&[Value]) -> Option<String>| {
+        let function: ValueFunc = Arc::new(move |args| {
+            let text = apply(args)
+                .ok_or_else(|| TemplateError::Exec(format!("wrong arguments for {name}")))?;
+            Ok(Value::String(text.into()))
+        });
+        (name.to_owned(), function)
+    };
+    // A label that the container does not have is empty.
+    let index: ValueFunc = Arc::new(|args| go_template::index(args, &Value::String("".into())));
+    FuncMap::from([
+        ("index".to_owned(), index),
+        function("lower", |args| {
+            Some(args.first()?.to_string().to_lowercase())
+        }),
+        function("upper", |args| {
+            Some(args.first()?.to_string().to_uppercase())
+        }),
+        function("truncate", |args| {
+            let length = args.get(1)?.to_string().parse().ok()?;
+            Some(args.first()?.to_string().chars().take(length).collect())
+        }),
+    ])
 }
 
 fn option<T>(
@@ -215,6 +269,26 @@ mod tests {
         check("syslog-address", "tcp://[::1]", r#"Tcp("[::1]:514")"#);
         check("syslog-address", "tcp://[::1]:9", r#"Tcp("[::1]:9")"#);
         check("syslog-facility", "local7", "facility: 23");
+    }
+
+    #[test]
+    fn a_tag_knows_the_container_and_its_host() {
+        let values = TagValues {
+            name: "web",
+            hostname: "Host1",
+            labels: [("a".to_owned(), "blue".to_owned())].into(),
+            ..TagValues::default()
+        };
+        for (text, expected) in [
+            ("{{lower .Hostname}}{{.ContainerName}}", "host1/web"),
+            (r#"{{index .ContainerLabels "a" | upper}}"#, "BLUE"),
+            (r#"{{index .ContainerLabels "b"}}"#, ""),
+            ("{{truncate .Name 2}}", "we"),
+        ] {
+            check("tag", text, "Syslog");
+            let options = [("tag".to_owned(), text.to_owned())].into();
+            assert_eq!(tag(&options, &values).unwrap(), expected);
+        }
     }
 
     #[test]

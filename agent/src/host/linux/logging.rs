@@ -1,8 +1,11 @@
 //! Translates a container's `logging` into the settings of its shim.
 
+use std::collections::BTreeMap;
+
 use scheduler::assignment::AssignedTask;
 use scheduler::log_driver::{self, LogOptionError, TagValues};
 use scheduler::model::container::LogDriver;
+use scheduler::model::service::{NO_STACK, PROJECT_LABEL, STACK_LABEL};
 
 use crate::drivers::container::log::LogForwarding;
 use crate::drivers::container::{LogFiles, LogOptions};
@@ -31,23 +34,58 @@ fn forwarding(task: &AssignedTask, image: &Image) -> Result<Option<LogForwarding
     else {
         return Ok(None);
     };
+    let hostname = nix::unistd::gethostname().unwrap_or_default();
     let values = TagValues {
         id: task.container.as_str(),
         name: &task.name,
         image_id: &image.id.to_string(),
         image_name: &task.spec.image,
+        hostname: &hostname.to_string_lossy(),
+        command: command(task, image),
+        environment: (task.spec.environment.iter())
+            .filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?)))
+            .collect(),
+        labels: labels(task, image),
     };
-    let hostname = nix::unistd::gethostname().unwrap_or_default();
     Ok(Some(LogForwarding {
         destination,
         tag: log_driver::tag(&logging.options, &values)?,
         hostname: hostname.to_string_lossy().into_owned(),
-        fields: journal_fields(task),
+        fields: journal_fields(task, &values.labels),
     }))
 }
 
+fn command(task: &AssignedTask, image: &Image) -> Vec<String> {
+    let (spec, defaults) = (&task.spec, &image.config.defaults);
+    let entrypoint = spec.entrypoint.as_ref().or(defaults.entrypoint.as_ref());
+    let inherited = defaults.cmd.as_ref().filter(|_| spec.entrypoint.is_none());
+    let arguments = spec.command.as_ref().or(inherited);
+    entrypoint
+        .into_iter()
+        .chain(arguments)
+        .flatten()
+        .cloned()
+        .collect()
+}
+
+fn labels(task: &AssignedTask, image: &Image) -> BTreeMap<String, String> {
+    let mut labels = image.config.defaults.labels.clone();
+    if let Some(stack) = &task.stack {
+        labels.insert(PROJECT_LABEL.to_owned(), stack.clone());
+        labels.insert(
+            "com.docker.compose.service".to_owned(),
+            task.service.clone(),
+        );
+        if stack != NO_STACK {
+            labels.insert(STACK_LABEL.to_owned(), stack.clone());
+        }
+    }
+    labels.extend(task.spec.labels.clone());
+    labels
+}
+
 /// Docker's fields, and the labels and variables that the options `labels` and `env` name.
-fn journal_fields(task: &AssignedTask) -> Vec<(String, String)> {
+fn journal_fields(task: &AssignedTask, labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let spec = &task.spec;
     let named = |option| {
         spec.logging
@@ -56,11 +94,6 @@ fn journal_fields(task: &AssignedTask) -> Vec<(String, String)> {
             .into_iter()
             .flat_map(|names| names.split(','))
     };
-    let label = |name: &str| match name {
-        "com.docker.compose.project" if task.stack.is_some() => task.stack.as_ref(),
-        "com.docker.compose.service" if task.stack.is_some() => Some(&task.service),
-        _ => spec.labels.get(name),
-    };
     let own = [
         ("CONTAINER_ID", task.container.short()),
         ("CONTAINER_ID_FULL", task.container.as_str()),
@@ -68,7 +101,7 @@ fn journal_fields(task: &AssignedTask) -> Vec<(String, String)> {
         ("IMAGE_NAME", &spec.image),
     ];
     own.into_iter()
-        .chain(named("labels").filter_map(|name| Some((name, label(name)?.as_str()))))
+        .chain(named("labels").filter_map(|name| Some((name, labels.get(name)?.as_str()))))
         .chain(
             named("env").filter_map(|name| Some((name, spec.environment.get(name)?.as_deref()?))),
         )
