@@ -76,19 +76,44 @@ const FACILITIES: [&str; 12] = [
 ];
 const LOCAL0: u8 = 16;
 
-/// The options that take effect for a driver beside those of the log files; none for a driver that forwards nothing.
+/// The options that take effect for a driver beside those of the log files.
 pub fn option_names(driver: &str) -> &'static [&'static str] {
     match driver {
         "journald" => &["tag", "labels", "env"],
         "syslog" => &["tag", "syslog-address", "syslog-facility", "syslog-format"],
+        "" | "json-file" | "local" => &["labels", "env"],
         _ => &[],
     }
+}
+
+pub fn forwards(driver: &str) -> bool {
+    matches!(driver, "journald" | "syslog")
+}
+
+/// The labels and variables that the options `labels` and `env` name.
+pub fn attributes<'a>(
+    options: &'a Options,
+    labels: &'a BTreeMap<String, String>,
+    environment: &'a BTreeMap<String, Option<String>>,
+) -> BTreeMap<&'a str, &'a str> {
+    let named = |option| {
+        options
+            .get(option)
+            .into_iter()
+            .flat_map(|names| names.split(','))
+    };
+    let variables =
+        named("env").filter_map(|name| Some((name, environment.get(name)?.as_deref()?)));
+    named("labels")
+        .filter_map(|name| Some((name, labels.get(name)?.as_str())))
+        .chain(variables)
+        .collect()
 }
 
 /// True for an option of `journald` or `syslog` that has no effect.
 pub fn ignores(driver: &str, option: &str) -> bool {
     let names = option_names(driver);
-    !names.is_empty() && !names.contains(&option) && !matches!(option, "max-size" | "max-file")
+    forwards(driver) && !names.contains(&option) && !matches!(option, "max-size" | "max-file")
 }
 
 /// Checks the options of a driver. Returns `None` for a driver that forwards nothing.

@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::os::unix::net::UnixDatagram;
 
 use crate::support::{Host, PATIENCE, eventually};
+use crate::swarm::docker;
 
 fn stack(logging: &str) -> String {
     format!(
@@ -11,7 +12,7 @@ fn stack(logging: &str) -> String {
   web:
     image: busybox:1.35
     init: true
-    command: sh -c 'for i in $$(seq 3000); do echo tick; sleep 0.1; done'
+    command: sh -c 'for i in $$(seq 3000); do echo tick; echo; sleep 0.1; done'
     labels: {{com.team: blue}}
     logging: {logging}
 "
@@ -78,6 +79,8 @@ fn the_journal_gets_the_fields_of_docker() {
     ] {
         assert!(entry.lines().any(|line| line == field), "{entry}");
     }
+    journal.recv(&mut buffer).unwrap();
+    assert!(buffer.starts_with(b"MESSAGE=\n"));
     let config = &host.inspect("app-web-1")["HostConfig"]["LogConfig"];
     assert_eq!(config["Config"]["labels"], "com.team");
 
@@ -107,4 +110,19 @@ fn programs_reach_the_log_through_the_output_of_init() {
         ]);
         assert_eq!(ran.succeeds().stdout, "0 1 2.\n1\n");
     }
+}
+
+#[test]
+fn docker_shows_details_and_says_where_logs_are_missing() {
+    let host = Host::new();
+    let run =
+        |options: &str| docker(&host, &format!("run {options} busybox:1.35 echo hi")).succeeds();
+    run("--name detailed -l a=1,2 -e B=3 --log-opt labels=a --log-opt env=B");
+    docker(&host, "logs --details detailed").says("B=3,a=1%2C2 hi");
+    run("--name silent --log-driver none");
+    docker(&host, "logs silent")
+        .fails_with(1)
+        .says("Error response from daemon: configured logging driver");
+    run("--rm --log-driver syslog --log-opt syslog-address=tcp://127.0.0.1:1")
+        .says("cannot reach 127.0.0.1:1");
 }

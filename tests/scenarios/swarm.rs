@@ -37,7 +37,7 @@ fn program() -> String {
 }
 
 /// Runs the docker command on the host's socket.
-fn docker(host: &Host, words: &str) -> Ran {
+pub(crate) fn docker(host: &Host, words: &str) -> Ran {
     host.shell(&format!(
         "DOCKER_HOST={} {} {words}",
         host.socket(),

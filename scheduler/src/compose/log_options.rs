@@ -1,4 +1,4 @@
-//! Reads the options of the log drivers `journald` and `syslog`, in Compose files and in the settings of a node.
+//! Reads the options of log drivers, in Compose files and in the settings of a node.
 
 use std::collections::BTreeMap;
 

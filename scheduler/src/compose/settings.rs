@@ -680,7 +680,7 @@ impl Reader<'_> {
             logging.options =
                 super::log_options::read(logging.driver_name(), options, self.problems);
         }
-        let forwards = !log_driver::option_names(logging.driver_name()).is_empty();
+        let forwards = log_driver::forwards(logging.driver_name());
         for (name, entry) in file.get("log-opts").into_iter().flat_map(Node::entries) {
             let text = entry.node.as_str().unwrap_or_default();
             let is_valid = match name {
@@ -693,10 +693,10 @@ impl Reader<'_> {
                     logging.max_file = text.parse().ok().filter(|count| *count > 0);
                     logging.max_file.is_some()
                 }
-                _ if forwards => continue,
+                _ if forwards || logging.options.contains_key(name) => continue,
                 _ => {
                     let title = format!("unknown log option `{name}`");
-                    let help = "the options are `max-size` and `max-file`";
+                    let help = "the options are `max-size`, `max-file`, `labels` and `env`";
                     self.problems.error(entry.key, title).set_help(help);
                     continue;
                 }

@@ -534,7 +534,7 @@ pub struct Logging {
     pub max_file: Option<u32>,
     /// The driver that the user requested, for `inspect` (`json-file`, `local`, …).
     pub requested: Option<String>,
-    /// The options of the drivers `journald` and `syslog`, which get the output in addition to the files.
+    /// The other options that take effect: see [`option_names`](crate::log_driver::option_names).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use http::StatusCode;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, Reply};
+use scheduler::log_driver;
 use scheduler::model::container::MountSource;
 use scheduler::model::service::ServiceSpec;
 use scheduler::state::State;
@@ -30,6 +31,7 @@ use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
 use crate::host::linux::is_docker_socket;
 use crate::system::clock::wall_time;
+use crate::system::tasks;
 
 const FILTERS: [&str; 15] = [
     "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "label!", "name",
@@ -267,6 +269,8 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     check_binds(&spec)?;
     check_cpus(&spec)?;
     create_described_volumes(context, &body).await?;
+    let mut warnings = create::warnings(&body.host_config);
+    warnings.extend(log_receiver_warning(context, &spec).await);
     let command = Command::CreateContainer {
         name,
         stack: None,
@@ -286,8 +290,17 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     }
     response::json_with_status(
         StatusCode::CREATED,
-        &json!({ "Id": id.as_str(), "Warnings": create::warnings(&body.host_config) }),
+        &json!({ "Id": id.as_str(), "Warnings": warnings }),
     )
+}
+
+/// The response to a start has no place for warnings, so the creation tries the receiver.
+async fn log_receiver_warning(context: &Context, spec: &ServiceSpec) -> Option<String> {
+    let logging = context.defaults.logging.complete(&spec.container.logging);
+    let destination = log_driver::destination(logging.driver_name(), &logging.options).ok()??;
+    tasks::spawn_blocking(move || container::log::probe_receiver(&destination))
+        .await
+        .ok()?
 }
 
 /// Creates the missing volumes of `--mount type=volume` with labels or options. The others are created with

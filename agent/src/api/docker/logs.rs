@@ -4,14 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use scheduler::model::container::LogDriver;
+use scheduler::log_driver;
+use scheduler::model::container::{LogDriver, Logging};
 use scheduler::model::id::ContainerId;
 use scheduler::model::task::TaskState;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
+use url::form_urlencoded;
 
+use super::inspect;
 use super::lookup::{self, ContainerRef};
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
@@ -27,21 +30,50 @@ use crate::system::clock::wall_time;
 use crate::system::tasks;
 use crate::system::time_format;
 
+const NOT_STORED: &str = "configured logging driver does not support reading";
+
 /// The form of log entries for a client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct LogFormat {
     stdout: bool,
     stderr: bool,
     timestamps: bool,
+    /// The text before each line, after its timestamp.
+    details: String,
     encoding: Encoding,
     grouping: Grouping,
 }
 
-/// `GET /containers/{id}/logs?follow=&stdout=&stderr=&since=&until=&tail=&timestamps=`
+/// `GET /containers/{id}/logs?follow=&stdout=&stderr=&since=&until=&tail=&timestamps=&details=`
 pub(in crate::api) fn logs(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
     let grouping = Grouping::for_client(request.header("user-agent"));
+    // wharfie's own client reads many containers at once, and shows the reason among their lines.
+    let is_own_client = request
+        .header("user-agent")
+        .is_some_and(|name| name.starts_with("wharfie"));
+    if !is_own_client && logging(context, &container).driver == LogDriver::None {
+        return Err(EngineError::NotImplemented(NOT_STORED.to_owned()));
+    }
     container_logs(context, &request.params, grouping, container)
+}
+
+fn logging(context: &Context, container: &ContainerRef) -> Logging {
+    context
+        .defaults
+        .logging
+        .complete(&container.definition.logging)
+}
+
+/// `a=1,b=2 `: the labels and variables that the log options name. Docker sends the space also without any.
+fn details(context: &Context, container: &ContainerRef) -> String {
+    let options = logging(context, container).options;
+    let labels = inspect::labels(&context.state(), container, None);
+    let attributes = log_driver::attributes(&options, &labels, &container.definition.environment);
+    let query = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(attributes)
+        .finish();
+    query.replace('&', ",") + " "
 }
 
 /// Checks the parameters of a request for logs.
@@ -69,10 +101,13 @@ pub(super) fn container_logs(
 ) -> ApiResult {
     check_params(params)?;
     let encoding = Encoding::of_tty(container.spec().container.tty);
-    let (format, query) = parse_params(params, encoding, grouping)?;
+    let (mut format, query) = parse_params(params, encoding, grouping)?;
+    if params.flag("details") {
+        format.details = details(context, &container);
+    }
     let (body_tx, response) = response::stream(format.encoding.content_type());
     let path = context.containers.log_path(&container.id);
-    let is_stored = container.spec().container.logging.driver != LogDriver::None;
+    let is_stored = logging(context, &container).driver != LogDriver::None;
     let end = LogEnd::new();
     if query.follow == Follow::Yes {
         tasks::spawn(end_with_container(
@@ -92,7 +127,7 @@ pub(super) fn container_logs(
     }
     tasks::spawn(async move {
         if !is_stored {
-            let text = "configured logging driver does not support reading\n";
+            let text = format!("{NOT_STORED}\n");
             let frame = format.encoding.encode(StreamType::System, text.as_bytes());
             let _ = body_tx.send(frame).await;
             return;
@@ -134,6 +169,7 @@ fn parse_params(
         stdout: params.flag("stdout"),
         stderr: params.flag("stderr"),
         timestamps: params.flag("timestamps"),
+        details: String::new(),
         encoding,
         grouping,
     };
@@ -162,6 +198,7 @@ pub(super) async fn replay(
         stdout,
         stderr,
         timestamps: false,
+        details: String::new(),
         encoding,
         grouping: Grouping::Line,
     };
@@ -177,7 +214,7 @@ pub(super) async fn replay(
     };
     let mut open_lines = OpenLines::default();
     while let Ok(Some(entries)) = reader.next().await {
-        let chunk = encode(entries, format, &mut open_lines);
+        let chunk = encode(entries, &format, &mut open_lines);
         output.write_all(&chunk).await?;
     }
     Ok(())
@@ -225,7 +262,7 @@ async fn copy(mut reader: LogReader, format: LogFormat, body_tx: &mpsc::Sender<B
             () = body_tx.closed() => return,
         };
         let Ok(Some(entries)) = entries else { return };
-        let chunk = encode(entries, format, &mut open_lines);
+        let chunk = encode(entries, &format, &mut open_lines);
         if !chunk.is_empty() && body_tx.send(chunk).await.is_err() {
             return;
         }
@@ -250,7 +287,7 @@ impl OpenLines {
     }
 }
 
-fn encode(entries: LogEntries<'_>, format: LogFormat, open_lines: &mut OpenLines) -> Bytes {
+fn encode(entries: LogEntries<'_>, format: &LogFormat, open_lines: &mut OpenLines) -> Bytes {
     // An entry has at least as much besides its text in the file as in a frame.
     let mut frames = FrameWriter::new(format.encoding, format.grouping, entries.byte_len());
     append(entries, format, open_lines, &mut frames);
@@ -260,7 +297,7 @@ fn encode(entries: LogEntries<'_>, format: LogFormat, open_lines: &mut OpenLines
 /// Encodes entries. Only the first part of a line gets a timestamp; others would interrupt the text.
 fn append<'a>(
     entries: impl Iterator<Item = LogEntry<'a>>,
-    format: LogFormat,
+    format: &LogFormat,
     open_lines: &mut OpenLines,
     frames: &mut FrameWriter,
 ) {
@@ -277,6 +314,9 @@ fn append<'a>(
         if format.timestamps && !is_continued {
             line.extend_from_slice(entry.time);
             line.push(b' ');
+        }
+        if !is_continued {
+            line.extend_from_slice(format.details.as_bytes());
         }
         line.extend_from_slice(entry.text);
         if entry.tag == LogTag::Full {
@@ -296,6 +336,7 @@ mod tests {
             stdout: true,
             stderr: true,
             timestamps: true,
+            details: String::new(),
             encoding: Encoding::Raw,
             grouping: Grouping::Line,
         };
@@ -313,7 +354,7 @@ mod tests {
             }
         });
         let mut frames = FrameWriter::new(format.encoding, format.grouping, 0);
-        append(entries, format, &mut OpenLines::default(), &mut frames);
+        append(entries, &format, &mut OpenLines::default(), &mut frames);
         assert_eq!(frames.finish(), expected);
     }
 

@@ -18,6 +18,7 @@ mod write;
 
 pub use former::{FormerContainer, FormerLogs};
 pub(super) use forward::LogForwarder;
+pub use forward::probe_receiver;
 pub use message::LogForwarding;
 pub use read::{Follow, LogEnd, LogEntries, LogQuery, LogReader};
 pub use write::LogWriter;

@@ -87,13 +87,6 @@ fn labels(task: &AssignedTask, image: &Image) -> BTreeMap<String, String> {
 /// Docker's fields, and the labels and variables that the options `labels` and `env` name.
 fn journal_fields(task: &AssignedTask, labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
     let spec = &task.spec;
-    let named = |option| {
-        spec.logging
-            .options
-            .get(option)
-            .into_iter()
-            .flat_map(|names| names.split(','))
-    };
     let own = [
         ("CONTAINER_ID", task.container.short()),
         ("CONTAINER_ID_FULL", task.container.as_str()),
@@ -101,10 +94,11 @@ fn journal_fields(task: &AssignedTask, labels: &BTreeMap<String, String>) -> Vec
         ("IMAGE_NAME", &spec.image),
     ];
     own.into_iter()
-        .chain(named("labels").filter_map(|name| Some((name, labels.get(name)?.as_str()))))
-        .chain(
-            named("env").filter_map(|name| Some((name, spec.environment.get(name)?.as_deref()?))),
-        )
+        .chain(log_driver::attributes(
+            &spec.logging.options,
+            labels,
+            &spec.environment,
+        ))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }

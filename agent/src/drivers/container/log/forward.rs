@@ -39,16 +39,10 @@ impl LogForwarder {
         forwarding: LogForwarding,
     ) -> (Self, Option<String>) {
         let socket = connect(&forwarding.destination);
-        let warning = socket.as_ref().err().map(|error| {
-            let address = match &forwarding.destination {
-                LogDestination::Journald => JOURNAL_SOCKET,
-                LogDestination::Syslog {
-                    address: SyslogAddress::Unix(text) | SyslogAddress::Udp(text) | SyslogAddress::Tcp(text),
-                    ..
-                } => text,
-            };
-            format!("the log driver cannot reach {address}: {error}; until it can, only `wharfie logs` has the output")
-        });
+        let warning = socket
+            .as_ref()
+            .err()
+            .map(|error| warning(&forwarding.destination, error));
         let forwarder = Self {
             forwarding,
             zone: jiff::tz::TimeZone::system(),
@@ -60,7 +54,10 @@ impl LogForwarder {
 
     pub(super) fn send(&mut self, line: &Line<'_>) {
         let begun = Instant::now();
-        if begun < self.paused_until {
+        // As in Docker, only the journal gets empty lines.
+        let is_skipped =
+            line.text.is_empty() && self.forwarding.destination != LogDestination::Journald;
+        if is_skipped || begun < self.paused_until {
             return;
         }
         let message = self.forwarding.encode(line, std::process::id(), &self.zone);
@@ -76,6 +73,26 @@ impl LogForwarder {
             self.paused_until = Instant::now() + MIN_PAUSE.max(begun.elapsed() * PAUSE_FACTOR);
         }
     }
+}
+
+/// Connects once, and returns a warning for the user if that fails. Blocks.
+pub fn probe_receiver(destination: &LogDestination) -> Option<String> {
+    connect(destination)
+        .err()
+        .map(|error| warning(destination, &error))
+}
+
+fn warning(destination: &LogDestination, error: &io::Error) -> String {
+    let address = match destination {
+        LogDestination::Journald => JOURNAL_SOCKET,
+        LogDestination::Syslog {
+            address: SyslogAddress::Unix(text) | SyslogAddress::Udp(text) | SyslogAddress::Tcp(text),
+            ..
+        } => text,
+    };
+    format!(
+        "the log driver cannot reach {address}: {error}; until it can, only `wharfie logs` has the output"
+    )
 }
 
 fn connect(destination: &LogDestination) -> io::Result<File> {

@@ -101,7 +101,7 @@ impl LogWriter {
     pub fn write(&mut self, stream: Stream, bytes: &[u8], at: Timestamp) -> io::Result<()> {
         self.prefix.set_time(at);
         if let Some(stream) = self.open_line.take() {
-            self.add_entry(stream, LogTag::Full, b"")?;
+            self.store_entry(stream, LogTag::Full, b"")?;
         }
         let result = self.add_lines(stream, bytes).and_then(|()| self.flush());
         self.buffer.clear();
@@ -191,9 +191,7 @@ impl LogWriter {
     }
 
     fn add_entry(&mut self, stream: Stream, tag: LogTag, text: &[u8]) -> io::Result<()> {
-        if let Some(forwarder) = &mut self.forwarder
-            && !text.is_empty()
-        {
+        if let Some(forwarder) = &mut self.forwarder {
             let at = self.prefix.at.unwrap_or_default();
             forwarder.send(&Line {
                 at,
@@ -202,6 +200,10 @@ impl LogWriter {
                 text,
             });
         }
+        self.store_entry(stream, tag, text)
+    }
+
+    fn store_entry(&mut self, stream: Stream, tag: LogTag, text: &[u8]) -> io::Result<()> {
         let length = TEXT_AT + text.len() + 1;
         let torn = usize::from(self.torn);
         if self.size + (self.buffer.len() + length + torn) as u64 > self.max_size {
