@@ -44,6 +44,7 @@ mod server;
 mod socket;
 pub mod ui;
 mod upload;
+mod version;
 pub mod x;
 
 pub use context::Context;

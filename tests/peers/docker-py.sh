@@ -10,6 +10,9 @@ known() {
     cat <<'KNOWN'
 PluginTest                                                   wharfie has no plugins
 BuildTest::test_build_stderr_data                            the output of steps is not coloured
+BuildTest::test_build_container_with_target                  reads an empty OnBuild, which API 1.52 has removed
+CommitTest::test_commit                                      reads Container of an image, which API 1.45 has removed
+CreateContainerTest::test_create_with_mac_address            reads NetworkSettings.MacAddress, which API 1.52 has removed
 BuildTest::test_build_with_cache_from                        settings such as ENV are no steps of their own
 BuildTest::test_build_with_network_mode                      as in BuildKit, steps join no network of containers
 CreateContainerTest::test_create_with_links                  links set no variables
@@ -52,4 +55,6 @@ summary=$(tail -n 1 "$temp/tests.log")
 echo "$summary"
 passed=$(echo "$summary" | grep -o '[0-9]* passed' | cut -d' ' -f1)
 works "at least 350 tests pass" [ "${passed:-0}" -ge 350 ]
+works "those that read removed fields pass with API 1.44" in_node env HOME="$temp" DOCKER_TEST_API_VERSION=1.44 timeout 200 \
+    venv/bin/python -m pytest tests/integration/api_{build,image,container}_test.py -q -k 'with_target or CommitTest or with_mac_address'
 verdict

@@ -89,6 +89,10 @@ fn disk_usage_tells_what_takes_room_and_prune_what_came_free() {
     sizes.sort_by_key(|it| it["Size"].as_u64());
     assert_eq!(sizes[0], &json!({"Size": 0, "RefCount": 1}));
     assert_eq!(sizes[1], &json!({"Size": 7000, "RefCount": 1}));
+    assert_eq!(
+        get(&host, "/v1.52/system/df")["ContainerUsage"],
+        json!({"TotalCount": 1, "ActiveCount": 0, "TotalSize": 5000, "Reclaimable": 5000})
+    );
     let only = get(&host, "/system/df?type=volume");
     assert!(only["Volumes"].is_array() && only["Images"].is_null());
     let told = get(&host, "/containers/writer/json?size=1");
@@ -614,4 +618,38 @@ fn resize_a_failed_exec_and_commit_have_the_events_of_docker() {
         .collect();
     assert_eq!(actions, expected);
     host.wharfie("container rm -f box").succeeds();
+}
+
+#[test]
+fn each_version_has_its_fields_and_options() {
+    let host = Host::new();
+    let body = json!({
+        "Image": "busybox:1.35",
+        "Cmd": ["sh", "-c", "ls /sys/class/net/lan0 && cp /bin/true /t && /t/true"],
+        "HostConfig": {"Mounts": [{"Type": "tmpfs", "Target": "/t", "TmpfsOptions": {"Options": [["exec"]]}}]},
+        "NetworkingConfig": {"EndpointsConfig": {"bridge": {"DriverOpts": {"com.docker.network.endpoint.ifname": "lan0"}}}},
+    });
+    create(&host, "box", &body);
+    post(&host, "/containers/box/start", &Value::Null);
+    post(&host, "/containers/box/wait", &Value::Null);
+    assert_eq!(host.inspect("box")["State"]["ExitCode"], 0);
+    for (path, field, with, without) in [
+        ("info", "/BridgeNfIptables", 49, 50),
+        ("containers/box/json", "/NetworkSettings/IPAddress", 51, 52),
+        ("containers/json?all=1", "/0/Health", 52, 51),
+        ("images/json", "/0/VirtualSize", 24, 44),
+        ("images/busybox:1.35/json", "/Config/User", 51, 52),
+        ("networks/bridge", "/Status/IPAM/Subnets", 55, 51),
+        ("system/df?verbose=1", "/ImageUsage/Items/0", 52, 51),
+    ] {
+        let has = |minor| {
+            get(&host, &format!("/v1.{minor}/{path}"))
+                .pointer(field)
+                .is_some()
+        };
+        assert!(has(with) && !has(without), "{path}: {field}");
+    }
+    let other = "%7B%22os%22:%22linux%22,%22architecture%22:%22mips%22%7D";
+    let path = format!("/images/busybox:1.35?force=1&platforms={other}");
+    assert_eq!(ask(&host, "DELETE", &path, &Value::Null).0, 404);
 }

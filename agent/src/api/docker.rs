@@ -1,4 +1,4 @@
-//! The Docker Engine API. One implementation serves all versions, with the fields of all of them.
+//! The Docker Engine API. One implementation serves all versions; [`version`](super::version) has their differences.
 //!
 //! | module | endpoints |
 //! |---|---|
@@ -53,12 +53,11 @@ pub(super) mod volumes;
 pub(super) mod wait;
 pub(super) mod webhooks;
 
-/// The version in every response: the last one whose image inspect has all fields that old clients read,
-/// and high enough for clients that need a recent one.
-pub(super) const API_VERSION: &str = "1.44";
+/// The newest version, which every response announces.
+pub(super) const API_VERSION: &str = "1.55";
 
-/// The oldest version that is announced. Requests for older ones are served, too.
+/// The oldest version that is served.
 pub(super) const MIN_API_VERSION: &str = "1.24";
 
 /// Looks like a version of Docker, because tools compare it. `Platform` and `Components` have wharfie's.
-pub(super) const ENGINE_VERSION: &str = "25.0.0";
+pub(super) const ENGINE_VERSION: &str = "29.7.2";

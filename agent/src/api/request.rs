@@ -14,6 +14,7 @@ use super::error::{Dialect, EngineError};
 use super::query::Params;
 use super::socket::Socket;
 use super::upload::Upload;
+use super::version::ApiVersion;
 use crate::system::body;
 use crate::system::body::Body;
 
@@ -35,6 +36,7 @@ pub(crate) struct ApiRequest {
     pub(crate) path: Vec<String>,
     pub(crate) params: Params,
     pub(crate) dialect: Dialect,
+    pub(super) version: ApiVersion,
     parts: Parts,
     /// A [`Body`] is not `Sync`. The mutex makes the request `Sync`, and is never locked.
     body: Mutex<UnreadBody>,
@@ -59,7 +61,7 @@ impl ApiRequest {
     /// # Errors
     ///
     /// [`EngineError::NoRoute`] for a path with empty segments or broken escapes, so that each
-    /// resource has exactly one path.
+    /// resource has exactly one path. [`EngineError::BadRequest`] for an unknown version.
     pub(crate) fn new(request: Request<Body>) -> Result<Self, EngineError> {
         let (parts, body) = request.into_parts();
         let mut path = parts
@@ -71,7 +73,8 @@ impl ApiRequest {
             .map(decode)
             .collect::<Option<Vec<_>>>()
             .ok_or(EngineError::NoRoute)?;
-        if path.first().is_some_and(|segment| is_version(segment)) {
+        let version = ApiVersion::parse(path.first().map_or("", String::as_str))?;
+        if version.is_some() {
             path.remove(0);
         }
         if path.is_empty() || path.iter().any(String::is_empty) {
@@ -86,6 +89,7 @@ impl ApiRequest {
             path,
             params,
             dialect,
+            version: version.unwrap_or_default(),
             parts,
             body: Mutex::new(UnreadBody(body)),
         })
@@ -226,18 +230,6 @@ fn unreadable_body(error: &dyn std::error::Error) -> EngineError {
 fn from_lenient_json<T: DeserializeOwned>(mut value: Value) -> Result<T, EngineError> {
     drop_nulls(&mut value);
     serde_json::from_value(value).map_err(invalid_json)
-}
-
-/// True for `v1.44` and the like. Every version is served alike.
-fn is_version(segment: &str) -> bool {
-    let Some((major, minor)) = segment
-        .strip_prefix('v')
-        .and_then(|rest| rest.split_once('.'))
-    else {
-        return false;
-    };
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number(major) && is_number(minor)
 }
 
 /// Percent-decodes a path segment; `None` for a broken escape or bytes that are not UTF-8.

@@ -147,13 +147,16 @@ async fn image(
         ("POST", ["create"]) => images::create(context, request).await,
         ("POST", ["load"]) => images::load(context, request).await,
         ("POST", ["prune"]) => prune::images(&context, &request).await,
-        ("GET", ["get"]) => images::save(context, request.params.all("names")),
+        ("GET", ["get"]) => images::save(context, &request, request.params.all("names")),
         ("GET", ["search"]) => Err(images::search()),
-        ("GET", [parts @ .., "json"]) => images::inspect(&context, &name(parts)).await,
-        ("GET", [parts @ .., "history"]) => images::history(&context, &name(parts)),
+        ("GET", [parts @ .., "json"]) => images::inspect(&context, &request, &name(parts)).await,
+        ("GET", [parts @ .., "history"]) => images::history(&context, &request, &name(parts)),
         ("GET", [parts @ .., "get"]) => {
-            images::save(context, std::iter::once(name(parts).as_str()))
+            images::save(context, &request, std::iter::once(name(parts).as_str()))
         }
+        ("GET", [_, .., "attestations"]) => Err(EngineError::NotImplemented(
+            "wharfie does not list attestations; ask the image's registry".into(),
+        )),
         ("POST", [parts @ .., "tag"]) => images::tag(&context, &request, &name(parts)).await,
         ("POST", [parts @ .., "push"]) => images::push(context, &request, &name(parts)).await,
         ("DELETE", [_, ..]) => images::delete(&context, &request, &name(path)).await,
@@ -171,7 +174,7 @@ async fn engine(
     match (method, path) {
         ("GET" | "HEAD", ["_ping"]) => Ok(system::ping(&context, method)),
         ("GET", ["version"]) => system::version(&context),
-        ("GET", ["info"]) => system::info(&context).await,
+        ("GET", ["info"]) => system::info(&context, &request).await,
         ("POST", ["auth"]) => system::auth(&context, &mut request).await,
         ("GET", ["events"]) => events::events(context, &request),
         ("GET", ["metrics"]) => Ok(system::metrics(&context, &request).await),

@@ -382,6 +382,9 @@ pub struct TmpfsOptions {
     pub size_bytes: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub mode: u32,
+    /// Each is a name, or a name and a value.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

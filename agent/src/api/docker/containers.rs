@@ -27,6 +27,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::version;
 use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
 use crate::host::linux::is_docker_socket;
@@ -81,7 +82,7 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
         if sizes == Sizes::Counted {
             inspect::add_sizes(&mut row, details);
         }
-        rows.push(row);
+        rows.push(request.version.select(version::CONTAINER_ROW, row));
         if limit.is_some_and(|limit| rows.len() >= limit) {
             break;
         }
@@ -103,7 +104,22 @@ pub(in crate::api) async fn inspect(
     if sizes == Sizes::Counted {
         inspect::add_sizes(&mut body, &details);
     }
-    response::json(&body)
+    if request.version.is_at_least(45) {
+        remove_added_aliases(&mut body, container.id.short());
+    }
+    response::json(&request.version.select(version::CONTAINER, body))
+}
+
+/// Leaves the aliases that the client has asked for. The short id is the first of the others, which `DNSNames` has too.
+fn remove_added_aliases(body: &mut Value, short_id: &str) {
+    let networks = body["NetworkSettings"]["Networks"].as_object_mut();
+    for (_, network) in networks.into_iter().flatten() {
+        if let Value::Array(aliases) = &mut network["Aliases"]
+            && let Some(first) = aliases.iter().rposition(|alias| alias == short_id)
+        {
+            aliases.truncate(first);
+        }
+    }
 }
 
 /// A container with its description, without sizes.
@@ -317,7 +333,7 @@ async fn create_described_volumes(context: &Context, body: &CreateBody) -> Resul
     Ok(())
 }
 
-fn check_platform(image: &Image, wanted: &Platform) -> Result<(), EngineError> {
+pub(super) fn check_platform(image: &Image, wanted: &Platform) -> Result<(), EngineError> {
     let actual = &image.config.platform;
     if wanted.suitability(actual).is_some() {
         return Ok(());

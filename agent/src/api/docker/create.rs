@@ -302,7 +302,7 @@ fn vendor_devices(host: &HostConfig) -> Result<Vec<String>, EngineError> {
     Ok(names)
 }
 
-fn block_devices(host: &HostConfig) -> Vec<BlockLimit> {
+pub(super) fn block_devices(host: &HostConfig) -> Vec<BlockLimit> {
     let weights = host.blkio_weight_device.iter().map(|device| BlockLimit {
         path: device.path.clone(),
         kind: BlockLimitKind::Weight,
@@ -727,6 +727,13 @@ pub(super) fn attachment(
     attachment.aliases = endpoint.aliases.clone().unwrap_or_default();
     attachment.mac_address = text(&endpoint.mac_address);
     attachment.gateway_priority = endpoint.gw_priority;
+    let option = |name: &str| endpoint.driver_opts.as_ref()?.get(name);
+    attachment.interface_name = option("com.docker.network.endpoint.ifname").cloned();
+    if option("com.docker.network.endpoint.sysctls").is_some() {
+        return Err(EngineError::NotImplemented(
+            "`com.docker.network.endpoint.sysctls` is not supported by wharfie".into(),
+        ));
+    }
     Ok(attachment)
 }
 

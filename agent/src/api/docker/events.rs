@@ -26,6 +26,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::version::{self, ApiVersion};
 use crate::system::clock::wall_time;
 use crate::system::tasks;
 use crate::system::time_format;
@@ -88,6 +89,7 @@ pub(in crate::api) fn events(context: Arc<Context>, request: &ApiRequest) -> Api
     }
     let (mut past, mut live) = (subscription.past, subscription.live);
     let (body_tx, response) = response::stream("application/json");
+    let api_version = request.version;
     tasks::spawn(async move {
         let deadline = async {
             match until {
@@ -112,7 +114,7 @@ pub(in crate::api) fn events(context: Arc<Context>, request: &ApiRequest) -> Api
             if has_all && index + 1 == count {
                 sent.version = sent.version.max(subscription.version);
             }
-            if send(&body_tx, event, sent).await.is_err() {
+            if send(&body_tx, event, sent, api_version).await.is_err() {
                 return;
             }
         }
@@ -132,7 +134,9 @@ pub(in crate::api) fn events(context: Arc<Context>, request: &ApiRequest) -> Api
                     if !has_missed {
                         sent = sent.after(&event);
                     }
-                    if matches(&filters, &event) && send(&body_tx, &event, sent).await.is_err() {
+                    if matches(&filters, &event)
+                        && send(&body_tx, &event, sent, api_version).await.is_err()
+                    {
                         return;
                     }
                 }
@@ -154,8 +158,9 @@ async fn send(
     body_tx: &mpsc::Sender<Bytes>,
     event: &Event,
     position: Position,
+    api_version: ApiVersion,
 ) -> Result<(), SendError<Bytes>> {
-    let mut body = describe(event);
+    let mut body = api_version.select(version::EVENT, describe(event));
     body["position"] = json!(position.to_string());
     body_tx.send(response::json_line(&body)).await
 }

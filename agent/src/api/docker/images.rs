@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio_util::io::ReaderStream;
 
 use super::config::{CommandLine, Config, Empty};
+use super::containers::check_platform;
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::filters::Filters;
@@ -21,6 +22,7 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::upload::Upload;
+use crate::api::version;
 use crate::drivers::image::config::History;
 use crate::drivers::image::{
     ContainerUse, Credentials, Image, ImageError, ImageId, Images, ImportOptions, Platform,
@@ -80,7 +82,7 @@ pub(in crate::api) fn list(context: &Context, request: &ApiRequest) -> ApiResult
         .list()
         .iter()
         .filter(|image| matches(image))
-        .map(|image| row(&state, image))
+        .map(|image| request.version.select(version::IMAGE, row(&state, image)))
         .collect();
     response::json(&rows)
 }
@@ -132,8 +134,12 @@ pub(super) fn row(state: &State, image: &Image) -> Value {
 }
 
 /// `GET /images/{name}/json`
-pub(in crate::api) async fn inspect(context: &Context, name: &str) -> ApiResult {
-    let image = context.images.resolve(name)?;
+pub(in crate::api) async fn inspect(
+    context: &Context,
+    request: &ApiRequest,
+    name: &str,
+) -> ApiResult {
+    let image = resolve(context, request, name)?;
     let config = &image.config;
     let layers: Vec<String> = config.diff_ids.iter().map(ToString::to_string).collect();
     // An image whose manifest is damaged can still be shown.
@@ -148,7 +154,6 @@ pub(in crate::api) async fn inspect(context: &Context, name: &str) -> ApiResult 
         "Comment": config.history.last().map(|step| step.comment.clone()).unwrap_or_default(),
         "Created": config.created.clone().unwrap_or_else(|| time_format::NEVER.to_owned()),
         "Container": origin.container,
-        // Gone from Docker since 1.45; old clients fail without it.
         "ContainerConfig": origin.container_config.unwrap_or_else(|| json!(Config::default())),
         "DockerVersion": "",
         "Author": config.author,
@@ -165,7 +170,32 @@ pub(in crate::api) async fn inspect(context: &Context, name: &str) -> ApiResult 
     if let Some(variant) = &config.platform.variant {
         body["Variant"] = json!(variant);
     }
-    response::json(&body)
+    if request.version.is_at_least(52) {
+        for pointer in ["", "/Config"] {
+            if let Some(Value::Object(fields)) = body.pointer_mut(pointer) {
+                fields.retain(|_, field| !field.is_null() && *field != "");
+            }
+        }
+    }
+    response::json(&request.version.select(version::IMAGE, body))
+}
+
+/// Finds an image, which must have the platforms that the request names: the store has one platform for each name.
+fn resolve(context: &Context, request: &ApiRequest, name: &str) -> Result<Arc<Image>, EngineError> {
+    let image = context.images.resolve(name)?;
+    let platforms = request
+        .params
+        .all("platform")
+        .chain(request.params.all("platforms"));
+    for text in platforms.filter(|text| !text.is_empty()) {
+        let wanted: Platform = serde_json::from_str(text)
+            .map_err(|error| bad_request(format!("invalid platform: {error}")))?;
+        check_platform(
+            &image,
+            &Platform::new(&wanted.os, &wanted.architecture, wanted.variant.as_deref()),
+        )?;
+    }
+    Ok(image)
 }
 
 /// The container that an image was committed from, in the image's config.
@@ -215,8 +245,8 @@ fn container_config(image: &Image) -> Config {
 }
 
 /// `GET /images/{name}/history`
-pub(in crate::api) fn history(context: &Context, name: &str) -> ApiResult {
-    let image = context.images.resolve(name)?;
+pub(in crate::api) fn history(context: &Context, request: &ApiRequest, name: &str) -> ApiResult {
+    let image = resolve(context, request, name)?;
     let mut sizes = context
         .images
         .layer_sizes(&image.config.diff_ids)
@@ -337,6 +367,11 @@ async fn import(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
 
 /// `POST /images/load`
 pub(in crate::api) async fn load(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
+    if request.params.get("platform").is_some() {
+        return Err(EngineError::NotImplemented(
+            "wharfie cannot choose a platform while loading; use `docker save --platform`".into(),
+        ));
+    }
     let body = Upload::new(request.take_body());
     let load = move |progress: Progress| async move {
         for loaded in context.images.load(body, &progress).await? {
@@ -424,6 +459,7 @@ where
 /// `GET /images/get?names=` and `GET /images/{name}/get`
 pub(in crate::api) fn save<'a>(
     context: Arc<Context>,
+    request: &ApiRequest,
     names: impl Iterator<Item = &'a str>,
 ) -> ApiResult {
     let names: Vec<String> = names.map(str::to_owned).collect();
@@ -432,7 +468,7 @@ pub(in crate::api) fn save<'a>(
     }
     // Checked before the response begins, so that a missing image is an ordinary 404.
     for name in &names {
-        context.images.resolve(name)?;
+        resolve(&context, request, name)?;
     }
     let (reader, writer) = tokio::io::duplex(SAVE_BUFFER_BYTES);
     tasks::spawn(async move {
@@ -469,6 +505,9 @@ pub(in crate::api) async fn push(
     name: &str,
 ) -> ApiResult {
     let references = names_to_push(&context.images, name, request.params.get("tag"))?;
+    for reference in &references {
+        resolve(&context, request, &reference.to_string())?;
+    }
     let credentials = match request.header("x-registry-auth") {
         Some(header) => Credentials::from_header(header).map_err(ImageError::from)?,
         None => Credentials::Anonymous,
@@ -523,6 +562,9 @@ pub(in crate::api) async fn delete(
     request: &ApiRequest,
     name: &str,
 ) -> ApiResult {
+    if request.params.get("platforms").is_some() {
+        resolve(context, request, name)?;
+    }
     let removal = if request.params.flag("force") {
         Removal::Forced
     } else {

@@ -89,6 +89,7 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
     let spec = container_spec(view);
     let task = &view.container.task;
     let last_ended_run = view.container.last_ended_run(view.state).map(AsRef::as_ref);
+    let health = task.status.health.as_ref();
     let has_ports = !matches!(spec.network, NetworkMode::Host | NetworkMode::None);
     let ports = if view.phase.has_processes() && has_ports {
         let exposed: Vec<_> = exposed_ports(view).into_keys().collect();
@@ -108,7 +109,11 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
         "Labels": view.labels,
         "State": view.phase.as_str(),
         "Status": view.phase.status_text(task, last_ended_run, view.now),
-        "HostConfig": { "NetworkMode": host_config(view).network_mode },
+        "HostConfig": { "NetworkMode": host_config(view).network_mode, "Annotations": spec.annotations },
+        "Health": {
+            "Status": health.map_or("none", |health| health_name(health.status)),
+            "FailingStreak": health.map_or(0, |health| health.failing_streak),
+        },
         "NetworkSettings": { "Networks": describe_networks(view, spec) },
         "Mounts": mount_rows(view),
     })

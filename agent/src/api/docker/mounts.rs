@@ -162,7 +162,11 @@ pub(super) fn mount_point(point: &MountPoint) -> Result<Mount, EngineError> {
                 mode: Some(options.mode).filter(|mode| *mode > 0),
                 uid: None,
                 gid: None,
-                options: Vec::new(),
+                options: options
+                    .options
+                    .iter()
+                    .map(|parts| parts.join("="))
+                    .collect(),
             }
         }
         other => {
@@ -310,11 +314,20 @@ pub(super) fn point(mount: &Mount) -> MountPoint {
             point.source.clone_from(image);
             point.image_options = subpath.clone().map(|subpath| ImageOptions { subpath });
         }
-        MountSource::Tmpfs { size, mode, .. } => {
+        MountSource::Tmpfs {
+            size,
+            mode,
+            options,
+            ..
+        } => {
             point.r#type = "tmpfs".into();
             point.tmpfs_options = Some(TmpfsOptions {
                 size_bytes: size.unwrap_or_default(),
                 mode: mode.unwrap_or_default(),
+                options: options
+                    .iter()
+                    .map(|option| option.splitn(2, '=').map(str::to_owned).collect())
+                    .collect(),
             });
         }
     }

@@ -1,6 +1,6 @@
 //! Networks of the cluster, and Docker's predefined `host` and `none`, which do not exist in the state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -26,6 +26,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::version;
 use crate::system::time_format;
 
 /// Predefined networks without a bridge, and their drivers in Docker.
@@ -94,7 +95,51 @@ pub(in crate::api) fn inspect(context: &Context, request: &ApiRequest, id: &str)
         return Err(EngineError::NoSuchNetwork(id.to_owned()));
     }
     body["Containers"] = containers(&state, network);
-    response::json(&body)
+    body["Status"] = json!({ "IPAM": { "Subnets": subnet_usage(&state, network) } });
+    response::json(&request.version.select(version::NETWORK, body))
+}
+
+/// The numbers of taken and of free addresses, by subnet. As in Docker, the reserved ones count as taken.
+fn subnet_usage(state: &State, network: &Network) -> Value {
+    let spec = &network.spec;
+    let mut taken: BTreeSet<IpAddr> = (state.tasks.values())
+        .filter(|task| slot::holds_addresses(state, task))
+        .flat_map(|task| &task.attachments)
+        .filter(|attachment| attachment.network == network.id)
+        .flat_map(Attachment::addresses)
+        .collect();
+    let shared = state
+        .services
+        .values()
+        .flat_map(|service| service.all_virtual_addresses());
+    taken.extend(shared.filter_map(|(id, address)| (*id == network.id).then_some(address)));
+    taken.extend(spec.aux_addresses.values());
+    taken.extend(network.node_addresses.values());
+    taken.extend(
+        network
+            .node_addresses_ipv6
+            .values()
+            .copied()
+            .map(IpAddr::from),
+    );
+    taken.insert(network.gateway);
+    taken.extend(network.ipv6_subnet().map(|ipv6| IpAddr::from(ipv6.gateway)));
+    taken.extend(network.subnets().map(|subnet| subnet.network()));
+    taken.extend(Some(network.subnet.broadcast()).filter(IpAddr::is_ipv4));
+    let count = |net: IpNet| taken.iter().filter(|ip| net.contains(*ip)).count() as u64;
+    let row = |subnet: IpNet| {
+        let range = match subnet {
+            IpNet::V4(_) => spec.ip_range.map_or(subnet, IpNet::V4),
+            IpNet::V6(_) => spec.ipv6.ip_range.map_or(subnet, IpNet::V6),
+        };
+        let size = 2_u64.saturating_pow((range.max_prefix_len() - range.prefix_len()).into());
+        let free = size.saturating_sub(count(range));
+        (
+            subnet.to_string(),
+            json!({ "IPsInUse": count(subnet), "DynamicIPsAvailable": free }),
+        )
+    };
+    network.subnets().map(row).collect()
 }
 
 fn describe(state: &State, network: &Network) -> Value {

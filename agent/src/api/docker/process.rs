@@ -203,6 +203,7 @@ fn describe(container: &ContainerRef, now: &Sample, before: &Sample) -> Value {
     json!({
         "read": time(&now.at),
         "preread": time(&before.at),
+        "os_type": "linux",
         "pids_stats": { "current": stats.pids, "limit": stats.pids_limit },
         "blkio_stats": {
             "io_service_bytes_recursive": [

@@ -58,6 +58,12 @@ pub(in crate::api) async fn update(
     let changes: HostConfig = request.json().await?;
     let mut spec = redefinable(&container)?;
     let mut body = create_request(&spec);
+    let disks = create::block_devices(&changes);
+    if !disks.is_empty() && disks != spec.container.resources.block_devices {
+        return Err(EngineError::NotImplemented(
+            "wharfie cannot change the limits of single disks; create the container again".into(),
+        ));
+    }
     merge(&mut body.host_config, changes);
     let resources = create::resources(&body.host_config)?;
     spec.restart = create::restart(&body.host_config)?;

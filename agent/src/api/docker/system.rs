@@ -11,6 +11,8 @@ use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::version;
+use crate::drivers::cdi;
 use crate::drivers::image::{Credentials, ImageError, RegistryError};
 use crate::monitoring::TextFormat;
 use crate::system::body::Body;
@@ -87,7 +89,7 @@ pub(in crate::api) fn version(context: &Context) -> ApiResult {
 }
 
 /// `GET /info`
-pub(in crate::api) async fn info(context: &Context) -> ApiResult {
+pub(in crate::api) async fn info(context: &Context, request: &ApiRequest) -> ApiResult {
     let state = context.state();
     let containers = lookup::containers(&state);
     let running = containers
@@ -135,6 +137,8 @@ pub(in crate::api) async fn info(context: &Context) -> ApiResult {
         "ServerVersion": ENGINE_VERSION,
         "Runtimes": { OWN_RUNTIME: { "path": OWN_RUNTIME } },
         "DefaultRuntime": OWN_RUNTIME,
+        "CDISpecDirs": cdi::SPEC_DIRS,
+        "FirewallBackend": { "Driver": "nftables" },
         "Swarm": swarm::info(context),
         "Warnings": Some(context.networks.warnings()).filter(|warnings| !warnings.is_empty()),
         "ProductLicense": format!("wharfie {}", env!("CARGO_PKG_VERSION")),
@@ -150,7 +154,7 @@ pub(in crate::api) async fn info(context: &Context) -> ApiResult {
     if let (Some(body), Value::Object(rest)) = (body.as_object_mut(), constants()) {
         body.extend(rest);
     }
-    response::json(&body)
+    response::json(&request.version.select(version::INFO, body))
 }
 
 /// `RegistryConfig`, as dockerd returns it.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use scheduler::state::State;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{containers, images, volumes};
@@ -13,6 +14,7 @@ use crate::api::error::bad_request;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::version;
 use crate::build::CacheUsage;
 use crate::system::disk_usage;
 use crate::system::time_format;
@@ -20,7 +22,7 @@ use crate::system::time_format;
 /// Values of the parameter `type`.
 const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
-/// `GET /system/df?type=`
+/// `GET /system/df?type=&verbose=`
 pub(in crate::api) async fn df(context: &Context, request: &ApiRequest) -> ApiResult {
     let types: Vec<&str> = request.params.all("type").collect();
     if let Some(unknown) = types.iter().find(|name| !TYPES.contains(*name)) {
@@ -28,28 +30,91 @@ pub(in crate::api) async fn df(context: &Context, request: &ApiRequest) -> ApiRe
     }
     let is_requested = |name: &str| types.is_empty() || types.contains(&name);
     let state = context.state();
-    let mut body = serde_json::Map::new();
+    let mut body = json!({});
+    let mut add = |list: &str, summary: &str, usage: Usage, rows: Vec<Value>| {
+        body[summary] = json!(usage);
+        if request.version.is_at_least(52) && request.params.flag("verbose") {
+            body[summary]["Items"] = rows.into();
+        } else {
+            body[list] = rows.into();
+        }
+    };
     if is_requested("image") {
+        let mut rows = image_rows(context, &state);
+        for row in &mut rows {
+            *row = request.version.select(version::IMAGE, row.take());
+        }
+        let own_size =
+            |row: &Value| number(&row["Size"]).saturating_sub(number(&row["SharedSize"]));
+        let mut usage = Usage::of(&rows, own_size, |row| row["Containers"] != 0);
+        // As the docker CLI counts for older versions: shared layers are reclaimable.
+        let used = usage.total_size - usage.reclaimable;
         let cached = context.images.cached_bytes();
-        let layers = context.images.disk_usage().layers.saturating_sub(cached);
-        body.insert("LayersSize".into(), json!(layers));
-        body.insert("Images".into(), json!(image_rows(context, &state)));
+        usage.total_size = context.images.disk_usage().layers.saturating_sub(cached);
+        usage.reclaimable = usage.total_size.saturating_sub(used);
+        add("Images", "ImageUsage", usage, rows);
     }
     if is_requested("container") {
         let rows = containers::disk_usage(context, &state).await;
-        body.insert("Containers".into(), json!(rows));
+        let is_active = |row: &Value| {
+            matches!(
+                row["State"].as_str(),
+                Some("running" | "paused" | "restarting")
+            )
+        };
+        let usage = Usage::of(&rows, |row| number(&row["SizeRw"]), is_active);
+        add("Containers", "ContainerUsage", usage, rows);
     }
     if is_requested("volume") {
         let rows = volume_rows(context, &state).await;
-        body.insert("Volumes".into(), json!(rows));
+        let size = |row: &Value| number(&row["UsageData"]["Size"]);
+        let usage = Usage::of(&rows, size, |row| row["UsageData"]["RefCount"] != 0);
+        add("Volumes", "VolumeUsage", usage, rows);
     }
     if is_requested("build-cache") {
-        let usage = context.builder.cache_usage().await;
-        let size: u64 = usage.iter().map(|cache| cache.size).sum();
-        body.insert("BuildCache".into(), usage.iter().map(cache_row).collect());
-        body.insert("BuilderSize".into(), json!(size));
+        let caches = context.builder.cache_usage().await;
+        let rows: Vec<Value> = caches.iter().map(cache_row).collect();
+        let usage = Usage::of(
+            &rows,
+            |row| number(&row["Size"]),
+            |row| row["InUse"] == true,
+        );
+        add("BuildCache", "BuildCacheUsage", usage, rows);
     }
-    response::json(&body)
+    for (total, summary) in [
+        ("LayersSize", "ImageUsage"),
+        ("BuilderSize", "BuildCacheUsage"),
+    ] {
+        if let Some(usage) = body.get(summary) {
+            body[total] = usage["TotalSize"].clone();
+        }
+    }
+    response::json(&request.version.select(version::DISK_USAGE, body))
+}
+
+/// A line of `docker system df`. Sizes are bytes.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Usage {
+    total_count: usize,
+    active_count: usize,
+    total_size: u64,
+    reclaimable: u64,
+}
+
+impl Usage {
+    fn of(rows: &[Value], size: fn(&Value) -> u64, is_active: fn(&Value) -> bool) -> Self {
+        Self {
+            total_count: rows.len(),
+            active_count: rows.iter().filter(|row| is_active(row)).count(),
+            total_size: rows.iter().map(size).sum(),
+            reclaimable: rows.iter().filter(|row| !is_active(row)).map(size).sum(),
+        }
+    }
+}
+
+fn number(field: &Value) -> u64 {
+    field.as_u64().unwrap_or_default()
 }
 
 fn cache_row(cache: &CacheUsage) -> Value {

@@ -14,13 +14,25 @@ fn check(path: &str, expected: &str) {
 fn the_version_in_a_path_is_optional() {
     check("/_ping", "_ping");
     check("/v1.24/containers/json", "containers | json");
-    check("/v1.99/containers/json?all=1", "containers | json");
+    check("/v1.55/containers/json?all=1", "containers | json");
     check("/v1/containers", "v1 | containers");
     check(
         "/images/127.0.0.1:5000/a/b/json",
         "images | 127.0.0.1:5000 | a | b | json",
     );
     check("/images/a%2Fb/json", "images | a/b | json");
+}
+
+#[test]
+fn unknown_versions_are_refused_with_the_words_of_docker() {
+    check(
+        "/v1.23/info",
+        "client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version",
+    );
+    check(
+        "/v1.56/info",
+        "client version 1.56 is too new. Maximum supported API version is 1.55",
+    );
 }
 
 #[test]

@@ -134,6 +134,7 @@ fn endpoint_config(attachment: &NetworkAttachment) -> EndpointConfig {
     EndpointConfig {
         ipam_config: Some(addresses).filter(|addresses| *addresses != EndpointAddresses::default()),
         aliases: Some(attachment.aliases.clone()).filter(|aliases| !aliases.is_empty()),
+        gw_priority: attachment.gateway_priority,
         ..EndpointConfig::default()
     }
 }
@@ -160,5 +161,6 @@ fn describe_endpoint(config: &EndpointConfig, endpoint: Option<ConnectedEndpoint
         "GlobalIPv6PrefixLen": ipv6.map_or(0, |(subnet, _)| subnet.subnet.prefix_len()),
         "MacAddress": attachment.map_or(&config.mac_address, |attachment| &attachment.mac),
         "DriverOpts": config.driver_opts,
+        "GwPriority": config.gw_priority,
     })
 }
