@@ -38,6 +38,8 @@ install || { echo "the clients cannot be installed"; exit 1; }
 
 docker run -d --name base busybox:1.35 sleep 1000000 >/dev/null
 is "docker exec" hi docker exec base echo hi
+is "docker context" base env -u DOCKER_HOST DOCKER_CONFIG="$temp/contexts" sh -c \
+    "docker context create wharfie --docker host=$DOCKER_HOST >&2 && docker context use wharfie >&2 && docker ps --format {{.Names}}"
 mkdir "$temp/context"
 printf 'FROM busybox:1.35\nCOPY . /context\nRUN --mount=type=secret,id=word cat /run/secrets/word >/word\n' >"$temp/context/Dockerfile"
 echo secret >"$temp/word"

@@ -18,7 +18,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 34] = [
+const RUN_ELSEWHERE: [(&str, &str); 35] = [
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
     (
@@ -54,6 +54,7 @@ const RUN_ELSEWHERE: [(&str, &str); 34] = [
     ),
     ("export DOCKER_HOST=", "tests/peers/clients.sh"),
     ("docker run --rm busybox:1.35", "tests/peers/clients.sh"),
+    ("docker context", "tests/peers/clients.sh"),
     ("docker ps", "tests/peers/clients.sh"),
     ("docker stack deploy", "tests/scenarios/swarm.rs"),
     ("docker service update", "tests/scenarios/swarm.rs"),
