@@ -18,7 +18,7 @@ use crate::model::cluster::Secret;
 use crate::model::container::{ContainerSpec, Protocol};
 use crate::model::http_route::BackendProtocol;
 use crate::model::id::{ContainerId, NetworkId, NodeId, TaskId};
-use crate::model::network::{Ipv6Subnet, ParentInterface};
+use crate::model::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::model::node::Role;
 use crate::model::service::RestartPolicy;
 use crate::model::task::{DesiredState, StopRequest};
@@ -192,6 +192,9 @@ pub struct AssignedNetwork {
 /// The VXLAN tunnels to the other nodes with endpoints on a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignedOverlay {
+    /// The driver that the user chose, for display: networks of `bridge` have tunnels, too.
+    #[serde(default)]
+    pub driver: NetworkDriver,
     /// VXLAN network identifier.
     pub vni: u32,
     /// Tunnel address of this node.

@@ -316,6 +316,11 @@ fn docker_node_and_service_work_on_a_cluster() {
     for host in [manager, worker] {
         assert!(host.get("http://127.0.0.1:8080/hostname").is_ok());
     }
+    shows(
+        worker,
+        "network ls -f name=wide --format {{.Driver}}",
+        &["overlay"],
+    );
     let logs = docker(manager, "service logs each").succeeds().stdout;
     assert!(
         logs.contains("@node0 ") && logs.contains("@node1 "),

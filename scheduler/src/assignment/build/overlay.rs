@@ -94,6 +94,7 @@ pub(super) fn overlay(
         ipv6: network.node_addresses_ipv6.get(other).copied(),
     });
     Some(AssignedOverlay {
+        driver: network.spec.driver,
         vni: network.vni,
         local,
         address: network.node_addresses.get(node).copied(),

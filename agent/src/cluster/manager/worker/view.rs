@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use scheduler::assignment::{AssignedNetwork, AssignedTask, Assignment};
 use scheduler::model::id::ServiceId;
-use scheduler::model::network::{Attachment, Network, NetworkSpec};
+use scheduler::model::network::{Attachment, ChildKind, Network, NetworkDriver, NetworkSpec};
 use scheduler::model::node::Node;
 use scheduler::model::rollout::Rollout;
 use scheduler::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
@@ -194,10 +194,20 @@ fn task(assigned: &AssignedTask, node: &Node, status: Option<TaskStatus>) -> Tas
 }
 
 fn network(assigned: &AssignedNetwork) -> Network {
+    let driver = match (
+        assigned.parent.as_ref().map(|parent| &parent.kind),
+        &assigned.overlay,
+    ) {
+        (Some(ChildKind::Macvlan(_)), _) => NetworkDriver::Macvlan,
+        (Some(ChildKind::Ipvlan), _) => NetworkDriver::Ipvlan,
+        (None, Some(overlay)) => overlay.driver,
+        (None, None) => NetworkDriver::Bridge,
+    };
     Network {
         id: assigned.id.clone(),
         spec: NetworkSpec {
             name: assigned.name.clone(),
+            driver,
             internal: assigned.internal,
             enable_ipv6: assigned.ipv6.is_some() || assigned.subnet.addr().is_ipv6(),
             ipv6_only: assigned.subnet.addr().is_ipv6(),
