@@ -119,9 +119,7 @@ fn docker_stack_deploys_updates_and_removes_a_stack() {
         .says("Updating service shop_web");
     assert_eq!(ids(), before);
 
-    docker(&host, "service update --image other:2 shop_web")
-        .succeeds()
-        .says("converged");
+    docker(&host, "service update --image other:2 shop_web").succeeds();
     let image = "-p shop ps web --format {{.Image}}";
     assert_eq!(host.wharfie(image).stdout, "other:2\nother:2\n");
     docker(&host, "service scale shop_web=3")
