@@ -50,7 +50,7 @@
     - {name: container, community.docker.docker_container: *web, register: made}
     - {name: container again, community.docker.docker_container: *web, register: again, failed_when: again is changed, diff: true}
     - name: container in another network
-      community.docker.docker_container: {<<: *web, networks: [{name: bridge}], comparisons: {networks: allow_more_present}}
+      community.docker.docker_container: {<<: *web, network_mode: front, networks: [{name: bridge}], comparisons: {networks: allow_more_present}}
     - name: new limits without a new container
       community.docker.docker_container: {<<: *web, memory: 128M, comparisons: {networks: allow_more_present}}
       diff: true
