@@ -1,6 +1,6 @@
 //! `POST /swarm/init`, `leave` and `update`: Docker's commands for clusters, as far as they have a meaning here.
 
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, header};
 use ipnet::Ipv4Net;
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate};
@@ -195,7 +195,16 @@ async fn join(context: &Context, body: JoinBody) -> ApiResult {
     let membership = &context.membership;
     let joined = membership.join(&context.manager, &request).await;
     joined.map_err(init_error)?;
-    response::empty(StatusCode::OK)
+    last_response()
+}
+
+/// The restart closes the connection, so the client must not keep it for its next request.
+fn last_response() -> ApiResult {
+    let mut response = response::empty(StatusCode::OK)?;
+    response
+        .headers_mut()
+        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    Ok(response)
 }
 
 /// That of a new node, which is `active` unless the client says otherwise.
@@ -230,7 +239,7 @@ async fn leave(context: &Context, request: &ApiRequest) -> ApiResult {
         },
         other => other,
     })?;
-    response::empty(StatusCode::OK)
+    last_response()
 }
 
 async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
