@@ -543,7 +543,8 @@ pub(crate) fn escape(text: &str) -> String {
 pub(crate) fn body_of(reader: impl AsyncRead + Send + Sync + 'static) -> Body {
     use futures::StreamExt;
 
-    let chunks = tokio_util::io::ReaderStream::new(reader);
+    // Each chunk costs several switches between threads, here and in the node.
+    let chunks = tokio_util::io::ReaderStream::with_capacity(reader, 256 << 10);
     let frames = chunks.map(|chunk| chunk.map(hyper::body::Frame::data));
     BodyExt::boxed(http_body_util::StreamBody::new(frames))
 }

@@ -19,6 +19,9 @@ type BoxError = Box<dyn Error + Send + Sync>;
 #[derive(Debug)]
 pub struct Body(UnsyncBoxBody<Bytes, BoxError>);
 
+/// Each chunk of a stream costs a system call and a switch between threads.
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
+
 impl Body {
     /// Wraps another kind of body, such as [`hyper::body::Incoming`].
     pub(crate) fn new<B>(body: B) -> Self

@@ -28,7 +28,7 @@ use crate::drivers::image::{
     ContainerUse, Credentials, Image, ImageError, ImageId, Images, ImportOptions, Platform,
     Progress, ProgressEvent, PullOptions, Reference, Removal, Removed,
 };
-use crate::system::body::Body;
+use crate::system::body::{Body, CHUNK_BYTES};
 use crate::system::clock::wall_time;
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
@@ -476,7 +476,10 @@ pub(in crate::api) fn save<'a>(
             tracing::warn!(error = %ErrorChain(&error), "cannot complete an archive of images");
         }
     });
-    let mut response = Response::new(Body::from_stream(ReaderStream::new(reader)));
+    let mut response = Response::new(Body::from_stream(ReaderStream::with_capacity(
+        reader,
+        CHUNK_BYTES,
+    )));
     response::set_content_type(&mut response, "application/x-tar");
     Ok(response)
 }

@@ -34,6 +34,7 @@ use crate::cluster::{ClusterBackup, InitRequest};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::unpack::unpack_exactly;
 use crate::drivers::volume::Volumes;
+use crate::system::body::CHUNK_BYTES;
 use crate::system::clock::wall_time;
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
@@ -79,7 +80,8 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
         warn!(%error, "cannot complete the backup of the cluster");
         Some(Err(error))
     };
-    let chunks = ReaderStream::new(reader).chain(stream::once(failure).filter_map(ready));
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
+        .chain(stream::once(failure).filter_map(ready));
     Ok(response::archive(request, chunks))
 }
 

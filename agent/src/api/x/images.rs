@@ -12,7 +12,7 @@ use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::build::pack_files;
 use crate::drivers::image::{Digest, Image, ImageError, Reference};
-use crate::system::body::Body;
+use crate::system::body::{Body, CHUNK_BYTES};
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
 
@@ -93,7 +93,10 @@ fn report(saved: Result<(), ImageError>) {
 }
 
 fn archive(reader: tokio::io::DuplexStream) -> Response<Body> {
-    let mut response = Response::new(Body::from_stream(ReaderStream::new(reader)));
+    let mut response = Response::new(Body::from_stream(ReaderStream::with_capacity(
+        reader,
+        CHUNK_BYTES,
+    )));
     response::set_content_type(&mut response, "application/x-tar");
     response
 }
