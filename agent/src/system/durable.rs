@@ -7,6 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -66,6 +67,17 @@ pub(crate) fn replace_with(
         File::open(directory)?.sync_all()?;
     }
     Ok(())
+}
+
+/// From this size on, [`start_writeback`] is worth its system call.
+pub(crate) const WRITEBACK_BYTES: u64 = 1 << 20;
+
+/// Lets the disk begin with a file's new data while the caller goes on, so that a later sync has less to wait for. It promises
+/// nothing: that sync reports the errors (sync_file_range(2)).
+#[allow(unsafe_code)]
+pub(crate) fn start_writeback(file: &File) {
+    // SAFETY: takes an open descriptor and numbers.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// The reason why a record cannot be read.

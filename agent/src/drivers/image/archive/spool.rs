@@ -19,6 +19,7 @@ use crate::drivers::image::digest::{Digest, Hashing};
 use crate::drivers::image::layer::LayerLimits;
 use crate::drivers::image::manifest::Descriptor;
 use crate::drivers::image::store::{ContentStore, UnpackedLayer, failed};
+use crate::system::durable;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Offset of `ustar` in the header of a tar archive.
@@ -48,9 +49,14 @@ impl SpooledFile {
         store: &ContentStore,
         intended: Use,
     ) -> Result<Self, ImageError> {
+        let file = store.temporary()?;
+        let reopened = file
+            .reopen()
+            .map_err(|error| failed("open", file.path(), error))?;
         let mut copying = Copying {
             from,
-            to: Hashing::new(store.temporary()?),
+            to: Hashing::new(file),
+            writeback: (reopened, 0),
             error: None,
         };
         let mut first = [0; 512];
@@ -121,6 +127,8 @@ fn looks_like_layer(first: &[u8]) -> bool {
 struct Copying<R> {
     from: R,
     to: Hashing<NamedTempFile>,
+    /// The same file, and its bytes since the disk last began to write it.
+    writeback: (File, u64),
     error: Option<ImageError>,
 }
 
@@ -145,6 +153,15 @@ impl<R: Read> Copying<R> {
         Ok(self.to.finish())
     }
 
+    fn count_written(&mut self, bytes: usize) {
+        let (file, waiting) = &mut self.writeback;
+        *waiting += bytes as u64;
+        if *waiting >= durable::WRITEBACK_BYTES {
+            durable::start_writeback(file);
+            *waiting = 0;
+        }
+    }
+
     fn take_error(&mut self, error: io::Error) -> ImageError {
         let cause = self.error.take();
         cause.unwrap_or_else(|| ArchiveError::Read(error).into())
@@ -162,6 +179,7 @@ impl<R: Read> Read for Copying<R> {
                 Err(error) => break Err(ArchiveError::Read(error).into()),
                 Ok(read) => {
                     let written = self.to.write_all(&buffer[..read]);
+                    self.count_written(read);
                     let action = "write to the temporary file for";
                     break written
                         .map(|()| read)

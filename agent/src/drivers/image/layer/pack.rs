@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{major, minor};
 use tar::{Builder, EntryType, Header};
 
+use crate::system::durable;
+
 const CAPABILITY: &str = "security.capability";
 const OPAQUE: &str = "trusted.overlay.opaque";
 
@@ -97,9 +99,12 @@ impl<W: Write> Packer<W> {
             }
             header.set_entry_type(EntryType::Regular);
             header.set_size(metadata.len());
-            return self
-                .archive
-                .append_data(&mut header, name, File::open(path)?);
+            let file = File::open(path)?;
+            if metadata.len() >= durable::WRITEBACK_BYTES {
+                // The disk takes the file of a new layer while it is hashed.
+                durable::start_writeback(&file);
+            }
+            return self.archive.append_data(&mut header, name, file);
         }
         if kind.is_fifo() {
             header.set_entry_type(EntryType::Fifo);
