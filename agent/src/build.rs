@@ -431,7 +431,11 @@ impl Builder {
     ) -> Result<BaseImage, BuildError> {
         let failed = |error: ImageError| BuildError::BaseImage {
             reference: wanted.reference.clone(),
-            source: Arc::new(error),
+            source: match error {
+                // Its first part is about deployments.
+                ImageError::PullFailed { source, .. } => source.into(),
+                error => Arc::new(error),
+            },
         };
         let reference: Option<Reference> = wanted.reference.parse().ok();
         let login = reference.and_then(|reference| request.logins.get(reference.registry()));
