@@ -57,6 +57,11 @@ pub(crate) fn measure(engines: &Engines, table: &mut Table) {
 
 /// Starts without a pause show work that was only put off.
 fn series(engines: &Engines, table: &mut Table) {
+    let settled = || {
+        std::thread::sleep(Duration::from_secs(1));
+        engines.wharfie.leftovers()
+    };
+    let default_network = settled();
     let runs: Vec<_> = (0..SERIES)
         .map(|_| lifecycle(&engines.all[0], "bridge"))
         .collect();
@@ -74,8 +79,7 @@ fn series(engines: &Engines, table: &mut Table) {
             [("wharfie", median_ms(&times))],
         );
     }
-    std::thread::sleep(Duration::from_secs(1));
-    assert_eq!(engines.wharfie.leftovers(), "", "a second after the series");
+    assert_eq!(settled(), default_network, "a second after the series");
 }
 
 /// Returns the time of each of [`STEPS`].
