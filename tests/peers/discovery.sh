@@ -4,13 +4,9 @@
 # Takes both from PATH, or installs pinned versions into a temporary folder. Needs what support/node.sh needs, jq, and for
 # installing micromamba and the registry conda-forge.
 . "$(dirname "$0")/support/node.sh"
+. "$(dirname "$0")/support/conda.sh"
 
-missing=()
-for pin in prometheus=2.34.0 traefik=3.7.1; do command -v "${pin%=*}" >/dev/null || missing+=("$pin"); done
-[ ${#missing[@]} = 0 ] || micromamba create -qy -p "$temp/tools" --override-channels -c conda-forge "${missing[@]}" >/dev/null ||
-    { echo "${missing[*]} cannot be installed"; exit 1; }
-PATH=$PATH:$temp/tools/bin
-
+need prometheus=2.34.0 traefik=3.7.1
 node_start
 peers=() failed=0
 # The service first: it would replace the containers that node_end removes.
