@@ -83,11 +83,16 @@ fn a_hundred_times_up_and_down_leave_nothing() {
     }
     host.leaves_nothing();
     assert_eq!(containers.len(), 400);
+    let count = |text: &str| text.trim().parse::<usize>().unwrap();
     eventually("all is as before", || {
         let after = inventory(&host, agent, &containers);
         let differ: Vec<_> = before
             .iter()
-            .filter(|(what, was)| after[*what] != **was)
+            .filter(|(what, was)| match **what {
+                // The first count may include a descriptor that was about to be closed.
+                "descriptors" => count(&after[*what]) > count(was),
+                _ => after[*what] != **was,
+            })
             .collect();
         if differ.is_empty() {
             Ok(())
