@@ -15,6 +15,7 @@ mod updates;
 use crate::support::Host;
 
 /// A service with an attribute, and how its effect is seen.
+#[derive(Clone)]
 pub(crate) struct Case {
     /// The rows of `docs/compose.md` that it proves; services' without `services.*.`.
     pub(crate) proves: &'static [&'static str],
@@ -25,6 +26,7 @@ pub(crate) struct Case {
 }
 
 /// Where to look.
+#[derive(Clone)]
 pub(crate) enum Look {
     /// A shell line in the container. `v1 FILE` and `v2 FILE` read its cgroup's files.
     Inside(&'static str),

@@ -178,10 +178,31 @@ pub(super) const CASES: &[Case] = &[
     },
 ];
 
+/// True if cgroup v1 accepts a soft limit and does not keep it, as seen on Linux 7.3. Only the bundle shows the limit then.
+fn kernel_discards_soft_limits() -> bool {
+    let Ok(cgroup) = tempfile::tempdir_in("/sys/fs/cgroup/memory") else {
+        return false;
+    };
+    let (cgroup, limit) = (cgroup.keep(), "33554432");
+    let file = cgroup.join("memory.soft_limit_in_bytes");
+    let kept = fs::write(&file, limit).and_then(|()| fs::read_to_string(&file));
+    fs::remove_dir(cgroup).unwrap();
+    kept.is_ok_and(|kept| kept.trim() != limit)
+}
+
 #[test]
 fn what_a_container_may_use() {
     let host = Host::new();
-    check(&host, "", CASES);
+    let mut cases = CASES.to_vec();
+    if kernel_discards_soft_limits() {
+        for case in &mut cases {
+            if matches!(case.look, Inside(line) if line.contains("soft_limit")) {
+                case.look =
+                    OnHost(r#"grep -oE '"reservation": ?[0-9]+' $FILES/config.json | tr -dc 0-9"#);
+            }
+        }
+    }
+    check(&host, "", &cases);
     // What a user names stays; another test may be using it as well.
     host.shell("rmdir /sys/fs/cgroup/wharfie-attributes /sys/fs/cgroup/*/wharfie-attributes");
     host.leaves_nothing();
