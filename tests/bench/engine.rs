@@ -123,7 +123,13 @@ impl Engine {
         stream.write_all(text.as_bytes()).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 2"), "{request}: {answer}");
+        assert!(
+            answer
+                .split(' ')
+                .nth(1)
+                .is_some_and(|status| status.starts_with('2')),
+            "{request}: {answer}"
+        );
         let (_, body) = answer.split_once("\r\n\r\n").unwrap();
         serde_json::from_str(body).unwrap_or_default()
     }
