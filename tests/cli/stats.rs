@@ -61,7 +61,7 @@ fn stats_of_a_past_time_have_a_row_for_each_container_and_name_silent_nodes() {
     --- stderr
     warning: node there does not answer: the history of its containers is missing
     error: no container of project "shop" has a history since then
-    hint: Nodes keep 24 hours. A container has a history half a minute after its start.
+    hint: Nodes keep 24 hours. They measure every 15 seconds: a container that has run for less may have none.
     --- exit 1
     "#);
     let request = &node.requests()[0];

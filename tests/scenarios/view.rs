@@ -85,6 +85,14 @@ fn a_container_is_reached_by_its_services_name_from_every_manager() {
     let told = first.wharfie(&format!("{events} 10m")).succeeds().stdout;
     let last: serde_json::Value = serde_json::from_str(told.lines().last().unwrap()).unwrap();
     let position = last["position"].as_str().unwrap();
+    // A container that ends before the node's next sample has no history.
+    let history = || {
+        let ran = cluster.host(1).wharfie("-p app stats --since 10m");
+        (ran.stdout.contains("app-web-1") && ran.stdout.contains("node3"))
+            .then_some(())
+            .ok_or_else(|| ran.to_string())
+    };
+    cluster.within(secs(60), "there is a history", history);
     // What is frozen is stopped all the same.
     first.wharfie("-p app stop -t 5").succeeds();
     cluster.within(secs(30), "the others have heard of its end", || {
@@ -101,12 +109,7 @@ fn a_container_is_reached_by_its_services_name_from_every_manager() {
             .then_some(())
             .ok_or_else(|| ran.to_string())
     });
-    cluster.within(secs(60), "there is a history", || {
-        let ran = cluster.host(1).wharfie("-p app stats --since 10m");
-        (ran.stdout.contains("app-web-1") && ran.stdout.contains("node3"))
-            .then_some(())
-            .ok_or_else(|| ran.to_string())
-    });
+    history().expect("the history outlasts the container");
     first.wharfie("-p app down").succeeds();
     cluster.host(3).leaves_nothing();
 }

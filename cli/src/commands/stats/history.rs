@@ -67,7 +67,7 @@ pub(super) async fn show(
         .collect();
     if rows.is_empty() {
         let text = format!("no container of project \"{project}\" has a history since then");
-        let hint = "Nodes keep 24 hours. A container has a history half a minute after its start.";
+        let hint = "Nodes keep 24 hours. They measure every 15 seconds: a container that has run for less may have none.";
         return Err(CliError::new(text).hint(hint));
     }
     let has_several_nodes = answer.nodes.len() + answer.silent_nodes.len() > 1;
