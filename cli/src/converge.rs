@@ -1,6 +1,7 @@
 //! Waits until the status of a stack reaches the goal of a command, and shows the progress.
 
 mod baseline;
+mod wait;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use crate::connect::{ApiError, Client, JsonLines, escape};
 use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope};
+pub(crate) use wait::Wait;
 
 /// Interval between two redraws of the progress board.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);

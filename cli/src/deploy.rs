@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::connect::{ApiError, Client};
 use crate::converge;
-use crate::converge::{Convergence, stack_path};
+use crate::converge::{Convergence, Wait, stack_path};
 use crate::error::{CliError, CommandResult, INTERRUPTED};
 use crate::log::{LogQuery, LogReader};
 use crate::output;
@@ -50,6 +50,8 @@ pub(crate) struct ServiceAction {
     pub(crate) intent: Intent,
     pub(crate) request: ServicesRequest,
     pub(crate) orphans: OrphanSelection,
+    /// Seconds after which the command stops waiting, and fails.
+    pub(crate) timeout: Option<u64>,
 }
 
 impl ServiceAction {
@@ -97,14 +99,17 @@ impl ServiceAction {
             status_diff = status_diff.only(&services);
         }
         let mut progress = context.progress(self.title);
-        let converging = converge::converge(
-            &client,
-            &project,
-            accepted.revision,
-            &mut status_diff,
-            &mut progress,
-            |stack| goal(stack, &services),
-        );
+        let wait = Wait {
+            client: &client,
+            before: &before,
+            revision: accepted.revision,
+            scope: &services,
+            confirms: self.intent == Intent::UpAndWait,
+            timeout: self.timeout,
+        };
+        let converging = wait.run(&mut status_diff, &mut progress, |stack| {
+            goal(stack, &services)
+        });
         let (convergence, status) = interruptible(converging).await?;
         finish(&client, &convergence, &status).await
     }

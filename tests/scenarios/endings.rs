@@ -269,13 +269,17 @@ fn nothing_starts_in_the_namespace_of_a_service_without_containers() {
 }
 
 #[test]
-fn up_with_wait_fails_for_a_program_that_keeps_failing() {
+fn up_and_start_with_wait_fail_for_a_program_that_keeps_failing() {
     let host = Host::new();
     let file = format!(
         "services:\n{}",
         typo("a").replace("nosuchprogram", "'false'")
     );
     host.compose("app", &file, "up -d --wait")
+        .fails_with(1)
+        .says("service a failed");
+    host.wharfie("-p app stop").succeeds();
+    host.wharfie("-p app start --wait")
         .fails_with(1)
         .says("service a failed");
     host.wharfie("-p app down -t 0").succeeds();

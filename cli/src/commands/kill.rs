@@ -45,6 +45,7 @@ impl Args {
             intent: Intent::Kill,
             request,
             orphans: OrphanSelection::from_flag(self.remove_orphans),
+            timeout: None,
         }
         .run(context, goal)
         .await

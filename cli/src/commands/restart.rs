@@ -37,6 +37,7 @@ impl Args {
             intent: Intent::Restart,
             request,
             orphans: OrphanSelection::Exclude,
+            timeout: None,
         }
         .run(context, |stack, services| {
             match converge::reached(stack, services, Goal::Started) {

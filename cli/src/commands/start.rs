@@ -15,6 +15,9 @@ pub(crate) struct Args {
     /// Wait for services to be running|healthy
     #[arg(long)]
     wait: bool,
+    /// Maximum duration in seconds to wait for the project to be running|healthy
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
     /// Services to start [default: all]
     services: Vec<String>,
 }
@@ -36,6 +39,7 @@ impl Args {
             intent,
             request,
             orphans: OrphanSelection::Exclude,
+            timeout: self.wait_timeout.filter(|_| self.wait),
         }
         .run(context, |stack, services| {
             converge::reached(stack, services, target)

@@ -31,6 +31,7 @@ impl Args {
             intent: Intent::Stop,
             request,
             orphans: OrphanSelection::Exclude,
+            timeout: None,
         }
         .run(context, converge::stopped)
         .await

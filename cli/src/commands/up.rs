@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use agent::api::x::DeployRequest;
 use clap::ValueEnum;
@@ -24,7 +23,7 @@ use super::{CommandResult, plan, pull};
 use crate::build::services::{BuildPolicy, build_for, unbuilt};
 use crate::connect::{Client, credentials};
 use crate::converge;
-use crate::converge::{Convergence, Goal, stack_path};
+use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
 use crate::error::CliError;
 use crate::output;
@@ -163,13 +162,6 @@ pub(super) fn parse_scale(text: &str) -> Result<(String, u32), String> {
     });
     parsed.ok_or_else(|| "expected SERVICE=NUM".to_owned())
 }
-
-/// Without a health check, `--wait` looks again after this time, as Docker Compose does: a program that fails at once
-/// has failed by then.
-const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
-
-/// A longer `restart_policy.delay` repeats a program on purpose, and `--wait` does not wait for the next run.
-const MAX_AWAITED_RESTART_DELAY: Duration = Duration::from_secs(60);
 
 /// A deployment that has not been sent to the node.
 struct PreparedDeployment {
@@ -437,47 +429,15 @@ impl Args {
                 convergence => convergence,
             }
         };
-        let (client, stack) = (&deployment.client, &deployment.stack.name);
-        let converging = async {
-            // A crash loop ends this loop: `converge` counts the restarts.
-            loop {
-                let (convergence, status) = converge::converge(
-                    client,
-                    stack,
-                    deployment.revision,
-                    &mut status_diff,
-                    &mut progress,
-                    &has_reached,
-                )
-                .await?;
-                if goal != Goal::Healthy
-                    || convergence != Convergence::Reached
-                    || !has_new_unchecked_containers(deployment, &status)
-                {
-                    return Ok::<_, CliError>((convergence, status));
-                }
-                tokio::time::sleep(CONFIRMATION_DELAY).await;
-                let later = converge::status(client, stack).await?;
-                let confirmed = converge::reached(&later, &deployment.scope, goal);
-                if matches!(confirmed, Convergence::Failed(_)) {
-                    return Ok((confirmed, later));
-                }
-                if !has_restarted(&deployment.scope, &status, &later) {
-                    return Ok((convergence, status));
-                }
-            }
+        let wait = Wait {
+            client: &deployment.client,
+            before: &deployment.before,
+            revision: deployment.revision,
+            scope: &deployment.scope,
+            confirms: goal == Goal::Healthy,
+            timeout: self.wait_timeout.filter(|_| self.wait),
         };
-        let limited = async {
-            let Some(seconds) = self.wait_timeout.filter(|_| self.wait) else {
-                return converging.await;
-            };
-            match tokio::time::timeout(Duration::from_secs(seconds), converging).await {
-                Ok(result) => result,
-                Err(_) => Err(CliError::new(format!(
-                    "application not healthy after {seconds}s"
-                ))),
-            }
-        };
+        let limited = wait.run(&mut status_diff, &mut progress, has_reached);
         let (convergence, status): (Convergence, StackStatus) =
             deploy::interruptible(limited).await?;
         deploy::print_new_warnings(&deployment.before, &status);
@@ -501,41 +461,6 @@ fn images(stack: &Stack) -> Vec<String> {
     services
         .map(|service| service.container.image.clone())
         .collect()
-}
-
-/// True if a restart policy has started a container again between two statuses, or is about to.
-fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -> bool {
-    let known: BTreeSet<_> = earlier
-        .services
-        .iter()
-        .flat_map(|service| &service.containers)
-        .map(|container| &container.task)
-        .collect();
-    later
-        .services
-        .iter()
-        .filter(|service| scope.contains(&service.name))
-        .flat_map(|service| &service.containers)
-        .filter(|container| !container.one_off)
-        .any(|container| match container.next_attempt {
-            Some(attempt) => attempt.since(container.at) <= MAX_AWAITED_RESTART_DELAY,
-            None => container.restarted_after.is_some() && !known.contains(&container.task),
-        })
-}
-
-/// True if containers were started that no health check watches.
-fn has_new_unchecked_containers(deployment: &Deployment, status: &StackStatus) -> bool {
-    let before = deployment.before.services.iter();
-    let known: BTreeSet<_> = before
-        .flat_map(|service| &service.containers)
-        .map(|container| &container.task)
-        .collect();
-    status
-        .services
-        .iter()
-        .filter(|service| !service.has_healthcheck && deployment.scope.contains(&service.name))
-        .flat_map(|service| &service.containers)
-        .any(|container| !known.contains(&container.task))
 }
 
 /// The services that run to completion: jobs, and those with a dependent that waits for their success. For

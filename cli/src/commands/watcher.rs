@@ -198,6 +198,7 @@ impl Watcher {
                 ..ServicesRequest::default()
             },
             orphans: OrphanSelection::Exclude,
+            timeout: None,
         };
         let goal = |stack: &scheduler::status::StackStatus, services: &[String]| {
             converge::reached(stack, services, Goal::Started)

@@ -1,0 +1,130 @@
+//! The wait of a command that changes services, with `--wait` and `--wait-timeout`.
+//!
+//!     converge ─► reached ─► new containers without a health check? ─► a second look ─► still up? ─► done
+//!        ▲                                                                  │ restarted
+//!        └──────────────────────────────────────────────────────────────────┘
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use scheduler::status::{ServiceStatus, StackStatus};
+
+use super::{Convergence, Goal, converge, reached, status};
+use crate::connect::Client;
+use crate::error::CliError;
+use crate::progress::{Progress, StatusDiff};
+
+/// Without a health check, `--wait` looks again after this time, as Docker Compose does: a program that fails at once
+/// has failed by then.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
+
+/// A longer `restart_policy.delay` repeats a program on purpose, and `--wait` does not wait for the next run.
+const MAX_AWAITED_RESTART_DELAY: Duration = Duration::from_secs(60);
+
+/// A request that the node has accepted, and the limits of waiting for it.
+pub(crate) struct Wait<'a> {
+    pub(crate) client: &'a Client,
+    /// The status before the request.
+    pub(crate) before: &'a StackStatus,
+    /// The first revision that contains the request.
+    pub(crate) revision: u64,
+    /// The services of the request; empty for all.
+    pub(crate) scope: &'a [String],
+    /// `--wait`: new containers without a health check have to stay up for [`CONFIRMATION_DELAY`].
+    pub(crate) confirms: bool,
+    /// `--wait-timeout`, in seconds.
+    pub(crate) timeout: Option<u64>,
+}
+
+impl Wait<'_> {
+    /// Shows the progress until the goal is reached or has failed, and returns the last status as well.
+    ///
+    /// # Errors
+    ///
+    /// Fails when the timeout has passed, and when the node does not answer.
+    pub(crate) async fn run(
+        &self,
+        status_diff: &mut StatusDiff,
+        progress: &mut Progress,
+        goal: impl Fn(&StackStatus) -> Convergence,
+    ) -> Result<(Convergence, StackStatus), CliError> {
+        let confirming = self.confirm(status_diff, progress, &goal);
+        let Some(seconds) = self.timeout.filter(|seconds| *seconds > 0) else {
+            return confirming.await;
+        };
+        let limited = tokio::time::timeout(Duration::from_secs(seconds), confirming).await;
+        limited.map_err(|_| CliError::new(format!("application not healthy after {seconds}s")))?
+    }
+
+    async fn confirm(
+        &self,
+        status_diff: &mut StatusDiff,
+        progress: &mut Progress,
+        goal: &dyn Fn(&StackStatus) -> Convergence,
+    ) -> Result<(Convergence, StackStatus), CliError> {
+        let (client, stack) = (self.client, &self.before.name);
+        // A crash loop ends this loop: `converge` counts the restarts.
+        loop {
+            let (convergence, first) =
+                converge(client, stack, self.revision, status_diff, progress, goal).await?;
+            if !self.confirms
+                || convergence != Convergence::Reached
+                || !has_new_unchecked_containers(self.scope, self.before, &first)
+            {
+                return Ok((convergence, first));
+            }
+            tokio::time::sleep(CONFIRMATION_DELAY).await;
+            let later = status(client, stack).await?;
+            let confirmed = reached(&later, self.scope, Goal::Healthy);
+            if matches!(confirmed, Convergence::Failed(_)) {
+                return Ok((confirmed, later));
+            }
+            if !has_restarted(self.scope, &first, &later) {
+                return Ok((convergence, first));
+            }
+        }
+    }
+}
+
+fn is_in(scope: &[String], service: &ServiceStatus) -> bool {
+    scope.is_empty() || scope.contains(&service.name)
+}
+
+/// True if a restart policy has started a container again between two statuses, or is about to.
+fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -> bool {
+    let known: BTreeSet<_> = earlier
+        .services
+        .iter()
+        .flat_map(|service| &service.containers)
+        .map(|container| &container.task)
+        .collect();
+    later
+        .services
+        .iter()
+        .filter(|service| is_in(scope, service))
+        .flat_map(|service| &service.containers)
+        .filter(|container| !container.one_off)
+        .any(|container| match container.next_attempt {
+            Some(attempt) => attempt.since(container.at) <= MAX_AWAITED_RESTART_DELAY,
+            None => container.restarted_after.is_some() && !known.contains(&container.task),
+        })
+}
+
+/// True if containers were started that no health check watches.
+fn has_new_unchecked_containers(
+    scope: &[String],
+    before: &StackStatus,
+    status: &StackStatus,
+) -> bool {
+    let before = before.services.iter();
+    let known: BTreeSet<_> = before
+        .flat_map(|service| &service.containers)
+        .map(|container| &container.task)
+        .collect();
+    status
+        .services
+        .iter()
+        .filter(|service| !service.has_healthcheck && is_in(scope, service))
+        .flat_map(|service| &service.containers)
+        .any(|container| !known.contains(&container.task))
+}
