@@ -387,9 +387,8 @@ async fn build(
     };
     let (built, ()) = tokio::join!(context.builder.build(request, event_tx), reporting);
     let built = built.map_err(|error| failure(&error))?;
-    let id = built.image.id.to_string();
     job.set_images(built.platforms);
-    context.events.image(&id, "", "build");
+    context.events.image_created(&built.image);
     for cache in pending {
         match cache.send(channel).await {
             Ok(manifest) => job.respond("cache.manifest", manifest),
@@ -399,7 +398,7 @@ async fn build(
             }
         }
     }
-    Ok(id)
+    Ok(built.image.id.to_string())
 }
 
 /// Clients show the output of a failed step themselves, but not the place of a mistake in the Dockerfile.

@@ -98,6 +98,7 @@ pub(in crate::api) async fn commit(context: &Context, mut request: ApiRequest) -
     if pauses && context.containers.unpause(&id).await.is_ok() {
         publish("unpause");
     }
-    let image = committed?.id.to_string();
-    response::json_with_status(StatusCode::CREATED, &json!({ "Id": image }))
+    let image = committed?;
+    context.events.image_created(&image);
+    response::json_with_status(StatusCode::CREATED, &json!({ "Id": image.id.to_string() }))
 }

@@ -25,6 +25,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::docker::lookup::ContainerRef;
+use crate::drivers::image::Image;
 use crate::system::clock::wall_time;
 use crate::system::rolling_log::{LogLimits, RollingLog};
 use crate::system::tasks;
@@ -474,6 +475,15 @@ impl Events {
             id,
             attributes,
         ));
+    }
+
+    /// Publishes `create` for an image that a build or a commit has made, and `tag` for each of its names.
+    pub(crate) fn image_created(&self, image: &Image) {
+        let id = image.id.to_string();
+        self.image(&id, &id, "create");
+        for tag in &image.tags {
+            self.image(&id, &tag.to_string(), "tag");
+        }
     }
 
     /// `actor` is the image's id, or its name if the id is not known any more.

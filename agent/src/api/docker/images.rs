@@ -467,13 +467,18 @@ pub(in crate::api) fn save<'a>(
         return Err(bad_request("the request names no image"));
     }
     // Checked before the response begins, so that a missing image is an ordinary 404.
+    let mut ids = BTreeSet::new();
     for name in &names {
-        resolve(&context, request, name)?;
+        ids.insert(resolve(&context, request, name)?.id.to_string());
     }
     let (reader, writer) = tokio::io::duplex(SAVE_BUFFER_BYTES);
     tasks::spawn(async move {
         if let Err(error) = context.images.save(&names, BTreeSet::new(), writer).await {
             tracing::warn!(error = %ErrorChain(&error), "cannot complete an archive of images");
+            return;
+        }
+        for id in ids {
+            context.events.image(&id, &id, "save");
         }
     });
     let mut response = Response::new(Body::from_stream(ReaderStream::with_capacity(

@@ -123,10 +123,7 @@ pub(in crate::api) fn stream_build(
             let events = event_tx.clone();
             let built = building(event_tx).await;
             match built {
-                Ok(built) => {
-                    let id = built.image.id.to_string();
-                    context.events.image(&id, "", "build");
-                }
+                Ok(built) => context.events.image_created(&built.image),
                 Err(error) => {
                     let _ = events.send(BuildEvent::Error {
                         message: ErrorChain(&error).to_string(),
