@@ -16,6 +16,8 @@ mirror=127.0.0.1:5000
 
 node_end() {
     [ -e "$temp/pid" ] || { rm -rf "$temp"; return; }
+    # A service would replace its containers.
+    for id in $(docker service ls -q 2>/dev/null); do docker service rm "$id" >/dev/null; done
     for id in $(docker ps -aq 2>/dev/null); do docker rm -fv "$id" >/dev/null; done
     [ -z "${registry:-}" ] || kill "$registry"
     kill "$(cat "$temp/pid")"
