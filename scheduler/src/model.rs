@@ -14,6 +14,7 @@ pub mod schedule;
 pub mod service;
 pub mod stack;
 pub mod task;
+pub mod task_history;
 pub mod time;
 pub mod ui_access;
 pub mod update_order;

@@ -29,9 +29,10 @@ use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::model::network::Network;
 use crate::model::node::Node;
-use crate::model::service::Service;
+use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::{StackRecord, StoredContent};
 use crate::model::task::{Task, TaskState, TaskStatus};
+use crate::model::task_history::TaskHistory;
 use crate::model::time::Timestamp;
 use crate::model::ui_access::UiAccess;
 use crate::model::volume::Volume;
@@ -72,6 +73,8 @@ pub struct State {
     pub stacks: Table<String, StackRecord>,
     pub services: Table<ServiceId, Service>,
     pub tasks: Table<TaskId, Task>,
+    /// Only for services that have former tasks.
+    pub task_histories: Table<ServiceId, TaskHistory>,
     pub networks: Table<NetworkId, Network>,
     pub address_cursors: Arc<BTreeMap<NetworkId, IpAddr>>,
     pub volumes: Table<String, Volume>,
@@ -187,6 +190,15 @@ impl State {
     /// Tasks of a service, oldest first.
     pub fn service_tasks(&self, id: &ServiceId) -> impl DoubleEndedIterator<Item = &Arc<Task>> {
         self.tasks_of(id).values()
+    }
+
+    /// The ended tasks that a service has had before its current ones, with the specs that they ran.
+    pub fn former_tasks(
+        &self,
+        id: &ServiceId,
+    ) -> impl DoubleEndedIterator<Item = (&Arc<Task>, &Arc<ServiceSpec>)> {
+        let history = self.task_histories.get(id);
+        history.into_iter().flat_map(|history| history.tasks())
     }
 
     /// Tasks of a service as a table.
@@ -403,6 +415,7 @@ impl State {
         if let Some(service) = self.services.remove(id) {
             self.index.remove_service(&service);
         }
+        self.task_histories.remove(id);
     }
 
     fn set_task(&mut self, row: &Arc<Task>) {
@@ -416,6 +429,32 @@ impl State {
     fn remove_task(&mut self, id: &TaskId) {
         if let Some(task) = self.tasks.remove(id) {
             self.index.remove_task(&task, &self.nodes);
+            self.add_to_history(&task);
+        }
+    }
+
+    /// Keeps a removed task that has ended, for as long as its service has its slot.
+    fn add_to_history(&mut self, task: &Task) {
+        let Some(service) = self.services.get(&task.service) else {
+            return;
+        };
+        if service.is_standalone() || service.removal.is_some() {
+            return;
+        }
+        let known = self.task_histories.get(&service.id);
+        let mut history = known.map_or_else(TaskHistory::default, |known| (**known).clone());
+        if !self.slots(&service.id).contains_key(&task.slot) {
+            history.remove_slot(task.slot);
+        } else if let Some(spec) = service.versions.get(&task.version)
+            && task.status.state.is_terminal()
+        {
+            history.push(task, spec);
+        }
+        if history == TaskHistory::default() {
+            self.task_histories.remove(&service.id);
+        } else {
+            self.task_histories
+                .insert(service.id.clone(), Arc::new(history));
         }
     }
 

@@ -142,6 +142,35 @@ fn docker_stack_deploys_updates_and_removes_a_stack() {
     host.leaves_nothing();
 }
 
+#[test]
+fn service_ps_and_logs_show_the_tasks_that_an_update_has_replaced() {
+    let host = Host::new();
+    let create = "service create -q --name web --init --update-monitor 2s --update-failure-action rollback \
+                  --rollback-monitor 100ms --restart-condition none -e V=1 busybox:1.35 \
+                  sh -c 'echo version $V; [ $V = 1 ] || exit 3; exec sleep 1000000'";
+    docker(&host, create).succeeds();
+    docker(&host, "service update -d --env-add V=2 web").succeeds();
+    let tasks = "service ps web --no-trunc --format '{{.DesiredState}} {{.Error}}'";
+    let failed = "Shutdown \"exit code 3\"";
+    shows(&host, tasks, &["Running", "Shutdown", failed]);
+    let versions = ["version 1", "version 1", "version 2"];
+    shows(&host, "service logs --raw web", &versions);
+    let newest_first = docker(&host, "service ps -q web").succeeds().stdout;
+    let failed = newest_first.lines().nth(1).unwrap();
+    shows(
+        &host,
+        &format!("service logs --raw {failed}"),
+        &["version 2"],
+    );
+    docker(&host, "service rm web").succeeds();
+    eventually("no task is left", || {
+        let tasks = curl(&host, "http://node/tasks");
+        (tasks == Value::Array(Vec::new()))
+            .then_some(())
+            .ok_or(tasks.to_string())
+    });
+}
+
 const FILE: &str = "\
 services:
   web:

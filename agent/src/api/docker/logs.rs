@@ -147,10 +147,16 @@ pub(super) fn container_logs(
 }
 
 /// The log of a former container, whose newest file is `path`.
-pub(in crate::api) async fn former_logs(request: &ApiRequest, path: &Path) -> ApiResult {
-    check_params(&request.params)?;
-    let grouping = Grouping::for_client(request.header("user-agent"));
-    let (format, query) = parse_params(&request.params, Encoding::of_tty(false), grouping)?;
+///
+/// The parameter `tty` asks for the lines without frames.
+pub(in crate::api) async fn former_logs(
+    params: &Params,
+    grouping: Grouping,
+    path: &Path,
+) -> ApiResult {
+    check_params(params)?;
+    let encoding = Encoding::of_tty(params.flag("tty"));
+    let (format, query) = parse_params(params, encoding, grouping)?;
     let end = LogEnd::new();
     end.close();
     let reader = LogReader::open(path, query, end).await;

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use url::form_urlencoded::{Serializer, byte_serialize};
 
 use crate::api::docker::logs::former_logs;
+use crate::api::frame::Grouping;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, EngineError, proxy};
@@ -94,8 +95,9 @@ pub(super) async fn host_logs(
     stack: &str,
     id: &str,
 ) -> ApiResult {
+    let grouping = Grouping::for_client(request.header("user-agent"));
     match context.containers.former_logs().log_path(stack, id) {
-        Some(path) => former_logs(&request, &path).await,
+        Some(path) => former_logs(&request.params, grouping, &path).await,
         None => Err(EngineError::NoSuchContainer(id.to_owned())),
     }
 }

@@ -749,3 +749,39 @@ fn a_changed_constraint_moves_only_the_containers_that_break_it() {
     assert_eq!(shown(&fleet), "1:v1 2:v1 | completed");
     assert_eq!(fleet.state.tasks_created, before + 1);
 }
+
+/// The former tasks of `web`: `1:v1 Shutdown, 1:v2 Failed`.
+fn former_tasks(fleet: &Fleet) -> String {
+    let service = fleet.state.services.values().next().unwrap();
+    let tasks = fleet.state.former_tasks(&service.id).map(|(task, spec)| {
+        let (image, state) = (&spec.container.image, task.status.state);
+        format!("{}:{image} {state:?}", task.slot)
+    });
+    tasks.collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn the_history_keeps_the_task_that_caused_a_rollback() {
+    for leader in [Leader::Stays, Leader::Changes] {
+        let service = "x2 one-by-one start-first or-else rollback";
+        let mut fleet = updated(service, &[("v2", Fate::Crashes)], leader);
+        fleet.run(60);
+        assert_eq!(former_tasks(&fleet), "1:v2 Failed");
+    }
+}
+
+#[test]
+fn the_history_has_four_tasks_a_slot_and_goes_with_the_slot() {
+    let mut fleet = Fleet::new("n1");
+    for version in 1..=7 {
+        fleet.up(&format!("web v{version} x2 one-by-one"));
+        fleet.run(60);
+    }
+    fleet.scale("web", 1);
+    fleet.run(60);
+    let expected = "1:v3 Shutdown, 1:v4 Shutdown, 1:v5 Shutdown, 1:v6 Shutdown";
+    assert_eq!(former_tasks(&fleet), expected);
+    fleet.scale("web", 0);
+    fleet.run(60);
+    assert!(fleet.state.task_histories.is_empty());
+}

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use scheduler::control_plane::SNAPSHOT_INTERVAL_ENTRIES;
 use scheduler::model::cluster::Cluster;
 use scheduler::model::node::{Node, Role};
+use scheduler::model::task_history::FORMER_TASKS_PER_SLOT;
 use scheduler::raft::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -24,9 +25,6 @@ use crate::cluster::advertise;
 use crate::cluster::identity::subject_and_key;
 use crate::cluster::peer::DEFAULT_PORT;
 use crate::system::time_format::rfc3339;
-
-/// The previous run of each container is kept beside the last one.
-const KEPT_RUNS: u64 = 1;
 
 pub(super) const NANOS_PER_MILLI: u64 = 1_000_000;
 pub(super) const NANOS_PER_HOUR: u64 = 3_600_000_000_000;
@@ -102,7 +100,7 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
     json!({
         "Name": "default",
         "Labels": {},
-        "Orchestration": { "TaskHistoryRetentionLimit": KEPT_RUNS },
+        "Orchestration": { "TaskHistoryRetentionLimit": FORMER_TASKS_PER_SLOT + 1 },
         "Raft": {
             "SnapshotInterval": snapshot_interval,
             "KeepOldSnapshots": 0,

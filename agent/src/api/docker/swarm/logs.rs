@@ -128,14 +128,13 @@ fn started<'a>(state: &'a State, source: &LogSource) -> Vec<&'a Arc<Task>> {
     let has_started =
         |task: &&Arc<Task>| task.node.is_some() && task.status.state >= TaskState::Starting;
     match source {
-        LogSource::Task(id) => state
-            .tasks
-            .get(id)
-            .into_iter()
-            .filter(has_started)
-            .collect(),
+        LogSource::Task(id) => {
+            let found = super::tasks::find(state, id.as_str()).map(|found| found.task);
+            found.into_iter().filter(has_started).collect()
+        }
         LogSource::Service(id) => {
-            let tasks = state.service_tasks(id).filter(has_started);
+            let former = state.former_tasks(id).map(|(task, _)| task);
+            let tasks = former.chain(state.service_tasks(id)).filter(has_started);
             let last: BTreeMap<_, _> = tasks.map(|task| (&task.container, task)).collect();
             last.into_values().collect()
         }
@@ -158,7 +157,10 @@ fn query(
         query.extend_pairs(options.params.get(name).map(|value| (name, value)));
     }
     // The runs of a container share its log.
-    let mut runs = state.container_tasks(&task.container);
+    let former = state.former_tasks(&task.service).map(|(run, _)| run);
+    let mut runs = former
+        .filter(|run| run.container == task.container)
+        .chain(state.container_tasks(&task.container));
     let (start, end) = match source {
         LogSource::Service(_) => (None, None),
         LogSource::Task(_) => {
@@ -187,6 +189,10 @@ async fn send(
     body_tx: &mpsc::Sender<Bytes>,
 ) -> Result<(), EngineError> {
     let state = context.state();
+    if state.container(&task.container).is_none() {
+        send_former(context, task, query, options, body_tx).await;
+        return Ok(());
+    }
     let container = lookup::container(&state, task.container.as_str())?;
     let path = format!("/containers/{}/logs?{query}", container.id);
     let details = details(task);
@@ -204,6 +210,35 @@ async fn send(
         }
     }
     Ok(())
+}
+
+/// Sends the log that a node has kept of a removed container. `None` without one: logs expire, and nodes leave.
+async fn send_former(
+    context: &Arc<Context>,
+    task: &Task,
+    query: &str,
+    options: &LogOptions,
+    body_tx: &mpsc::Sender<Bytes>,
+) -> Option<()> {
+    let state = context.state();
+    let stack = state.service_of(task)?.stack.as_deref()?;
+    let tty = matches!(options.encoding, Encoding::Raw);
+    let id = task.container.as_str();
+    let path = format!("/x/host/former/{stack}/{id}/logs?{query}&tty={tty}");
+    match proxy::node_target(context, &state, task.node.as_ref()?) {
+        Some(target) => {
+            let log = proxy::get_stream(context, target, &path).await.ok()?;
+            copy(log, &details(task), options, body_tx).await;
+        }
+        None => {
+            let file = context.containers.former_logs().log_path(stack, id)?;
+            let params = Params::of(&path.parse().ok()?);
+            let response = logs::former_logs(&params, Grouping::Line, &file).await;
+            let log = StreamReader::new(response.ok()?.into_body().into_data_stream());
+            copy(log, &details(task), options, body_tx).await;
+        }
+    }
+    Some(())
 }
 
 /// The origin of a line, as the docker CLI parses it.

@@ -45,6 +45,17 @@ impl<'a> ServiceTask<'a> {
         })
     }
 
+    /// All tasks of services: the former ones, then the current ones, oldest first.
+    fn all(state: &'a State) -> impl DoubleEndedIterator<Item = Self> {
+        let former = (state.task_histories.values())
+            .flat_map(|history| history.tasks())
+            .filter_map(|(task, spec)| {
+                let spec = spec.as_ref();
+                Self::of(state, task).map(|found| Self { spec, ..found })
+            });
+        former.chain((state.tasks.values()).filter_map(|task| Self::of(state, task)))
+    }
+
     /// `web.1`
     fn name(&self) -> String {
         format!("{}.{}", self.name.full(), self.slot())
@@ -120,8 +131,7 @@ pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
             && filters.any("desired-state", |wanted| wanted == desired_state(found))
             && filters.any("_up-to-date", |wanted| (wanted == "true") == is_current)
     };
-    let rows: Vec<Value> = (state.tasks.values())
-        .filter_map(|task| ServiceTask::of(&state, task))
+    let rows: Vec<Value> = ServiceTask::all(&state)
         .filter(matches)
         .map(|found| view(&state, &found))
         .collect();
@@ -140,10 +150,7 @@ pub(super) fn inspect(context: &Context, id: &str) -> ApiResult {
 ///
 /// [`EngineError::NotFound`], or [`EngineError::Ambiguous`].
 pub(super) fn find<'a>(state: &'a State, text: &str) -> Result<ServiceTask<'a>, EngineError> {
-    let newest_first = || {
-        let tasks = state.tasks.values().rev();
-        tasks.filter_map(|task| ServiceTask::of(state, task))
-    };
+    let newest_first = || ServiceTask::all(state).rev();
     let exact = |found: &ServiceTask<'_>| found.task.id.as_str() == text || found.name() == text;
     if let Some(found) = newest_first().find(exact) {
         return Ok(found);
@@ -172,6 +179,8 @@ fn desired_state(found: &ServiceTask<'_>) -> &'static str {
             "complete"
         }
         DesiredState::Shutdown => "shutdown",
+        // In Swarm, only the tasks of a slot that goes away are removed.
+        DesiredState::Remove if found.task.status.state.is_terminal() => "shutdown",
         DesiredState::Remove => "remove",
     }
 }
@@ -236,6 +245,8 @@ fn task_status(found: &ServiceTask<'_>) -> Value {
     });
     if is_problem && !reason.is_empty() {
         body["Err"] = json!(reason);
+    } else if let Some(failure) = stopped_for(found.task) {
+        body["Err"] = json!(failure);
     }
     if found.task.node.is_some() {
         body["ContainerStatus"] = json!({
@@ -247,8 +258,18 @@ fn task_status(found: &ServiceTask<'_>) -> Value {
     body
 }
 
+/// The failure for which the scheduler has stopped this run, such as a health check that never passed.
+fn stopped_for(task: &Task) -> Option<&str> {
+    let failure = task.stop.as_ref()?.failure.as_ref()?;
+    // The failure may be that of an earlier run of the container.
+    (failure.at >= task.created_at).then_some(failure.reason.as_str())
+}
+
 /// The ports that the container's own node publishes.
 fn host_ports(found: &ServiceTask<'_>) -> Vec<Value> {
+    if found.task.status.state.is_terminal() {
+        return Vec::new();
+    }
     let ports = found.spec.container.ports.iter();
     let own = ports.filter(|port| port.mode == PublishMode::Host || port.published.is_none());
     own.filter_map(|port| {
