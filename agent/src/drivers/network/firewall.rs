@@ -114,6 +114,8 @@ impl Firewall {
         }
         for interface in &guard.host_interfaces {
             self.add(Set::HostInterfaces, format!("\"{interface}\""));
+            let pair = format!("\"{interface}\" . \"{interface}\"");
+            self.add(Set::SameHostInterface, pair);
         }
     }
 

@@ -130,6 +130,7 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         | Set::InterContainer
         | Set::ForwardBlocked(_)
         | Set::HostInterfaces
+        | Set::SameHostInterface
         | Set::Masquerade(_)
         | Set::IngressPort(..)
         | Set::IngressPortOfAddress(..)

@@ -22,6 +22,9 @@ pub(super) enum Set {
     ForwardBlocked(Family),
     /// The host's interfaces except ours.
     HostInterfaces,
+    /// Each of `HostInterfaces` paired with itself. With `br_netfilter`, the frames that a bridge of the host switches
+    /// between its ports pass the forward hook like that.
+    SameHostInterface,
     /// Subnets whose packets leave with the host's address as their source.
     Masquerade(Family),
     /// Container address paired with itself: a container that reaches itself by a published port.
@@ -115,6 +118,7 @@ impl Set {
             Self::InterContainer => ("inter_container", Family::V4),
             Self::ForwardBlocked(family) => ("forward_blocked", family),
             Self::HostInterfaces => ("host_interfaces", Family::V4),
+            Self::SameHostInterface => ("same_host_interface", Family::V4),
             Self::Masquerade(family) => ("masquerade_from", family),
             Self::Hairpin(family) => ("hairpin", family),
             Self::OnTwoNetworks(family) => ("on_two_networks", family),

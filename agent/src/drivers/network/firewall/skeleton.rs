@@ -10,6 +10,7 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set forward_blocked { type ifname; }
 	set forward_blocked6 { type ifname; }
 	set host_interfaces { type ifname; }
+	set same_host_interface { type ifname . ifname; }
 	set hairpin { type ipv4_addr . ipv4_addr; }
 	set hairpin6 { type ipv6_addr . ipv6_addr; }
 	set on_two_networks { type ifname . ipv4_addr; }
@@ -102,6 +103,7 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	}
 	chain forward {
 		type filter hook forward priority filter - 5; policy accept;
+		iifname . oifname @same_host_interface accept
 		meta nfproto ipv4 iifname @forward_blocked oifname @host_interfaces drop
 		meta nfproto ipv6 iifname @forward_blocked6 oifname @host_interfaces drop
 		iifname != @bridges oifname != @bridges accept

@@ -63,6 +63,38 @@ fn the_host_does_not_route_between_its_other_networks() {
 }
 
 #[test]
+fn virtual_machines_on_a_bridge_of_the_host_still_reach_each_other() {
+    on_a_host(|| async {
+        bridge_netfilter("1");
+        ip("link add vmbr0 type bridge");
+        ip("link set vmbr0 up");
+        let [first, second] = [1, 2].map(|number| {
+            let machine = Process::start();
+            let pid = machine.pid();
+            ip(&format!(
+                "link add tap{number} type veth peer name eth0 netns {pid}"
+            ));
+            ip(&format!("link set tap{number} master vmbr0 up"));
+            inside(
+                &machine,
+                &format!("ip addr add 198.51.100.{number}/24 dev eth0"),
+            );
+            inside(&machine, "ip link set eth0 up");
+            machine
+        });
+        let _second = second.serve("second", 80).await;
+        let (networks, _directory) = driver().await;
+        let net = network(1);
+        networks.ensure(&net).await.unwrap();
+        let web = connected(&networks, &net, 2, &[]).await;
+        let answer = first.ask("198.51.100.2:80").await;
+        answers(answer, "second sees 198.51.100.1");
+        networks.disconnect(&web.id).await.unwrap();
+        networks.remove(&net.id).await.unwrap();
+    });
+}
+
+#[test]
 fn forwarding_that_another_program_switches_on_stays_on() {
     on_a_host(|| async {
         let (networks, _directory) = driver().await;
