@@ -84,6 +84,27 @@ pub(super) async fn is_intact(
     Ok(link.is_up && has_all && has_no_other)
 }
 
+/// Adds the IPv4 route to an intact bridge again, if another program has deleted it.
+pub(super) async fn restore_route(
+    netlink: &Netlink,
+    links: &[Link],
+    network: &NetworkRecord,
+) -> Result<(), NetworkError> {
+    let bridge = &network.bridge;
+    let link = links.iter().find(|link| link.name == *bridge);
+    let (Some(link), Some(IpNet::V4(address))) = (link, addresses(network).first().copied()) else {
+        return Ok(());
+    };
+    let added = netlink.ensure_subnet_route(link.index, address).await;
+    if added.map_err(kernel(format!("add the route to bridge `{bridge}`")))? {
+        tracing::warn!(
+            bridge,
+            "another program deleted the route to a bridge; restored it"
+        );
+    }
+    Ok(())
+}
+
 /// Deletes the network's bridge, also without a record of it.
 pub(super) async fn remove(
     netlink: &Netlink,

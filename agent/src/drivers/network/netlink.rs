@@ -6,7 +6,7 @@ use std::os::fd::RawFd;
 
 use crate::system::tasks;
 use futures::TryStreamExt;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use netlink_packet_route::link::{
@@ -16,7 +16,7 @@ use netlink_packet_route::link::{
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::route::RouteScope;
+use netlink_packet_route::route::{RouteProtocol, RouteScope};
 use netlink_packet_route::rule::RuleAction;
 use rtnetlink::{
     AddressMessageBuilder, Handle, LinkBridge, LinkIpVlan, LinkMacVlan, LinkMessageBuilder,
@@ -539,6 +539,34 @@ impl Netlink {
             .execute()
             .await
             .map_err(into_io)
+    }
+
+    /// Adds the route that the kernel makes for an address of an interface, unless the subnet has one. Returns true if
+    /// it was missing.
+    pub(super) async fn ensure_subnet_route(
+        &self,
+        index: u32,
+        address: Ipv4Net,
+    ) -> io::Result<bool> {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(address.network(), address.prefix_len())
+            .output_interface(index)
+            .pref_source(address.addr())
+            .protocol(RouteProtocol::Kernel)
+            .scope(RouteScope::Link)
+            .build();
+        match self
+            .handle
+            .route()
+            .add(route)
+            .execute()
+            .await
+            .map_err(into_io)
+        {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Adds a rule and its routes, unless they exist.

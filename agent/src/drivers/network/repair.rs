@@ -5,7 +5,7 @@
 //!
 //! | another program | the driver |
 //! |---|---|
-//! | removes a bridge's address or its ports (systemd-networkd) | adds them again |
+//! | removes a bridge's address, its route or its ports (systemd-networkd) | adds them again |
 //! | switches on IP forwarding | no longer blocks forwarding between the host's other networks: see [`forwarding`] |
 //! | switches it off (`sysctl -p` on a hardened host) | switches it on again |
 //! | creates or flushes iptables rules (ufw, Docker) | accepts our bridges again: see [`iptables`] |
@@ -37,13 +37,13 @@ const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// The kernel sends no notifications about legacy iptables, so they are checked regularly.
 const LEGACY_IPTABLES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// `RTNLGRP_LINK`, `_IPV4_IFADDR`, `_IPV6_IFADDR`, `_IPV4_NETCONF`, `_IPV6_NETCONF` of
+/// `RTNLGRP_LINK`, `_IPV4_IFADDR`, `_IPV4_ROUTE`, `_IPV6_IFADDR`, `_IPV4_NETCONF`, `_IPV6_NETCONF` of
 /// `include/uapi/linux/rtnetlink.h`; groups are bits, counted from 1.
-const GROUPS: u32 = 1 | 1 << 4 | 1 << 8 | 1 << 23 | 1 << 24;
+const GROUPS: u32 = 1 | 1 << 4 | 1 << 6 | 1 << 8 | 1 << 23 | 1 << 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HostChange {
-    /// Interfaces, addresses, or forwarding.
+    /// Interfaces, addresses, routes, or forwarding.
     Interfaces,
     /// Tables of other firewalls, and possibly interfaces.
     Tables,
@@ -180,7 +180,9 @@ impl Networks {
             .await
             .map_err(kernel("list interfaces"))?;
         for network in networks.values() {
-            if !bridge::is_intact(&self.netlink, &links, network).await? {
+            if bridge::is_intact(&self.netlink, &links, network).await? {
+                bridge::restore_route(&self.netlink, &links, network).await?;
+            } else {
                 let bridge = &network.bridge;
                 tracing::warn!(bridge, "another program changed a bridge; restoring it");
                 bridge::ensure(&self.netlink, &self.instance, network).await?;

@@ -189,6 +189,7 @@ fn a_damaged_bridge_is_repaired() {
         eventually("IPv6 is off again", is_off).await;
         for damage in [
             format!("addr flush dev {bridge}"),
+            format!("route flush dev {bridge}"),
             format!("link set {veth} nomaster"),
             format!("link set {bridge} down"),
             format!("link del {bridge}"),
