@@ -143,7 +143,12 @@ fn every_file_of_tests_is_part_of_a_test() {
         .map(|it| fs::read_to_string(root().join(it)).unwrap())
         .concat();
     let mut forgotten = Vec::new();
+    // The scripts there build their clients themselves.
+    let peers = root().join("tests/peers");
     for path in sources("tests") {
+        if path.starts_with(&peers) {
+            continue;
+        }
         let stem = path.file_stem().unwrap().to_str().unwrap().to_owned();
         let declared = manifest.contains(&format!("../{}", name(&path)));
         let siblings: Vec<PathBuf> = sources("tests")

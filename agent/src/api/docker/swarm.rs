@@ -120,12 +120,12 @@ fn with_hint(error: EngineError) -> EngineError {
     }
 }
 
-/// A number that changes with an object: clients send it back with their changes. Six bytes fit into the numbers of every
-/// client.
+/// A number that changes with an object: clients send it back with their changes. It is below 2³¹, since
+/// clients that are generated from Docker's specification, such as bollard, send the version of a service as an `i32`.
 pub(super) fn version_of(object: &impl Serialize) -> u64 {
     let digest = Sha256::digest(json!(object).to_string());
-    let bytes = digest.iter().take(6);
-    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
+    let bytes = digest.iter().take(4);
+    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)) >> 1
 }
 
 /// Waits until removed services that use a resource are gone. `docker stack rm` removes the resources right after the

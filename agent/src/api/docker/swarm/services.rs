@@ -8,7 +8,6 @@ use scheduler::model::network::Attachment;
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::service::{Service, ServiceMode, UpdateConfig};
 use scheduler::model::task::{DesiredState, Task, TaskState};
-use scheduler::model::time::Timestamp;
 use scheduler::reconcile::{restart, slot};
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -16,6 +15,7 @@ use serde_json::{Value, json};
 use super::describe;
 use super::name::ServiceName;
 use super::tasks::{is_down, swarm_state};
+use super::version_of;
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::filters::Filters;
@@ -115,12 +115,6 @@ fn mode_name(mode: ServiceMode) -> &'static str {
     }
 }
 
-/// A number that changes with the definition: clients send it back with their changes. Microseconds fit into the
-/// numbers of every client.
-pub(super) fn version(at: Timestamp) -> u64 {
-    at.as_nanos() / 1000
-}
-
 fn view(state: &State, name: &ServiceName, service: &Service) -> Value {
     let spec = describe::service(state, name.namespace(), &service.spec);
     let previous = service.rollout.previous;
@@ -135,7 +129,7 @@ fn view(state: &State, name: &ServiceName, service: &Service) -> Value {
     }
     let mut view = json!({
         "ID": service.id.as_str(),
-        "Version": { "Index": version(service.updated_at) },
+        "Version": { "Index": version_of(&service.updated_at) },
         "CreatedAt": rfc3339(service.created_at),
         "UpdatedAt": rfc3339(service.updated_at),
         "Spec": spec,

@@ -13,7 +13,7 @@ use scheduler::state::State;
 use serde_json::{Value, json};
 
 use super::name::ServiceName;
-use super::{describe, services};
+use super::{describe, services, version_of};
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::filters::Filters;
@@ -190,7 +190,7 @@ fn view(state: &State, found: &ServiceTask<'_>) -> Value {
     let created_at = rfc3339(task.created_at);
     let mut view = json!({
         "ID": task.id.as_str(),
-        "Version": { "Index": services::version(status.at) },
+        "Version": { "Index": version_of(&status.at) },
         "CreatedAt": created_at,
         "UpdatedAt": rfc3339(status.at),
         "Labels": {},
@@ -294,7 +294,7 @@ fn network_attachment(state: &State, attachment: &Attachment) -> Option<Value> {
     Some(json!({
         "Network": {
             "ID": network.id.as_str(),
-            "Version": { "Index": services::version(network.created_at) },
+            "Version": { "Index": version_of(&network.created_at) },
             "CreatedAt": created_at,
             "UpdatedAt": created_at,
             "Spec": {
