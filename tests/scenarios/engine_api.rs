@@ -494,7 +494,8 @@ fn containers_that_mount_the_socket_of_docker_talk_to_the_node() {
         "services:
   proxy: {{{sleep}, volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro']}}
   runner: {{{sleep}, read_only: true, use_api_socket: true}}
-  other: {{{sleep}, volumes: ['/run/docker.sock:/tmp/engine.sock', 'run:/tmp']}}
+  other: {{{sleep}, volumes: ['//run/docker.sock:/tmp/engine.sock', 'run:/tmp']}}
+  sidecar: {{{sleep}, volumes_from: [proxy]}}
 volumes: {{run: }}
 "
     );
@@ -512,6 +513,7 @@ volumes: {{run: }}
     ask(&host, "proxy", "/var/run/docker.sock");
     ask(&host, "runner", "/var/run/docker.sock");
     ask(&host, "other", "/tmp/engine.sock");
+    ask(&host, "sidecar", "/var/run/docker.sock");
     // The node makes its socket anew.
     host.kill_agent();
     host.start_agent();

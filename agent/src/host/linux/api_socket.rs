@@ -78,5 +78,6 @@ impl ApiSockets {
 
 /// True for the path of Docker's socket on a host: in a container it is the node's own.
 pub(crate) fn is_docker_socket(path: &str) -> bool {
-    DOCKER_SOCKETS.contains(&path)
+    // Paths are compared by their components: Portainer and Git Bash write `//var/run/docker.sock`.
+    (DOCKER_SOCKETS.iter()).any(|socket| Path::new(socket) == Path::new(path))
 }

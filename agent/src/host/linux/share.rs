@@ -27,8 +27,12 @@ impl LinuxHost {
         id: &ContainerId,
         mounts: &[ResolvedMount],
     ) -> Result<(), OpError> {
-        let is_shared =
-            |mount: &&ResolvedMount| matches!(mount.source, ResolvedSource::Host { .. });
+        let is_shared = |mount: &&ResolvedMount| {
+            matches!(
+                mount.source,
+                ResolvedSource::Host { .. } | ResolvedSource::Link(_)
+            )
+        };
         let shared: Vec<_> = mounts.iter().filter(is_shared).collect();
         let directory = self.drivers.containers.directory(id);
         let text = serde_json::to_vec(&shared)?;
