@@ -38,6 +38,7 @@ mod query;
 mod read_consistency;
 pub mod remote;
 mod request;
+mod request_line;
 mod response;
 mod route;
 mod server;

@@ -63,7 +63,7 @@ pub(super) async fn run(
 
 async fn serve_connection(context: Arc<Context>, stream: UnixStream, shutdown: CancellationToken) {
     let socket = Socket::new(stream);
-    let connection = SocketStream(socket.clone());
+    let connection = SocketStream::new(socket.clone());
     let has_request = CancellationToken::new();
     let first_request = has_request.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -21,6 +21,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::UnixStream;
 
+use super::request_line::RequestLine;
+
 /// Time for a client to read the head of a response before output follows it, and to close the
 /// connection after the end.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,19 +125,42 @@ fn unread_by_peer(stream: &UnixStream) -> nix::Result<i32> {
 }
 
 /// The HTTP server's view of a [`Socket`].
-pub(super) struct SocketStream(pub(super) Arc<Socket>);
+pub(super) struct SocketStream {
+    socket: Arc<Socket>,
+    request_line: RequestLine,
+}
+
+impl SocketStream {
+    pub(super) fn new(socket: Arc<Socket>) -> Self {
+        Self {
+            socket,
+            request_line: RequestLine::default(),
+        }
+    }
+}
 
 impl AsyncRead for SocketStream {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.0.input_taken.load(Ordering::SeqCst) {
+        if self.socket.input_taken.load(Ordering::SeqCst) {
             // The end of the response ends the connection.
             return Poll::Pending;
         }
-        self.0.poll_read(context, buffer)
+        if self.request_line.is_over() {
+            return self.socket.poll_read(context, buffer);
+        }
+        if !self.request_line.has_unread() {
+            let start = buffer.filled().len();
+            ready!(self.socket.poll_read(context, buffer))?;
+            let received = buffer.filled().get(start..).unwrap_or_default();
+            self.request_line.push(received);
+            buffer.set_filled(start);
+        }
+        buffer.put_slice(&self.request_line.take(buffer.remaining()));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -154,8 +179,8 @@ impl AsyncWrite for SocketStream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         loop {
-            ready!(self.0.stream.poll_write_ready(context))?;
-            match self.0.stream.try_write_vectored(slices) {
+            ready!(self.socket.stream.poll_write_ready(context))?;
+            match self.socket.stream.try_write_vectored(slices) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return Poll::Ready(result),
             }
@@ -171,7 +196,7 @@ impl AsyncWrite for SocketStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let result = shutdown(self.0.stream.as_raw_fd(), Shutdown::Write);
+        let result = shutdown(self.socket.stream.as_raw_fd(), Shutdown::Write);
         Poll::Ready(result.map_err(io::Error::from))
     }
 }
@@ -214,7 +239,7 @@ mod tests {
     async fn counts_bytes_that_the_client_has_not_read() {
         let (mut client, ours) = UnixStream::pair().unwrap();
         let socket = Socket::new(ours);
-        SocketStream(socket.clone())
+        SocketStream::new(socket.clone())
             .write_all(b"head")
             .await
             .unwrap();
