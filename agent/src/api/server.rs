@@ -42,9 +42,14 @@ pub(super) async fn run(
     shutdown: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
+    // A client that has just made the node join a cluster must ask the next process about it.
+    let restart = context.membership.restart_requested();
     loop {
         tokio::select! {
+            biased;
             () = shutdown.cancelled() => break,
+            () = restart.cancelled() => break,
+            Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
                     connections.spawn(serve_connection(context.clone(), stream, shutdown.clone()).boxed());
@@ -54,7 +59,6 @@ pub(super) async fn run(
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             },
-            Some(_) = connections.join_next() => {}
         }
     }
     let all_ended = async { while connections.join_next().await.is_some() {} };
