@@ -163,6 +163,12 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
         .filter(|service| service.is_scheduled())
         .filter_map(|service| Some(service.spec.container.pin.as_ref()?.id.as_str()))
         .collect();
+    // An image that has lost its name to a new build cannot be pulled again, and `rollback` needs it.
+    let way_back: BTreeSet<&str> = (state.services.values())
+        .filter(|_| !include_tagged)
+        .filter_map(|service| service.versions.get(&service.rollout.previous?))
+        .filter_map(|spec| Some(spec.container.pin.as_ref()?.id.as_str()))
+        .collect();
     let candidates: BTreeSet<ImageId> = context
         .images
         .list()
@@ -171,6 +177,7 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
             filters.match_labels(&image.config.defaults.labels)
                 && img::created_at(image) <= until
                 && !scheduled.contains(image.id.to_string().as_str())
+                && !way_back.contains(image.id.to_string().as_str())
         })
         .map(|image| image.id)
         .collect();
