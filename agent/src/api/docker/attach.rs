@@ -90,7 +90,7 @@ pub(in crate::api) fn attach(
 
 /// `POST /containers/{id}/resize?h=&w=`
 pub(in crate::api) async fn resize(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
-    let container = lookup::container(&context.state(), id)?;
+    let container = super::process::running_container(context, id)?;
     let (rows, columns) = terminal_size(request)?;
     // Without a terminal this does nothing, which is no error in Docker.
     if container.spec().container.tty {

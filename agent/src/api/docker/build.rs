@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::Context;
 use crate::api::buildkit::{self, Origin, Output, Progress, receive_files};
+use crate::api::docker::event_history::EventType;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
@@ -113,6 +114,7 @@ pub(in crate::api) async fn prune(context: &Context, request: &ApiRequest) -> Ap
         ));
     }
     let reclaimed = context.builder.prune(&selection).await?;
+    context.events.pruned(EventType::Builder, reclaimed);
     // Docker's clients expect `null` if there was nothing to delete.
     let deleted = (reclaimed > 0).then_some(["layers", "mounts"]);
     response::json(&json!({ "CachesDeleted": deleted, "SpaceReclaimed": reclaimed }))

@@ -117,10 +117,13 @@ pub(crate) enum EventSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EventType {
+    Builder,
+    Config,
     Container,
     Image,
     Network,
     Node,
+    Secret,
     Service,
     Volume,
 }
@@ -128,20 +131,23 @@ pub(crate) enum EventType {
 impl EventType {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
+            Self::Builder => "builder",
+            Self::Config => "config",
             Self::Container => "container",
             Self::Image => "image",
             Self::Network => "network",
             Self::Node => "node",
+            Self::Secret => "secret",
             Self::Service => "service",
             Self::Volume => "volume",
         }
     }
 
-    /// Docker's scope: nodes and services belong to the whole cluster.
+    /// Docker's scope: the objects of a swarm belong to the whole cluster.
     pub(crate) fn scope(self) -> &'static str {
         match self {
-            Self::Container | Self::Image | Self::Network | Self::Volume => "local",
-            Self::Node | Self::Service => "swarm",
+            Self::Builder | Self::Container | Self::Image | Self::Network | Self::Volume => "local",
+            Self::Config | Self::Node | Self::Secret | Self::Service => "swarm",
         }
     }
 }
@@ -475,6 +481,12 @@ impl Events {
             id,
             attributes,
         ));
+    }
+
+    /// Publishes the end of a prune, with the bytes that it has freed.
+    pub(crate) fn pruned(&self, kind: EventType, reclaimed: u64) {
+        let attributes = BTreeMap::from([("reclaimed".to_owned(), reclaimed.to_string())]);
+        self.publish(Event::of_handler(kind, "prune", "", attributes));
     }
 
     /// Publishes `create` for an image that a build or a commit has made, and `tag` for each of its names.

@@ -52,6 +52,7 @@ impl Since {
 /// `GET /events?since=&until=&filters=`
 pub(in crate::api) fn events(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
     let known_filters = [
+        "config",
         "container",
         "daemon",
         "event",
@@ -61,6 +62,7 @@ pub(in crate::api) fn events(context: Arc<Context>, request: &ApiRequest) -> Api
         "node",
         "plugin",
         "scope",
+        "secret",
         "service",
         "type",
         "volume",
@@ -193,6 +195,8 @@ pub(super) fn matches(filters: &Filters, event: &Event) -> bool {
         && filters.any("volume", is_actor(EventType::Volume))
         && filters.any("node", is_actor(EventType::Node))
         && filters.any("service", is_actor(EventType::Service))
+        && filters.any("secret", is_actor(EventType::Secret))
+        && filters.any("config", is_actor(EventType::Config))
         && filters.any("scope", |scope| scope == event.kind.scope())
         && ["daemon", "plugin"].iter().all(|key| !filters.has(key))
 }

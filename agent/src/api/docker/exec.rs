@@ -180,7 +180,6 @@ pub(in crate::api) async fn create(
         stdout: body.attach_stdout,
         stderr: body.attach_stderr,
     };
-    context.events.container(&state, &container, &action);
     let on_disconnect = if body.hang_up_on_disconnect {
         OnDisconnect::HangUp
     } else {
@@ -188,13 +187,15 @@ pub(in crate::api) async fn create(
     };
     let id = context.execs.add(&context.node, |id| Exec {
         id,
-        container,
+        container: container.clone(),
         process,
         attach,
         detach_keys,
         on_disconnect,
         phase: watch::Sender::new(ExecPhase::Created),
     });
+    let attributes = [("execID", id.clone())];
+    (context.events).container_with(&state, &container, &action, attributes);
     response::json_with_status(StatusCode::CREATED, &json!({ "Id": id }))
 }
 
@@ -278,9 +279,8 @@ async fn launch(
     process: ExecRequest,
 ) -> Result<ExecSession, ContainerError> {
     let action = format!("exec_start: {}", process.args.join(" "));
-    context
-        .events
-        .container(&context.state(), &exec.container, &action);
+    let attributes = [("execID", exec.id.clone())];
+    (context.events).container_with(&context.state(), &exec.container, &action, attributes);
     let started = context.containers.exec(&exec.container.id, process).await;
     match &started {
         Ok(session) => {

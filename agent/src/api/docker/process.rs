@@ -51,7 +51,9 @@ pub(in crate::api) async fn top(context: &Context, request: &ApiRequest, id: &st
         let text = String::from_utf8_lossy(&output.stderr);
         return Err(bad_request(format!("ps: {}", text.trim())));
     }
-    response::json(&table(&String::from_utf8_lossy(&output.stdout), &pids)?)
+    let table = table(&String::from_utf8_lossy(&output.stdout), &pids)?;
+    (context.events).container(&context.state(), &container, "top");
+    response::json(&table)
 }
 
 /// Selects the rows of the container's processes from the output of `ps`.
@@ -80,7 +82,7 @@ fn table(text: &str, pids: &[String]) -> Result<Value, EngineError> {
     Ok(json!({ "Titles": titles, "Processes": rows }))
 }
 
-fn running_container(context: &Context, id: &str) -> Result<ContainerRef, EngineError> {
+pub(super) fn running_container(context: &Context, id: &str) -> Result<ContainerRef, EngineError> {
     let container = lookup::container(&context.state(), id)?;
     match container.task.status.pid {
         Some(_) if !container.task.status.state.is_terminal() => Ok(container),

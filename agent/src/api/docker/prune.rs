@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::container_details::{self, Sizes};
 use super::create::DEFAULT_NETWORK;
+use super::event_history::EventType;
 use super::lookup::ContainerRef;
 use super::phase::{FreezerState, Phase};
 use super::{images as img, inspect, lifecycle, lookup, networks as net, usage, volumes as vol};
@@ -40,6 +41,13 @@ fn null_if_empty<T: Into<Value>>(items: Vec<T>) -> Value {
     } else {
         items.into()
     }
+}
+
+/// Publishes `prune` after the events of the removed objects.
+async fn publish(context: &Context, kind: EventType, reclaimed: u64) {
+    let version = context.state().version;
+    context.events.wait_for_version(version).await;
+    context.events.pruned(kind, reclaimed);
 }
 
 /// True if the container has stopped, and no client is about to start it.
@@ -86,6 +94,7 @@ pub(in crate::api) async fn containers(context: &Context, request: &ApiRequest) 
             .map_or(0, |details| details.written_bytes);
         deleted.push(container.id.to_string());
     }
+    publish(context, EventType::Container, reclaimed).await;
     response::json(&json!({
         "ContainersDeleted": null_if_empty(deleted),
         "SpaceReclaimed": reclaimed,
@@ -109,6 +118,7 @@ pub(in crate::api) async fn networks(context: &Context, request: &ApiRequest) ->
             deleted.push(network.spec.name.clone());
         }
     }
+    publish(context, EventType::Network, 0).await;
     response::json(&json!({ "NetworksDeleted": null_if_empty(deleted) }))
 }
 
@@ -141,6 +151,7 @@ pub(in crate::api) async fn volumes(context: &Context, request: &ApiRequest) -> 
             Err(error) => return Err(error),
         }
     }
+    publish(context, EventType::Volume, reclaimed).await;
     response::json(&json!({ "VolumesDeleted": deleted, "SpaceReclaimed": reclaimed }))
 }
 
@@ -184,6 +195,7 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
     let used_by = |id: &ImageId| img::used_by(&state, id);
     let pruned = context.images.prune(prune, &candidates, used_by).await?;
     img::publish_removal(context, &pruned.removed);
+    publish(context, EventType::Image, pruned.reclaimed).await;
     response::json(&json!({
         "ImagesDeleted": null_if_empty(img::removal_rows(&pruned.removed)),
         "SpaceReclaimed": pruned.reclaimed,

@@ -44,7 +44,7 @@ fn added_resources(from: &State, to: &State, at: Timestamp, action: &str, events
                 push(
                     EventType::Network,
                     id.as_str(),
-                    &[("name", name), ("type", "bridge")],
+                    &[("name", name), ("type", network.spec.driver.as_str())],
                 );
             }
         }
@@ -210,7 +210,12 @@ impl Run<'_> {
             // It did not end within the grace period.
             events.push(self.kill_event(at, SIGKILL));
         }
-        events.push(self.event(at, "die", [("exitCode", code.to_string())]));
+        let seconds = at.since(status.started_at.unwrap_or(at)).as_secs();
+        let attributes = [
+            ("exitCode", code.to_string()),
+            ("execDuration", seconds.to_string()),
+        ];
+        events.push(self.event(at, "die", attributes));
         self.push_resource_events(at, RunEdge::End, events);
         // Docker has no `stop` event after `kill` and `rm --force`.
         if status.state == TaskState::Shutdown && !was_killed {
@@ -270,7 +275,10 @@ impl Run<'_> {
     /// `None` for a network that is gone.
     fn network_event(&self, at: Timestamp, action: &str, network: &NetworkId) -> Option<Event> {
         let network = self.state.networks.get(network)?;
-        let attributes = [("name", network.spec.name.as_str()), ("type", "bridge")];
+        let attributes = [
+            ("name", network.spec.name.as_str()),
+            ("type", network.spec.driver.as_str()),
+        ];
         let id = network.id.as_str();
         Some(self.resource_event(at, EventType::Network, action, id, &attributes))
     }

@@ -1,4 +1,4 @@
-//! Derives the events of services and nodes, which Docker has on the managers of a swarm.
+//! Derives the events of services, nodes, secrets and configs, which Docker has on the managers of a swarm.
 //!
 //! An update names what has changed, by the old and the new value. `reason` says why an update has stopped, or a node
 //! is down.
@@ -11,11 +11,14 @@ use std::sync::Arc;
 use scheduler::model::node::Node;
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::service::{Service, ServiceMode};
+use scheduler::model::stack::FORMER_MARK;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde::Serialize;
 
 use super::{Event, EventType};
+use crate::api::docker::secrets::ContentKind;
+use crate::api::docker::swarm::ServiceName;
 
 type Attributes = BTreeMap<String, String>;
 
@@ -45,11 +48,37 @@ pub(super) fn events(before: &State, after: &State) -> Vec<Event> {
         let gone = (before.nodes.values()).filter(|old| !after.nodes.contains_key(&old.id));
         events.extend(gone.map(|old| node_event(old, after.at, "remove")));
     }
+    events.extend(content_events(before, after, ContentKind::Secret));
+    events.extend(content_events(before, after, ContentKind::Config));
     events
 }
 
+fn content_events(before: &State, after: &State, kind: ContentKind) -> Vec<Event> {
+    let (event_type, old, new) = match kind {
+        ContentKind::Secret => (EventType::Secret, &before.secrets, &after.secrets),
+        ContentKind::Config => (EventType::Config, &before.configs, &after.configs),
+    };
+    if old.is_same(new) {
+        return Vec::new();
+    }
+    let changed = new.iter().filter_map(|(name, row)| match old.get(name) {
+        None => Some((name, "create")),
+        Some(known) => (known.spec != row.spec).then_some((name, "update")),
+    });
+    let removed = old.keys().filter(|name| !new.contains_key(*name));
+    changed
+        .chain(removed.map(|name| (name, "remove")))
+        .filter(|(name, _)| !name.contains(FORMER_MARK))
+        .map(|(name, action)| {
+            let attributes = Attributes::from([("name".to_owned(), name.clone())]);
+            Event::of_state(after.at, event_type, action, &kind.id(name), attributes)
+        })
+        .collect()
+}
+
 fn service_event(service: &Service, at: Timestamp, action: &str) -> Event {
-    let attributes = Attributes::from([("name".to_owned(), service.full_name())]);
+    let name = ServiceName::of(service).map_or_else(|| service.full_name(), |name| name.full());
+    let attributes = Attributes::from([("name".to_owned(), name)]);
     let id = service.id.as_str();
     Event::of_state(at, EventType::Service, action, id, attributes)
 }
@@ -108,7 +137,7 @@ fn updated_node(old: &Node, new: &Node, at: Timestamp) -> Option<Event> {
     if old.status != new.status && !new.status_reason.is_empty() {
         attributes.insert("reason".to_owned(), new.status_reason.clone());
     }
-    let has_changes = attributes.len() > 1;
+    let has_changes = attributes.len() > 1 || old.labels != new.labels;
     has_changes.then_some(event)
 }
 
