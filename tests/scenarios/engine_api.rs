@@ -623,6 +623,68 @@ fn resize_a_failed_exec_and_commit_have_the_events_of_docker() {
 }
 
 #[test]
+fn secrets_prunes_and_top_have_events_and_curl_may_filter_them_with_plain_json() {
+    let host = Host::new();
+    create(&host, "box", &sleeper(json!({})));
+    let resized = ask(
+        &host,
+        "POST",
+        "/containers/box/resize?h=9&w=9",
+        &Value::Null,
+    );
+    assert_eq!(resized.0, 409, "it does not run");
+    post(&host, "/containers/box/start", &Value::Null);
+    get(&host, "/containers/box/top");
+    post(
+        &host,
+        "/secrets/create",
+        &json!({"Name": "token", "Data": "eA=="}),
+    );
+    assert_eq!(ask(&host, "DELETE", "/secrets/token", &Value::Null).0, 204);
+    host.wharfie("container kill box").succeeds();
+    post(&host, "/containers/box/wait", &Value::Null);
+    post(&host, "/containers/prune", &Value::Null);
+    let actions = |filters: &str| -> Vec<Value> {
+        let socket = host.path("run/wharfie.sock");
+        let events = host.shell(&format!(
+            "curl -sfg --unix-socket {} 'http://x/events?filters={filters}&since=1&until='$(date +%s.%N)",
+            socket.display()
+        ));
+        (events.succeeds().stdout.lines())
+            .map(|line| serde_json::from_str::<Value>(line).unwrap()["Action"].take())
+            .collect()
+    };
+    assert_eq!(actions(r#"{"secret":["token"]}"#), ["create", "remove"]);
+    let of_containers = actions(r#"{"event":["top","destroy","prune"]}"#);
+    assert_eq!(of_containers, ["top", "destroy", "prune"]);
+}
+
+#[test]
+fn a_container_leaves_the_network_none_for_another_one() {
+    let host = Host::new();
+    for words in [
+        "network create front",
+        "container run -d --init --name web --network front busybox:1.35 httpd -f -h /etc",
+        "container run -d --init --name box --network none busybox:1.35 sleep 1000000",
+    ] {
+        host.wharfie(words).succeeds();
+    }
+    host.wharfie("network connect front box")
+        .fails_with(1)
+        .says("private (none) mode");
+    for words in [
+        "network disconnect none box",
+        "network connect front box",
+        "container exec box wget -qO- http://web/hostname",
+        "container rm -f web box",
+        "network rm front",
+    ] {
+        host.wharfie(words).succeeds();
+    }
+    host.leaves_nothing();
+}
+
+#[test]
 fn each_version_has_its_fields_and_options() {
     let host = Host::new();
     let body = json!({

@@ -23,6 +23,7 @@ use super::container_details::phase;
 use super::create;
 use super::inspect;
 use super::lookup::{self, ContainerRef};
+use super::network_ids::predefined_id;
 use super::ports;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::request::{ApiRequest, Origin};
@@ -34,6 +35,10 @@ use crate::drivers::network::NetworkChange;
 /// The node creates an interface in milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Docker's networks that are modes in wharfie.
+const HOST: &str = "host";
+const NONE: &str = "none";
 
 /// Names of other containers, by alias.
 type Links = BTreeMap<String, String>;
@@ -146,6 +151,9 @@ pub(in crate::api) async fn connect(
 ) -> ApiResult {
     let body: ConnectBody = request.json().await?;
     let name = network_name(context, network)?;
+    if name == NONE {
+        return change_none(context, &body.container, NetworkChange::Connect).await;
+    }
     let attachment = create::attachment(&name, Some(&body.endpoint_config))?;
     let state = context.state();
     let name_of = |text: &str| Some(lookup::container(&state, text).ok()?.task.name.clone());
@@ -183,6 +191,9 @@ pub(in crate::api) async fn disconnect(
 ) -> ApiResult {
     let body: ConnectBody = request.json().await?;
     let name = network_name(context, network)?;
+    if name == NONE {
+        return change_none(context, &body.container, NetworkChange::Disconnect).await;
+    }
     let change = |attachments: &mut Vec<NetworkAttachment>, request: &mut CreateBody| {
         let before = attachments.len();
         attachments.retain(|attachment| attachment.network != name);
@@ -238,11 +249,48 @@ pub(in crate::api) async fn remove_link(
 
 /// The name of a network by its name or id. The default one exists from its first use on.
 fn network_name(context: &Context, network: &str) -> Result<String, EngineError> {
-    if network == create::DEFAULT_NETWORK {
-        return Ok(network.to_owned());
+    let is_named = |name: &&str| network == *name || network == predefined_id(name);
+    if let Some(name) = [create::DEFAULT_NETWORK, HOST, NONE]
+        .into_iter()
+        .find(is_named)
+    {
+        if name == HOST {
+            return Err(EngineError::Forbidden(
+                "container cannot be disconnected from host network or connected to host network"
+                    .into(),
+            ));
+        }
+        return Ok(name.to_owned());
     }
     let state = context.state();
     Ok(lookup::network(&state, network)?.spec.name.clone())
+}
+
+/// Joins or leaves the network `none`. No interface changes: a container there only cannot be connected to other networks.
+async fn change_none(context: &Context, container: &str, wanted: NetworkChange) -> ApiResult {
+    let container = lookup::container(&context.state(), container)?;
+    let mut spec = redefinable(&container)?;
+    let mode = &mut Arc::make_mut(&mut spec.container).network;
+    let unconnected = NetworkMode::Attached(Vec::new());
+    *mode = match wanted {
+        NetworkChange::Connect if *mode == unconnected => NetworkMode::None,
+        NetworkChange::Connect => return Err(private_mode_error()),
+        NetworkChange::Disconnect if *mode == NetworkMode::None => unconnected,
+        NetworkChange::Disconnect => {
+            return Err(EngineError::Forbidden(format!(
+                "container {} is not connected to network {NONE}",
+                container.task.name
+            )));
+        }
+    };
+    redefine(context, &container, spec).await?;
+    response::empty(StatusCode::OK)
+}
+
+fn private_mode_error() -> EngineError {
+    bad_request(
+        "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+    )
 }
 
 /// `change` returns the container's new links.
@@ -258,6 +306,9 @@ async fn change_networks(
     let mut spec = redefinable(&container)?;
     let mut body = create_request(&spec);
     let own = Arc::make_mut(&mut spec.container);
+    if own.network == NetworkMode::None && wanted == NetworkChange::Connect {
+        return Err(private_mode_error());
+    }
     let NetworkMode::Attached(attachments) = &mut own.network else {
         return Err(EngineError::Forbidden(
             "container sharing network namespace with another container or host cannot be connected to any other network"
