@@ -118,6 +118,7 @@ impl PeerImages {
             Some(RemoteImage {
                 id: image.pin.id.parse().ok()?,
                 digest: image.pin.digest?.parse().ok()?,
+                document: None,
                 exposed_ports: image.exposed_ports,
                 // Nodes look at the image itself.
                 platforms: Vec::new(),

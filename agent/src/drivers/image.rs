@@ -178,6 +178,8 @@ pub struct RemoteImage {
     pub id: ImageId,
     /// The index of all platforms, or the manifest if there is no index.
     pub digest: Digest,
+    /// The media type and the bytes of that document, if a registry has sent it.
+    pub document: Option<(String, u64)>,
     /// `80/tcp`.
     pub exposed_ports: BTreeSet<String>,
     pub platforms: Vec<Platform>,

@@ -42,9 +42,9 @@ pub(in crate::api) async fn inspect(
         login: Some(&login).filter(|login| **login != Credentials::Anonymous),
     };
     let resolved = timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(image));
-    let (digest, platforms) = match resolved.await {
-        Ok(Ok(image)) => (image.digest.to_string(), image.platforms),
-        _ if is_known => (String::new(), Vec::new()),
+    let (digest, document, platforms) = match resolved.await {
+        Ok(Ok(image)) => (image.digest.to_string(), image.document, image.platforms),
+        _ if is_known => (String::new(), None, Vec::new()),
         Ok(Err(error)) => return Err(error.into()),
         Err(_) => {
             let text = format!("the registry of {name} did not answer in time");
@@ -52,7 +52,9 @@ pub(in crate::api) async fn inspect(
         }
     };
     let platforms: Vec<_> = platforms.iter().map(platform).collect();
-    response::json(&json!({ "Descriptor": { "digest": digest }, "Platforms": platforms }))
+    let (media_type, size) = document.unwrap_or_default();
+    let descriptor = json!({ "mediaType": media_type, "digest": digest, "size": size });
+    response::json(&json!({ "Descriptor": descriptor, "Platforms": platforms }))
 }
 
 /// In the form of the OCI image specification, which leaves out an absent variant.

@@ -182,7 +182,7 @@ fn constants() -> Value {
     json!({
         "Plugins": {
             "Volume": ["local"],
-            "Network": ["bridge", "host", "null", "overlay"],
+            "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
             "Authorization": null,
             "Log": ["journald", "json-file", "local", "none", "syslog"],
         },

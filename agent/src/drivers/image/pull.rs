@@ -32,6 +32,8 @@ struct ResolvedImage {
     config_json: Vec<u8>,
     /// The digest of the index, if the reference led to one, or else of the manifest.
     digest: Digest,
+    /// The media type and the bytes of that document.
+    document: (String, u64),
     /// All that the index has.
     platforms: Vec<Platform>,
 }
@@ -41,6 +43,7 @@ impl ResolvedImage {
         RemoteImage {
             id: Digest::of(&self.config_json),
             digest: self.digest,
+            document: Some(self.document),
             exposed_ports: self.config.defaults.exposed_ports,
             platforms: self.platforms,
         }
@@ -182,6 +185,8 @@ impl Images {
         let wanted = options.platform.clone().unwrap_or_else(Platform::host);
         let mut fetched = registry.manifest(&reference.manifest_key()).await?;
         let digest = fetched.digest;
+        let media_type = fetched.content_type.clone().unwrap_or_default();
+        let document = (media_type, fetched.body.len() as u64);
         let mut depth = 0;
         let mut platforms = Vec::new();
         let manifest = loop {
@@ -227,6 +232,7 @@ impl Images {
             config,
             config_json,
             digest,
+            document,
             platforms,
         })
     }
