@@ -441,12 +441,16 @@ impl State {
         if service.is_standalone() || service.removal.is_some() {
             return;
         }
+        let is_cancelled_restart = task.restarts > 0
+            && task.status.state == TaskState::Shutdown
+            && task.status.started_at.is_none();
         let known = self.task_histories.get(&service.id);
         let mut history = known.map_or_else(TaskHistory::default, |known| (**known).clone());
         if !self.slots(&service.id).contains_key(&task.slot) {
             history.remove_slot(task.slot);
         } else if let Some(spec) = service.versions.get(&task.version)
             && task.status.state.is_terminal()
+            && !is_cancelled_restart
         {
             history.push(task, spec);
         }
