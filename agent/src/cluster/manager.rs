@@ -102,6 +102,13 @@ pub enum ManagerError {
     OtherNode { node: NodeId },
     #[error("the manager's log in {dir} belongs to another node: restore the file node-id beside it, or move {dir} and {dir}.copy away to start without its state", dir = .dir.display())]
     UnknownNode { dir: PathBuf },
+    /// A manager that has forgotten its votes and entries could undo what the cluster has committed.
+    #[error(
+        "this manager cannot rejoin its cluster; its containers go on. With other managers: remove the node there (`wharfie node demote`, \
+         `wharfie node rm --force`), move `manager`, `manager.copy`, `cluster` and `node-id` out of the data root, and join again. \
+         Without: move them away as well, and run `wharfie cluster restore` with a backup"
+    )]
+    DamagedLog { source: WalError },
     #[error("cannot continue from the manager's log")]
     Raft(#[from] RaftError),
     #[error("cannot start the manager's disk thread")]
@@ -156,7 +163,10 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         check_log_owner(&config, &opened.1, &opened.2)?;
         opened
     } else {
-        Disk::open(&config, disk_event_tx.clone())?
+        Disk::open(&config, disk_event_tx.clone()).map_err(|error| match error {
+            ManagerError::Wal(source) if source.is_damage() => ManagerError::DamagedLog { source },
+            other => other,
+        })?
     };
     drop(disk_event_tx);
     let control_plane = ControlPlane::start(&config.node, rand::random(), persisted, state)?;

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `identity` | key, certificate, trusted CAs, addresses; encrypted, replaced as a whole |
+//! | `identity.copy` | the same, for when `identity` is damaged or lost |
 //! | `joining.key` | the key of an attempt to join, so that the next attempt is the same node; encrypted |
 //! | `managers.json` | the last known managers |
 
@@ -21,6 +22,7 @@ use crate::system::durable;
 use crate::system::encryption::{EncryptionError, Encryptor, NodeKey};
 
 const IDENTITY_FILE: &str = "identity";
+const IDENTITY_COPY_FILE: &str = "identity.copy";
 const JOINING_KEY_FILE: &str = "joining.key";
 const MANAGERS_FILE: &str = "managers.json";
 
@@ -71,9 +73,25 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns [`IdentityStoreError`] if there is one and it is invalid.
+    /// Returns [`IdentityStoreError`] if there is one and it is invalid, and there is no valid copy.
     pub fn identity(&self) -> Result<Option<Identity>, IdentityStoreError> {
-        let path = self.dir.join(IDENTITY_FILE);
+        let original = self.read_identity(IDENTITY_FILE);
+        if matches!(original, Ok(Some(_))) {
+            return original;
+        }
+        let Ok(Some(copy)) = self.read_identity(IDENTITY_COPY_FILE) else {
+            return original;
+        };
+        tracing::error!("the node's identity is damaged or missing: restoring it from its copy");
+        // A full disk must not keep the node from starting.
+        if let Err(error) = self.save(&copy.credentials) {
+            tracing::warn!(%error, "cannot restore the node's identity");
+        }
+        Ok(Some(copy))
+    }
+
+    fn read_identity(&self, name: &str) -> Result<Option<Identity>, IdentityStoreError> {
+        let path = self.dir.join(name);
         let Some(json) = self.read_encrypted(&path)? else {
             return Ok(None);
         };
@@ -98,7 +116,12 @@ impl Store {
                 path: path.clone(),
                 source,
             })?;
-        self.write_encrypted(&path, &json)
+        self.write_encrypted(&path, &json)?;
+        // The node has its new identity by now, so that this is no failure.
+        if let Err(error) = self.write_encrypted(&self.dir.join(IDENTITY_COPY_FILE), &json) {
+            tracing::warn!(%error, "cannot write the copy of the node's identity");
+        }
+        Ok(())
     }
 
     /// The key to join with. A repeated attempt uses the same key.
@@ -148,7 +171,13 @@ impl Store {
     ///
     /// Returns [`IdentityStoreError`] if a file cannot be removed.
     pub fn remove(&self) -> Result<(), IdentityStoreError> {
-        for name in [IDENTITY_FILE, JOINING_KEY_FILE, MANAGERS_FILE] {
+        // The copy goes first: after a crash in between, it would bring the identity back.
+        for name in [
+            IDENTITY_COPY_FILE,
+            IDENTITY_FILE,
+            JOINING_KEY_FILE,
+            MANAGERS_FILE,
+        ] {
             let path = self.dir.join(name);
             match fs::remove_file(&path) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {

@@ -138,6 +138,15 @@ fn the_store_encrypts_the_identity() {
     assert_eq!(again.certificate, made.certificate);
     let bytes = std::fs::read(root.path().join("cluster/identity")).unwrap();
     assert!(!bytes.windows(7).any(|part| part == b"PRIVATE"));
+    // The copy stands in for a damaged file, and restores it.
+    std::fs::write(root.path().join("cluster/identity"), &bytes[..10]).unwrap();
+    assert_eq!(
+        store.identity().unwrap().unwrap().certificate,
+        made.certificate
+    );
+    std::fs::remove_file(root.path().join("cluster/identity.copy")).unwrap();
+    assert!(store.identity().unwrap().is_some());
+    store.save(&made.credentials).unwrap();
 
     let first = store.joining_key().unwrap().serialize_pem();
     assert_eq!(store.joining_key().unwrap().serialize_pem(), first);
