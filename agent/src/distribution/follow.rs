@@ -69,8 +69,13 @@ pub(crate) async fn run(manager: ManagerHandle, puller: Arc<Puller>) {
 fn following(state: &State) -> impl Iterator<Item = (&Arc<Service>, Duration)> {
     let services = state.services.values();
     services
-        .filter(|service| service.removal.is_none())
+        .filter(|service| service.removal.is_none() && !is_stopped(service))
         .filter_map(|service| Some((service, service.spec.policy.follow?)))
+}
+
+/// True if a user has stopped the service, or a part of it: a deployment would start it.
+fn is_stopped(service: &Service) -> bool {
+    !service.stopped_slots.is_empty() || service.job.as_ref().is_some_and(|job| job.is_stopped)
 }
 
 async fn follow(
