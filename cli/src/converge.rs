@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::connect::{ApiError, Client, JsonLines, escape};
 use crate::progress::{Progress, StatusDiff};
 
-pub(crate) use baseline::{Baseline, CrashLoopScope};
+pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
 pub(crate) use wait::Wait;
 
 /// Interval between two redraws of the progress board.

@@ -285,3 +285,54 @@ fn up_and_start_with_wait_fail_for_a_program_that_keeps_failing() {
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn up_ends_and_names_the_owner_of_a_namespace_that_does_not_stay() {
+    let host = Host::new();
+    for (project, owner) in [
+        ("ends", "command: 'true'"),
+        ("fails", "command: 'false'"),
+        ("loops", "command: 'false', restart: always"),
+    ] {
+        let file = format!(
+            "services:
+  vpn: {{image: 'busybox:1.35', {owner}}}
+  app: {{image: 'busybox:1.35', init: true, command: sleep 1000000, network_mode: 'service:vpn'}}
+"
+        );
+        host.compose(project, &file, "up -d vpn").succeeds();
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        // The container of `app` may catch a moment in which its owner runs.
+        let ran = host.compose(project, &file, "up -d");
+        if project == "ends" || ran.code != 0 {
+            ran.fails_with(1).says(&format!("{project}-vpn-1"));
+        }
+        host.wharfie(&format!("-p {project} down -t 0")).succeeds();
+    }
+    host.leaves_nothing();
+}
+
+#[test]
+fn up_waits_neither_for_an_optional_job_that_failed_nor_for_a_retry_in_an_hour() {
+    let host = Host::new();
+    let file = |policy: &str, required: bool| {
+        format!(
+            "services:
+  job: {{image: 'busybox:1.35', command: 'false', deploy: {{restart_policy: {policy}}}}}
+  app:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    depends_on: {{job: {{condition: service_completed_successfully, required: {required}}}}}
+"
+        )
+    };
+    host.compose("optional", &file("{condition: none}", false), "up -d")
+        .succeeds();
+    host.compose("slow", &file("{condition: any, delay: 1h}", true), "up -d")
+        .fails_with(1)
+        .says("service job failed");
+    host.wharfie("-p optional down -t 0").succeeds();
+    host.wharfie("-p slow down -t 0").succeeds();
+    host.leaves_nothing();
+}

@@ -445,13 +445,13 @@ impl Args {
     }
 }
 
-/// The services that a dependent expects to end.
+/// The services that a dependent requires to end.
 fn completed_dependencies(stack: &Stack) -> BTreeSet<String> {
     let ends = DependencyCondition::ServiceCompletedSuccessfully;
     let services = stack.services.values();
     services
         .flat_map(|service| &service.depends_on)
-        .filter(|(_, dependency)| dependency.condition == ends)
+        .filter(|(_, dependency)| dependency.condition == ends && dependency.required)
         .map(|(name, _)| name.clone())
         .collect()
 }

@@ -10,6 +10,7 @@
 //! command that waits for it would not end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::rollout::RolloutPhase;
@@ -20,6 +21,20 @@ use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatu
 /// Restarts after which a container counts as failed. The delays between them grow: this many take some
 /// seconds, which is enough for a program that was only started before its dependencies.
 const MAX_RESTARTS: u32 = 5;
+
+/// A longer `restart_policy.delay` repeats a program on purpose, and no command waits for the next run.
+const MAX_AWAITED_RESTART_DELAY: Duration = Duration::from_secs(60);
+
+/// True if the next run of a container is too far away to wait for it.
+pub(super) fn has_long_restart_delay(container: &ContainerStatus) -> bool {
+    let delay = (container.next_attempt).map(|attempt| attempt.since(container.at));
+    delay.is_some_and(|delay| delay > MAX_AWAITED_RESTART_DELAY)
+}
+
+/// True if a container could not start, because the owner of a shared namespace ended at that moment.
+pub(crate) fn has_lost_namespace(container: &ContainerStatus) -> bool {
+    (container.start_error.as_ref()).is_some_and(|error| error.contains("cannot join namespace"))
+}
 
 /// The services that fail because of a crash loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,15 +103,20 @@ impl Baseline {
             .filter(|service| service.phase == ServicePhase::Waiting)
             .flat_map(|service| service.depends_on.clone())
             .collect();
+        let lost_owners: BTreeSet<String> = (status.services.iter())
+            .filter(|service| service.containers.iter().any(has_lost_namespace))
+            .flat_map(|service| service.depends_on.clone())
+            .collect();
         let mut failed = BTreeSet::new();
         for service in &mut status.services {
-            if self.crash_loops != CrashLoopScope::All && !dependencies.contains(&service.name) {
-                continue;
-            }
-            let looping = service
-                .containers
-                .iter()
-                .find(|container| self.is_crash_looping(container));
+            let is_awaited = dependencies.contains(&service.name);
+            let is_watched = is_awaited || self.crash_loops == CrashLoopScope::All;
+            let is_lost_owner = lost_owners.contains(&service.name);
+            let looping = service.containers.iter().find(|container| {
+                is_watched && self.is_crash_looping(container)
+                    || is_awaited && has_long_restart_delay(container)
+                    || is_lost_owner && container.restarted_after.is_some()
+            });
             if let Some(container) = looping {
                 service.phase = ServicePhase::Failed;
                 service.reason = format!("{} keeps restarting", container.name);

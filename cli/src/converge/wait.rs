@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use scheduler::status::{ServiceStatus, StackStatus};
 
+use super::baseline::has_long_restart_delay;
 use super::{Convergence, Goal, converge, reached, status};
 use crate::connect::Client;
 use crate::error::CliError;
@@ -17,9 +18,6 @@ use crate::progress::{Progress, StatusDiff};
 /// Without a health check, `--wait` looks again after this time, as Docker Compose does: a program that fails at once
 /// has failed by then.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
-
-/// A longer `restart_policy.delay` repeats a program on purpose, and `--wait` does not wait for the next run.
-const MAX_AWAITED_RESTART_DELAY: Duration = Duration::from_secs(60);
 
 /// A request that the node has accepted, and the limits of waiting for it.
 pub(crate) struct Wait<'a> {
@@ -105,7 +103,7 @@ fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -
         .flat_map(|service| &service.containers)
         .filter(|container| !container.one_off)
         .any(|container| match container.next_attempt {
-            Some(attempt) => attempt.since(container.at) <= MAX_AWAITED_RESTART_DELAY,
+            Some(_) => !has_long_restart_delay(container),
             None => container.restarted_after.is_some() && !known.contains(&container.task),
         })
 }

@@ -13,6 +13,8 @@ use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 
+use crate::converge::has_lost_namespace;
+
 /// The services that failed themselves among `failed` and their dependencies.
 pub(super) fn root_causes<'a>(
     failed: &[String],
@@ -33,8 +35,9 @@ pub(super) fn root_causes<'a>(
         };
         let failed_dependencies: Vec<&String> =
             service.depends_on.iter().filter(has_failed).collect();
-        let failed_itself =
-            failed_containers(service).next().is_some() || failed_rollout(service).is_some();
+        let failed_itself = failed_containers(service)
+            .any(|container| !has_lost_namespace(container))
+            || failed_rollout(service).is_some();
         if failed_itself || failed_dependencies.is_empty() {
             causes.push(service);
         } else {

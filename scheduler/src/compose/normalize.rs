@@ -33,7 +33,7 @@ pub(super) struct Selection {
     pub(super) disabled: BTreeMap<String, Vec<String>>,
     /// All profiles that services mention.
     pub(super) profiles: BTreeSet<String>,
-    /// Services that another active service, selected or not, awaits with
+    /// Services that another active service, selected or not, requires with
     /// `service_completed_successfully`.
     pub(super) run_to_completion: BTreeSet<String>,
     /// Active services that are neither named on the command line nor needed by a named one.
@@ -118,7 +118,10 @@ fn awaited_completions(services: &Map) -> BTreeSet<String> {
     for entry in services.values() {
         let dependencies = entry.node.get("depends_on").into_iter();
         for (name, dependency) in dependencies.flat_map(Node::entries) {
-            if dependency.node.get_str("condition") == Some("service_completed_successfully") {
+            let is_required = dependency.node.get_bool("required") != Some(false);
+            if is_required
+                && dependency.node.get_str("condition") == Some("service_completed_successfully")
+            {
                 awaited.insert(name.to_owned());
             }
         }

@@ -12,8 +12,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
-use crate::assignment::build::spec_of;
-use crate::model::container::HealthTest;
+use crate::assignment::build::{joined_containers, spec_of};
+use crate::model::container::{HealthTest, VOLUMES_OF};
 use crate::model::id::ContainerId;
 use crate::model::network::Network;
 use crate::model::node::NodeStatus;
@@ -468,6 +468,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
                 Some(restart) => format!("{} is restarting: {}", task.name, restart.cause),
                 None => format!("{}: {}", task.name, task.status.reason),
             })
+            .or_worse(waits_for_namespace(state, service, task))
         }
         TaskState::Running if task.desired <= DesiredState::Running => PhaseAndReason::SETTLED,
         TaskState::Running | TaskState::Shutdown | TaskState::Orphaned => {
@@ -484,6 +485,32 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
         TaskState::Failed | TaskState::Rejected => PhaseAndReason::failed(describe_exit(task)),
     };
     worst.or_worse(waits_for_node(state, service, task))
+}
+
+/// The phase of a container that its node cannot start, because the owner of a shared namespace has ended.
+fn waits_for_namespace(state: &State, service: &Service, task: &Task) -> PhaseAndReason {
+    let spec = service.versions.get(&task.version).unwrap_or(&service.spec);
+    let joins = joined_containers(state, service, &spec.container, task);
+    let owners = (joins.iter())
+        .filter(|(kind, _)| !kind.starts_with(VOLUMES_OF))
+        .filter_map(|(kind, id)| Some((kind, state.container(id)?)));
+    let phases = owners.map(|(kind, owner)| {
+        let name = &owner.name;
+        // An owner that the scheduler has stopped gets a successor.
+        let has_ended_by_itself = owner.status.state != TaskState::Shutdown;
+        let is_current = (state.service_of(owner)).is_some_and(|row| row.version == owner.version);
+        if is_final(state, owner) && has_ended_by_itself && is_current {
+            let reason = &owner.status.reason;
+            PhaseAndReason::failed(format!(
+                "cannot join {kind} of a non running container: {name} ({reason})"
+            ))
+        } else if owner.restarts > 0 && owner.status.state != TaskState::Running {
+            PhaseAndReason::waiting(format!("waiting for {name}, which is restarting"))
+        } else {
+            PhaseAndReason::SETTLED
+        }
+    });
+    phases.fold(PhaseAndReason::SETTLED, PhaseAndReason::or_worse)
 }
 
 /// Waiting if the task's node must return first: its last reported status is out of date.
