@@ -12,8 +12,10 @@ use super::{deploy, former_content, services};
 use crate::model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use crate::model::image::ImagePin;
 use crate::model::rollout::RolloutPhase;
-use crate::model::service::ServiceMode;
+use crate::model::service::{Service, ServiceMode};
 use crate::model::stack::Stack;
+use crate::model::task::TaskState;
+use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::state::{Change, Draft, State};
 
 /// Deployments that are remembered for each stack.
@@ -53,11 +55,24 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
             | RolloutPhase::Updating
             | RolloutPhase::Canary
             | RolloutPhase::RollingBack => {
+                if let Some(reason) = held_for_good(state, service) {
+                    return DeploymentOutcome::Failed(format!("{}: {reason}", service.spec.name));
+                }
                 outcome = DeploymentOutcome::InProgress;
             }
         }
     }
     outcome
+}
+
+/// The failed dependency that keeps a new container from starting.
+fn held_for_good(state: &State, service: &Service) -> Option<String> {
+    let mut last_tasks = state.slots(&service.id).values();
+    let waiting = last_tasks.find(|task| task.status.state < TaskState::Assigned)?;
+    match gate_of_task(state, service, waiting) {
+        Gate::Failed(reason) => Some(reason),
+        Gate::Open | Gate::Waiting(_) => None,
+    }
 }
 
 /// True if a service, which has another image now, has left this one because of a failure or by a rollback.

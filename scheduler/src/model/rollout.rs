@@ -370,7 +370,7 @@ impl Service {
 const STEP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// A container without a health check must run for so long before it counts as good.
-const MIN_RUN: Duration = Duration::from_secs(1);
+pub(crate) const MIN_RUN: Duration = Duration::from_secs(1);
 
 /// The time that a container must serve to count as good, without settings of the user: a health check has judged it
 /// already.

@@ -2,7 +2,9 @@
 //!
 //! Only the start of a container is held back: a dependency that fails later stops no dependents. Restarts by
 //! policy wait as well, so that stacks start in order after a reboot, but only for dependencies that can
-//! still start. A task that is held back has no address yet.
+//! still start. A task that is held back has no address yet. An update also waits for those of its dependencies ([`wave`]).
+
+pub(super) mod wave;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +66,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         let gate = gates
             .entry(service.id.clone())
             .or_insert_with(|| gate(draft.state(), &service));
-        match gate {
+        match &with_wave(draft.state(), &service, &task, gate.clone()) {
             Gate::Open => open.push(task.clone()),
             Gate::Failed(_) if task.waits_for == WaitsFor::UnfailedDependencies => {
                 open.push(task.clone())
@@ -122,11 +124,22 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
     match task.waits_for {
         WaitsFor::Nothing => Gate::Open,
-        WaitsFor::Dependencies => gate(state, service),
+        WaitsFor::Dependencies => with_wave(state, service, task, gate(state, service)),
         WaitsFor::UnfailedDependencies => match gate(state, service) {
             Gate::Failed(_) => Gate::Open,
             gate => gate,
         },
+    }
+}
+
+/// Adds the [`wave`] to the result of the conditions. A failure counts most; a condition explains waiting best.
+fn with_wave(state: &State, service: &Service, task: &Task, conditions: Gate) -> Gate {
+    if matches!(conditions, Gate::Failed(_)) {
+        return conditions;
+    }
+    match (wave::gate(state, service, task), conditions) {
+        (wave @ Gate::Failed(_), _) | (wave, Gate::Open) => wave,
+        (_, conditions) => conditions,
     }
 }
 
@@ -257,6 +270,9 @@ fn gate_of_dependency(
     }
     if stopped_slots {
         return stopped(name);
+    }
+    if ended && task.status.state == TaskState::Complete {
+        return Gate::Failed(format!("dependency {name} failed: it exited with code 0"));
     }
     if ended {
         return Gate::Failed(format!("dependency {name} failed: {}", task.status.reason));

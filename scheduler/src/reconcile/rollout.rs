@@ -239,7 +239,9 @@ fn advance(
     let is_proven = order::of_service(service) == UpdateOrder::StopFirst
         || slots::proven_at(draft.state(), service, new, draft.now) <= draft.now
         || !slot.is_serving();
-    if slot::is_serving(new) && is_proven {
+    let has_done_its_work = slots::has_completed(draft.state(), new)
+        && !slots::has_ended_too_early(draft.state(), service, slot);
+    if slot::is_serving(new) && is_proven || has_done_its_work {
         stop(draft, service, &slot.old);
     }
 }

@@ -11,7 +11,9 @@ use super::{place, rollout};
 use crate::model::container::{ContainerSpec, MountSource};
 use crate::model::id::NodeId;
 use crate::model::schedule::JobRun;
-use crate::model::service::{AnonymousVolumes, Service, ServiceMode};
+use crate::model::service::{
+    AnonymousVolumes, DependencyCondition, RestartCondition, Service, ServiceMode,
+};
 use crate::model::task::{
     DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
@@ -76,6 +78,21 @@ fn on_each_node(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId
         layout.extend(slot.map(|slot| (slot, Some(node.id.clone()))));
     }
     layout
+}
+
+/// True for a one-shot: a service that others expect to end, such as a migration.
+pub fn is_one_shot(state: &State, service: &Service) -> bool {
+    let (Some(stack), name) = (&service.stack, &service.spec.name) else {
+        return false;
+    };
+    // It would never stay completed.
+    if service.spec.restart.condition == RestartCondition::Always {
+        return false;
+    }
+    state.stack_services(stack).any(|other| {
+        let condition = other.spec.depends_on.get(name).map(|found| found.condition);
+        condition == Some(DependencyCondition::ServiceCompletedSuccessfully)
+    })
 }
 
 /// True if the service should have this slot.

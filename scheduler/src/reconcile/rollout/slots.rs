@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model::node::{Availability, Node, NodeStatus};
-use crate::model::rollout::RolloutPhase;
-use crate::model::service::Service;
+use crate::model::rollout::{MIN_RUN, RolloutPhase};
+use crate::model::service::{RestartCondition, Service};
 use crate::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use crate::model::time::Timestamp;
-use crate::reconcile::gate::{self, Gate};
+use crate::reconcile::gate::{self, Gate, wave};
 use crate::reconcile::place::{Displaced, IneligibleReason};
 use crate::reconcile::{restart, slot};
 use crate::state::State;
@@ -47,6 +47,8 @@ pub(super) struct Slot {
     pub(super) predecessor: Option<Arc<Task>>,
     /// Reason why a container of the right version must leave its node.
     pub(super) displaced: Option<IneligibleReason>,
+    /// The new container is good when it has completed, not while it runs.
+    pub(super) must_complete: bool,
 }
 
 impl Slot {
@@ -77,9 +79,15 @@ pub(super) fn of(state: &State, service: &Service, mode: RolloutMode) -> Vec<Slo
     let active = slot::active(state, service);
     tasks.retain(|number, _| active.contains(number));
     let displaced = Displaced::of(state, service);
+    // The first version of a large stack need not be searched for dependents: it replaces nothing.
+    let must_complete =
+        service.rollout.phase != RolloutPhase::Deploying && slot::is_one_shot(state, service);
     tasks
         .into_iter()
-        .map(|(number, tasks)| read(&displaced, service, mode, number, &tasks))
+        .map(|(number, tasks)| Slot {
+            must_complete,
+            ..read(&displaced, service, mode, number, &tasks)
+        })
         .collect()
 }
 
@@ -116,6 +124,7 @@ fn read(
             .collect(),
         predecessor: earlier().rfind(is_kept).cloned(),
         displaced,
+        must_complete: false,
     }
 }
 
@@ -132,9 +141,12 @@ fn current<'a>(
     }
     // After a rollback, the container from before the update may still exist.
     let untouched = tasks.iter().rfind(|task| {
-        task.version == service.version
-            && task.desired <= DesiredState::Running
-            && !task.status.state.is_terminal()
+        let runs = task.desired <= DesiredState::Running && !task.status.state.is_terminal();
+        let has_completed = task.status.state == TaskState::Complete
+            && is_kept(task)
+            && service.spec.restart.condition != RestartCondition::Always
+            && task.stop.is_none();
+        task.version == service.version && (runs || has_completed)
     });
     untouched.or((mode == RolloutMode::Paused).then_some(last))
 }
@@ -192,12 +204,25 @@ pub(super) fn slot_state(
     if slot.version != service.version {
         return SlotState::NotStarted;
     }
-    if new.status.state == TaskState::Complete && restart::is_final(state, new) {
+    if has_ended_too_early(state, service, slot) {
+        return SlotState::Failed(SlotFailure {
+            reason: format!(
+                "container {}: it exited with code 0 before it could replace the running one",
+                slot.number
+            ),
+            recovery: Recovery::None,
+            cause: FailureCause::Version,
+        });
+    }
+    if has_completed(state, new) {
         return SlotState::Updated {
             since: new.status.at,
         };
     }
     let is_serving = slot::is_serving(new);
+    if is_serving && slot.must_complete {
+        return SlotState::InProgress { until: None };
+    }
     let good_at = proven_at(state, service, new, now);
     if is_serving && good_at <= now && slot.old.is_empty() {
         return SlotState::Updated { since: good_at };
@@ -227,6 +252,26 @@ pub(super) fn slot_state(
         return SlotState::Monitored { until: good_at };
     }
     SlotState::InProgress { until }
+}
+
+/// True if the container has exited with code 0, and does not run again.
+pub(super) fn has_completed(state: &State, task: &Task) -> bool {
+    task.status.state == TaskState::Complete && restart::is_final(state, task)
+}
+
+/// True if a program that was to take the place of a server has completed before it was good: it has printed its usage, or
+/// gone into the background.
+pub(super) fn has_ended_too_early(state: &State, service: &Service, slot: &Slot) -> bool {
+    let Some(new) = slot.new.as_ref().filter(|new| has_completed(state, new)) else {
+        return false;
+    };
+    if slot.must_complete || !service.rollout.is_unfinished_update() {
+        return false;
+    }
+    let status = &new.status;
+    let end = status.finished_at.unwrap_or(status.at);
+    let ran = end.since(status.started_at.unwrap_or(end));
+    slot.still_serves() || service.rollout.has_replaced && ran < service.monitor(new).max(MIN_RUN)
 }
 
 /// The end of the monitoring period of a serving container.
@@ -306,8 +351,11 @@ fn deadline(state: &State, service: &Service, slot: &Slot, new: &Task) -> Option
         | TaskState::Rejected
         | TaskState::Orphaned => service.progress_deadline(),
     };
+    let released_at =
+        (status.state < TaskState::Assigned).then(|| wave::released_at(state, service));
     let since = status
         .at
+        .max(released_at.unwrap_or_default())
         .max(new.start_after)
         .max(service.rollout.started_at)
         .max(state.steady_since);

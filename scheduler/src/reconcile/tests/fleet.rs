@@ -28,6 +28,8 @@ pub(super) enum Fate {
     Pulls,
     /// The program fails right after the start.
     Crashes,
+    /// The program exits with code 0 right after the start.
+    Completes,
     /// The health check never returns.
     Hangs,
     Unhealthy,
@@ -356,7 +358,7 @@ impl Fleet {
                 let key = (service.spec.name.clone(), node);
                 if fate == Some(Fate::Crashes) || self.failing.contains(&key) {
                     say(TaskState::Failed)
-                } else if service.is_job() {
+                } else if service.is_job() || fate == Some(Fate::Completes) {
                     say(TaskState::Complete)
                 } else {
                     None

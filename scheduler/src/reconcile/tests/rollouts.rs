@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::fleet::{Fate, Fleet, Leader};
-use crate::control_plane::CommandError;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::stack;
+use crate::control_plane::{CommandError, history};
+use crate::model::deployment::DeploymentOutcome;
 use crate::model::node::Availability;
 use crate::model::rollout::RolloutPhase;
 use crate::model::task::{Task, TaskState, TaskStatus};
@@ -784,4 +785,81 @@ fn the_history_has_four_tasks_a_slot_and_goes_with_the_slot() {
     fleet.scale("web", 0);
     fleet.run(60);
     assert!(fleet.state.task_histories.is_empty());
+}
+
+#[test]
+fn a_failed_wave_holds_back_the_next_ones() {
+    for (policy, reason) in [("", "is paused"), ("or-else rollback", "was rolled back")] {
+        let text = |db: &str, web: &str| {
+            format!("db {db} {policy}\napi v1 needs db:started\nweb {web} needs api:started")
+        };
+        let mut fleet = Fleet::new("n1");
+        fleet.up(&text("v1", "v1"));
+        fleet.run(60);
+        fleet.fates.insert("bad".into(), Fate::Crashes);
+        fleet.up(&text("bad", "v2"));
+        fleet.run(3600);
+        assert_eq!(shown(&fleet), "1:v1 | updating");
+        let expected = format!("the update of dependency db {reason}");
+        let is_held = |task: &Arc<Task>| task.status.reason == expected;
+        assert!(fleet.state.tasks.values().any(is_held), "{policy}");
+        fleet.up(&text("v2", "v2"));
+        fleet.run(60);
+        assert_eq!(shown(&fleet), "1:v2 | completed");
+    }
+}
+
+#[test]
+fn a_wave_starts_when_the_one_before_has_been_monitored() {
+    let text = |version| format!("db {version} monitor 20\nweb {version} needs db:started");
+    let mut fleet = Fleet::new("n1");
+    fleet.up(&text("v1"));
+    fleet.run(60);
+    fleet.up(&text("v2"));
+    fleet.run(19);
+    assert_eq!(shown(&fleet), "1:v1 | updating");
+    fleet.run(5);
+    assert_eq!(shown(&fleet), "1:v2 | completed");
+}
+
+#[test]
+fn a_version_that_exits_with_code_0_replaces_no_server() {
+    let paused =
+        "paused: container 1: it exited with code 0 before it could replace the running one";
+    let fates = [("v2", Fate::Completes)];
+    check("x2", &fates, 60, &format!("1:v1 2:v1 | {paused}"));
+    check("x2 volume data", &fates, 60, &format!("2:v1 | {paused}"));
+}
+
+#[test]
+fn a_rollback_does_not_repeat_the_migration_before_the_failed_one() {
+    let text = |migration, web| format!("migrate {migration}\nweb {web} needs migrate:completed");
+    for names in [&["migrate", "web"][..], &[]] {
+        let mut fleet = Fleet::new("n1");
+        fleet.fates.insert("good".into(), Fate::Completes);
+        fleet.fates.insert("bad".into(), Fate::Crashes);
+        fleet.up(&text("good", "v1"));
+        fleet.run(60);
+        fleet.up(&text("bad", "v2"));
+        fleet.run(60);
+        let last = history::deployments(&fleet.state, "shop").last().unwrap();
+        let outcome = history::outcome(&fleet.state, last);
+        assert!(
+            matches!(outcome, DeploymentOutcome::Failed(_)),
+            "{outcome:?}"
+        );
+        let created = fleet.state.tasks_created;
+        let rollback = Command::RollBack {
+            stack: "shop".into(),
+            services: names.iter().map(|name| (*name).to_owned()).collect(),
+            to: None,
+            by: String::new(),
+        };
+        fleet.command(rollback).unwrap();
+        fleet.run(60);
+        assert_eq!(fleet.state.tasks_created, created, "{names:?}");
+        assert_eq!(fleet.state.tasks.len(), 2, "{}", fleet.shown());
+        assert_eq!(fleet.serving("web"), "1:v1");
+        assert!(fleet.rollout("migrate").is_finished() && fleet.rollout("web").is_finished());
+    }
 }
