@@ -18,7 +18,7 @@ use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeDescription, NodeStatus};
-use crate::model::service::{Service, UpdateOrder};
+use crate::model::service::{AnonymousVolumes, Service, UpdateOrder};
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
 use crate::model::time::Timestamp;
@@ -53,6 +53,9 @@ pub struct ServicePlan {
     /// `0 3 * * * Europe/Berlin`, for a service that runs only then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
+    /// Its containers are expected to end, as those of a migration or a job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub one_shot: Option<OneShot>,
     /// Of these, the containers that another one takes the place of. After half an update, some are new already.
     #[serde(default)]
     pub containers_replaced: usize,
@@ -85,6 +88,16 @@ pub enum Action {
     /// It is not in the file, and stays: `--remove-orphans` removes it.
     Orphan,
     Keep,
+}
+
+/// The future of a service that runs once a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OneShot {
+    /// It gets a new container.
+    Runs,
+    /// This version has been started before.
+    HasRun,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,9 +181,9 @@ pub fn deployment(
         if orphans.contains(&service.name) {
             service.action = Action::Orphan;
         }
-        let replaced = deployed
-            .service_named(&name, &service.name)
-            .filter(|_| service.action == Action::Replace);
+        let row = deployed.service_named(&name, &service.name);
+        (service.warnings).extend(row.and_then(|row| renewed_volumes(&deployed, row)));
+        let replaced = row.filter(|_| service.action == Action::Replace);
         service.replacement = replaced.map(|row| {
             replacement(
                 &deployed,
@@ -383,6 +396,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         containers_before: 0,
         containers_after: containers.len(),
         schedule: schedule(service),
+        one_shot: runs_once(after, service).then_some(OneShot::Runs),
         containers_replaced: 0,
         differences: Vec::new(),
         warnings: Vec::new(),
@@ -402,6 +416,14 @@ fn compare_service(
     new: Option<&Arc<Service>>,
 ) -> ServicePlan {
     let old_containers = running(before, old);
+    let one_shot = new.filter(|new| runs_once(after, new)).map(|new| {
+        let mut tasks = after.service_tasks(&new.id);
+        if tasks.any(|task| before.container(&task.container).is_none()) {
+            OneShot::Runs
+        } else {
+            OneShot::HasRun
+        }
+    });
     let new = new.filter(|service| service.removal.is_none());
     let new_containers = new.map_or_else(BTreeMap::new, |new| running(after, new));
     let changed: Vec<Placement> = new_containers
@@ -432,6 +454,9 @@ fn compare_service(
         && !before.is_empty();
     let action = match new {
         None => Action::Remove,
+        // It ends by itself, also if it still runs now.
+        Some(_) if one_shot == Some(OneShot::HasRun) && differences.is_empty() => Action::Keep,
+        Some(_) if one_shot.is_some() => Action::Update,
         Some(_) if replaced || is_new_version => Action::Replace,
         Some(_) if !changed.is_empty() || before != after => Action::Update,
         Some(_) if !differences.is_empty() => Action::Update,
@@ -443,6 +468,7 @@ fn compare_service(
         containers_before: before.len(),
         containers_after: after.len(),
         schedule: new.and_then(|new| schedule(new)),
+        one_shot,
         containers_replaced,
         differences,
         replacement: None,
@@ -450,6 +476,18 @@ fn compare_service(
         placements: changed,
         warnings: new.map_or_else(Vec::new, |new| left_volumes(old, new)),
     }
+}
+
+fn runs_once(state: &State, service: &Service) -> bool {
+    !service.is_scheduled() && (service.is_job() || slot::is_one_shot(state, service))
+}
+
+/// Warns if `--renew-anon-volumes` deletes data.
+fn renewed_volumes(deployed: &State, service: &Service) -> Option<String> {
+    let mut tasks = deployed.service_tasks(&service.id);
+    let loses_data = service.anonymous_volumes == AnonymousVolumes::Renew
+        && tasks.any(|task| task.version != service.version && task.status.anonymous_volumes);
+    loses_data.then(|| "the data in its anonymous volumes is deleted".to_owned())
 }
 
 /// Warns about the named volumes that only the old definition mounts.

@@ -34,6 +34,9 @@ pub(crate) struct Args {
     /// If containers already exist, don't recreate them
     #[arg(long)]
     no_recreate: bool,
+    /// Recreate anonymous volumes instead of retrieving data from the previous containers
+    #[arg(short = 'V', long, conflicts_with = "no_recreate")]
+    renew_anon_volumes: bool,
     /// Don't start linked services
     #[arg(long)]
     no_deps: bool,
@@ -82,6 +85,7 @@ impl Args {
         let up = up::Args {
             force_recreate: self.force_recreate,
             no_recreate: self.no_recreate,
+            renew_anon_volumes: self.renew_anon_volumes,
             no_deps: self.no_deps,
             remove_orphans: self.remove_orphans,
             scale: self.scale.clone(),

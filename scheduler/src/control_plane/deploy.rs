@@ -143,9 +143,11 @@ fn stop_first(state: &State, stack: &str, replaced: &BTreeSet<String>) -> BTreeM
             .exclusive()
             .or_else(|| service.spec.shared_resource())
             .or_else(|| {
-                old.any(|task| task.status.anonymous_volumes)
+                let takes_over = service.anonymous_volumes == AnonymousVolumes::TakeOver;
+                (takes_over && old.any(|task| task.status.anonymous_volumes))
                     .then_some(StopFirstReason::AnonymousVolume)
-            })?;
+            })
+            .or_else(|| place::missing_everywhere(state, service).map(StopFirstReason::NoRoom))?;
         Some((service.spec.name.clone(), reason.to_string()))
     });
     reasons.collect()

@@ -285,3 +285,16 @@ fn warns_about_data_that_a_service_will_not_have() {
         assert!(lost.services[0].warnings[0].contains("`shop_data` is only on"));
     }
 }
+
+#[test]
+fn says_whether_a_migration_runs() {
+    let mut world = World::new();
+    let text = |version| format!("migrate {version}\nweb v1 needs migrate:completed");
+    world.up(&text("v1")).unwrap();
+    world.settle();
+    let while_it_runs = plan(&world, &text("v1"));
+    assert_eq!(while_it_runs.services[0].one_shot, Some(OneShot::HasRun));
+    assert!(!while_it_runs.has_changes(), "{while_it_runs:?}");
+    let next = plan(&world, &text("v2"));
+    assert_eq!(next.services[0].one_shot, Some(OneShot::Runs));
+}

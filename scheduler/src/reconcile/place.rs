@@ -295,6 +295,19 @@ pub(super) fn missing_beside(
     Some(Unschedulable::refused(reason, 1).to_string())
 }
 
+/// The resource that keeps every available node from running one more container of a service.
+pub(crate) fn missing_everywhere(state: &State, service: &Service) -> Option<String> {
+    let claim = Claim::of(&service.spec.container);
+    let available = (state.nodes.values()).filter(|node| {
+        node.status == NodeStatus::Ready && node.availability == Availability::Active
+    });
+    let reasons: Option<Vec<IneligibleReason>> = available
+        .map(|node| NodeCapacity::of(state, node).lacks(&claim))
+        .collect();
+    let first = reasons?.into_iter().next()?;
+    Some(Unschedulable::refused(first, 1).to_string())
+}
+
 /// The resource that a node lacks for a task.
 ///
 /// A prepared container may use the resources of its predecessor. Without one, as with `create` and

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use scheduler::model::service::UpdateOrder;
 use scheduler::plan::difference::Difference;
-use scheduler::plan::{Action, Plan, Replacement, ServicePlan};
+use scheduler::plan::{Action, OneShot, Plan, Replacement, ServicePlan};
 
 /// Longer values are cut: the line must stay readable.
 const MAX_VALUE: usize = 60;
@@ -56,6 +56,17 @@ fn describe(service: &ServicePlan) -> (char, String) {
             Action::Keep => return (' ', format!("keep, to run at `{schedule}`")),
             Action::Remove | Action::Orphan => {}
         }
+    }
+    match (service.one_shot, service.action) {
+        (Some(OneShot::Runs), Action::Create) => return ('+', "create, to run once".to_owned()),
+        (Some(OneShot::Runs), _) => return ('~', "run once in the new version".to_owned()),
+        (Some(OneShot::HasRun), Action::Update) => {
+            return ('~', "update, without another run".to_owned());
+        }
+        (Some(OneShot::HasRun), Action::Keep) if service.restart.is_none() => {
+            return (' ', "keep, without another run".to_owned());
+        }
+        _ => {}
     }
     let replaced = service.containers_replaced;
     match service.action {
