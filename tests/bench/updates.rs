@@ -5,8 +5,10 @@
 //! | `compared` | one container with a published port gets a new version, by wharfie, Docker Compose and Swarm |
 //! | `host` | four containers on one host: update, 4 to 2, 2 to 4, restart |
 //! | `cluster` | eight containers on three managers and two workers: the same, and a node is drained |
+//! | `node` | the node's process is killed and started; clients use a published port, the ingress and the service's name |
+//! | `waves` | ten containers, two at a time, `monitor: 1s`, without clients: a change takes five seconds, and the rest |
 //!
-//! Clients ask without a pause, half of them on kept connections. A request is lost if it has no whole answer. Those that
+//! Clients ask with 4 ms between two requests, half of them on kept connections. A request is lost if it has no whole answer. Those that
 //! cross with the server's own close of a kept connection are counted apart, and so are those that hang (10 seconds).
 //! Swarm publishes in host mode: its mesh needs IPVS.
 //!
@@ -40,7 +42,7 @@ fn main() {
         changes: variable("CHANGES", "4").parse().expect("a number"),
         requests: variable("REQUESTS", "1").parse().expect("a number"),
     };
-    let only = variable("ONLY", "compared,host,cluster");
+    let only = variable("ONLY", "compared,host,cluster,node,waves");
     let wanted = |name: &str| only.split(',').any(|wanted| wanted == name);
     println!(
         "{:<34} {:>9} {:>6} {:>6} {:>8} {:>11} {:>12} {:>9}",
@@ -54,6 +56,12 @@ fn main() {
     }
     if wanted("cluster") {
         cluster(&plan);
+    }
+    if wanted("node") {
+        node_restarts(&plan);
+    }
+    if wanted("waves") {
+        waves(&plan);
     }
 }
 
@@ -72,7 +80,7 @@ impl Plan {
             let share = self.requests * (number + 1) / self.changes;
             let begun = Instant::now();
             let seen = during.requests + outside.requests;
-            while begun.elapsed() < CALM || seen + load.requests() < share {
+            while begun.elapsed() < CALM || load.has_clients() && seen + load.requests() < share {
                 std::thread::sleep(Duration::from_millis(20));
             }
             outside.add(load.take());
@@ -270,6 +278,60 @@ fn cluster(plan: &Plan) {
             _ => drop(host.wharfie("-p app restart web").succeeds()),
         },
     );
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+/// Resolves the name anew for each request, and prints a line for each one that fails.
+const CLIENT_BY_NAME: &str =
+    "while :; do timeout 2 wget -qO /dev/null http://web/ || echo lost; usleep 20000; done";
+
+fn node_restarts(plan: &Plan) {
+    let mut host = Host::new();
+    host.import("python", "python", &[]);
+    let settings = format!(
+        "    deploy: {{replicas: 2}}
+    x-wharfie: {{ingress: [{{host: web, port: 80}}]}}
+{HEALTHCHECK}  client:
+    image: busybox:1.35
+    init: true
+    command: [sh, -c, '{CLIENT_BY_NAME}']
+    depends_on: {{web: {{condition: service_healthy}}}}
+"
+    );
+    host.compose("app", &service(0, &settings), "up -d --wait")
+        .succeeds();
+    let mut load = load_of(host.pid());
+    load.ask(&host, "127.0.0.1:80", 2);
+    plan.measure("the node's process restarts", load, |_| {
+        host.kill_agent();
+        std::thread::sleep(Duration::from_millis(500));
+        host.start_agent();
+    });
+    let lost = host.logs("app", "client").matches("lost").count();
+    println!("{:<34} {:>9} {lost:>6}", "the same, by name", "");
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+fn waves(plan: &Plan) {
+    let host = Host::new();
+    let up = |version: usize| {
+        let file = format!(
+            "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: httpd -f
+    environment: {{VERSION: '{version}'}}
+    ports: ['8080:80']
+    deploy: {{replicas: 10, update_config: {{parallelism: 2, order: start-first, monitor: 1s}}}}
+"
+        );
+        host.compose("app", &file, "up -d").succeeds();
+    };
+    up(0);
+    plan.measure("10 containers in 5 waves", Load::new(), |change| {
+        up(change + 1);
+    });
     host.wharfie("-p app down -t0").succeeds();
 }
 

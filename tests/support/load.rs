@@ -1,4 +1,4 @@
-//! Clients that ask a web server without a pause, and count the requests that get no whole answer.
+//! Clients that ask a web server again and again, and count the requests that get no whole answer.
 //!
 //! A request is lost if its connection is refused, reset or silent for [`ANSWER_TIMEOUT`], or if the answer is not whole.
 //! One client opens a connection for each request, the next one keeps its connection for as long as the server does. A
@@ -170,6 +170,10 @@ impl Load {
             (0..clients).map(start).collect::<Vec<_>>()
         });
         self.clients.extend(started);
+    }
+
+    pub(crate) fn has_clients(&self) -> bool {
+        !self.clients.is_empty()
     }
 
     /// The requests since the last call of [`Self::take`].
