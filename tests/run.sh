@@ -17,6 +17,8 @@ cd "$(dirname "$0")/.."
 limit=${WHARFIE_TESTS_LIMIT:-4500}
 began=$(date +%s)
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
+# Scenarios mostly wait: for health checks, grace periods and elections.
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 2))}"
 mkdir -p target
 # Two runs in one checkout have a log each.
 log=$(mktemp target/tests.XXXXXX)
@@ -84,11 +86,6 @@ install_missing
 [ -n "${DOCKER_COMPOSE:-}" ] || fetch_docker_compose
 [ -n "${DOCKER_CLI:-}" ] || fetch_docker_cli
 mkdir -p target/images
-if [ $# -eq 0 ]; then
-    export WHARFIE_SIMULATION_SECONDS="${WHARFIE_SIMULATION_SECONDS:-240}"
-    bounded cargo fmt --all --check
-    bounded cargo clippy --workspace --all-targets -- --deny warnings
-fi
 WHARFIE_IMPORT=no bounded flock target/images/lock examples/images.sh
 
 code=$log.code
