@@ -289,6 +289,7 @@ impl Events {
     ) {
         let mut before = states.borrow_and_update().clone();
         self.begin(&before, versions);
+        self.published_version.send_replace(before.version);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
