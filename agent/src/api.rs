@@ -43,6 +43,7 @@ mod response;
 mod route;
 mod server;
 mod socket;
+mod startup;
 pub mod ui;
 mod upload;
 mod version;
@@ -78,6 +79,10 @@ pub async fn serve(
         tasks::spawn((events.clone()).publish_changes(context.watch(), versions, shutdown.clone()));
     let webhooks = tasks::spawn(webhooks::run(context.clone()));
     let saver = tasks::spawn(events.save(shutdown.clone()));
+    tokio::select! {
+        () = startup::wait_for_first_report(&context) => {}
+        () = shutdown.cancelled() => {}
+    }
     let servers = listeners
         .into_iter()
         .map(|listener| server::run(context.clone(), listener, shutdown.clone()));
