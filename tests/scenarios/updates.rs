@@ -53,7 +53,9 @@ fn who_depends_on_a_service_outlives_its_failed_update() {
     up("").succeeds();
     answers();
     // A migration that fails is the result of `up`, although its dependent runs already.
-    up("CODE=3").fails_with(1).says("service migrate failed");
+    up("CODE=3")
+        .fails_with(1)
+        .says("service migrate: paused: container 1: exit code 3");
     host.wharfie("-p app rm -sf web").succeeds();
     host.wharfie("-p app start web")
         .fails_with(1)
