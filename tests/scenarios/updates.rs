@@ -438,3 +438,38 @@ services:
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_service_behind_a_failed_wave_keeps_its_version_through_stop_start_and_rollback() {
+    let host = Host::new();
+    let file = |migration: &str, version: u32| {
+        format!(
+            "services:
+  migrate: {{image: 'busybox:1.35', command: '{migration}'}}
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    environment: {{VERSION: '{version}'}}
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+"
+        )
+    };
+    let version = || host.exec("app", "web", "echo $VERSION").succeeds().stdout;
+    host.compose("app", &file("echo first", 1), "up -d")
+        .succeeds();
+    host.compose("app", &file("false", 2), "up -d")
+        .fails_with(1)
+        .says("`wharfie rollback migrate web`");
+    for words in ["restart web", "stop web", "start web"] {
+        host.wharfie(&format!("-p app {words}")).succeeds();
+    }
+    assert_eq!(version(), "1\n");
+    host.wharfie("-p app rollback migrate web").succeeds();
+    assert_eq!(version(), "1\n");
+    host.compose("app", &file("echo second", 2), "up -d")
+        .succeeds();
+    assert_eq!(version(), "2\n");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}

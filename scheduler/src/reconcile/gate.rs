@@ -158,7 +158,7 @@ fn check_dependencies(state: &State, service: &Service, depth: usize) -> Gate {
     }
     let mut waiting = None;
     for (name, dependency) in conditions(service) {
-        match check_dependency(state, stack, name, dependency, depth) {
+        match check_dependency(state, service, name, dependency, depth) {
             Gate::Open => {}
             // An optional dependency is waited for as long as it can still start.
             Gate::Failed(_) if !dependency.required => {}
@@ -202,11 +202,12 @@ fn conditions(service: &Service) -> BTreeMap<&str, Dependency> {
 
 fn check_dependency(
     state: &State,
-    stack: &str,
+    dependent: &Service,
     name: &str,
     dependency: Dependency,
     depth: usize,
 ) -> Gate {
+    let stack = dependent.stack.as_deref().unwrap_or_default();
     let service = state.service_named(stack, name);
     let Some(service) = service.filter(|service| service.removal.is_none()) else {
         return Gate::Failed(format!("dependency {name} is not deployed"));
@@ -216,8 +217,14 @@ fn check_dependency(
         return Gate::Open;
     }
     let slots = state.slots(&service.id);
+    // The run of an older migration is enough only for the old containers that a paused update has kept.
+    let needs_last_run = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+        && service.rollout.is_paused()
+        && !dependent.rollout.is_paused();
     for slot in slot::layout(state, service).into_keys() {
-        let task = if service.rollout.has_ended() {
+        let task = if needs_last_run {
+            slots.get(&slot)
+        } else if service.rollout.has_ended() {
             // After a failed update, this may be one of an older version.
             slot::current(state, service, slot)
         } else {

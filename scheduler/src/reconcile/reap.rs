@@ -96,10 +96,11 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     });
     // A one-shot runs once a version: after the failure of its successor, a rollback must find it completed.
     let is_way_back = task.status.state == TaskState::Complete
-        && successor.status.state != TaskState::Complete
         && service.is_some_and(|service| {
-            let is_target = [Some(service.version), service.rollout.previous];
-            is_target.contains(&Some(task.version)) && slot::is_one_shot(draft.state(), service)
+            let is_target = task.version == service.version && successor.version != task.version
+                || Some(task.version) == service.rollout.previous
+                    && successor.status.state != TaskState::Complete;
+            is_target && slot::is_one_shot(draft.state(), service)
         });
     if is_kept || is_way_back {
         return;

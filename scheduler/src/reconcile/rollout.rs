@@ -22,7 +22,7 @@ use self::outcome::RolloutOutcome;
 pub use self::progress::{RolloutProgress, progress};
 pub(super) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
-use super::gate::{self, Gate};
+use super::gate::{self, Gate, wave};
 use super::place::{self, Displaced, IneligibleReason};
 use super::slot::{self, RerunCause};
 use crate::dependency;
@@ -77,6 +77,9 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         .collect();
     let mut wake = None;
     for service in services {
+        if pause_after_failed_wave(draft, &service) {
+            continue;
+        }
         let state = draft.state();
         let again_at = match cache.pending_until(state, &service, draft.now) {
             Some(until) => Some(until),
@@ -107,6 +110,43 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         wake = [wake, again_at].into_iter().flatten().min();
     }
     wake
+}
+
+/// Pauses an update whose new containers are held back for good, and drops them: the old ones are the service's own again.
+/// Returns true if it did.
+fn pause_after_failed_wave(draft: &mut Draft<'_>, service: &Service) -> bool {
+    if service.rollout.phase != RolloutPhase::Updating {
+        return false;
+    }
+    let state = draft.state();
+    let is_held = |task: &&Arc<Task>| {
+        let is_first_run = task.created_at == task.container_created_at;
+        task.version == service.version && task.status.state < TaskState::Assigned && is_first_run
+    };
+    let tasks = || state.service_tasks(&service.id);
+    let held: Vec<Arc<Task>> = tasks().filter(is_held).cloned().collect();
+    if held.is_empty() || tasks().all(|task| task.version == service.version) {
+        return false;
+    }
+    let Some(reason) = wave::failure(state, service) else {
+        return false;
+    };
+    // An empty slot would get another container at once.
+    let has_predecessor = |task: &&Arc<Task>| {
+        tasks().any(|old| old.slot == task.slot && old.container != task.container)
+    };
+    let dropped: Vec<_> = held
+        .iter()
+        .filter(has_predecessor)
+        .map(|task| task.id.clone())
+        .collect();
+    for id in dropped {
+        draft.push(Change::RemoveTask(id));
+    }
+    let mut paused = service.clone();
+    paused.rollout.end(RolloutPhase::Paused, reason, draft.now);
+    store(draft, paused);
+    true
 }
 
 /// True if the service has containers that must be replaced, started or removed.

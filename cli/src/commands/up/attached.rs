@@ -198,6 +198,8 @@ impl AttachedSession<'_> {
                 }
             }
         }
+        // During an update a slot has two containers with one name.
+        labels.dedup();
         for label in &labels {
             self.printer.expect(label);
         }

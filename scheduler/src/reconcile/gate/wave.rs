@@ -2,7 +2,7 @@
 //!
 //!     db:   updating ─► completed
 //!     api:  waiting ─────────────► updating ─► paused
-//!     web:  waiting ─────────────────────────► held; its old containers go on serving
+//!     web:  waiting ─────────────────────────► paused; its old containers go on serving
 //!
 //! Only updates of the same deployment, or of a later one, count. Canaries hold no dependent back: they wait for a user.
 
@@ -17,7 +17,7 @@ use crate::model::time::Timestamp;
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// The gate for a container that is to replace a running one of another version. Open for all others.
+/// The gate for a container of an update. It waits only while an older one runs in its place.
 pub(super) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
     let is_update = service.rollout.phase == RolloutPhase::Updating
         && task.version == service.version
@@ -31,10 +31,45 @@ pub(super) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
             old.slot == task.slot && old.version != task.version && runs
         })
     };
-    match of_dependencies(state, service) {
-        Some(gate) if replaces_running() => gate,
+    if let Some(reason) = failure(state, service) {
+        return Gate::Failed(reason);
+    }
+    // A container loses the namespaces and volumes of a replaced owner at once: its successor cannot wait.
+    let owners: Vec<_> = dependency::shared_with(&service.spec).into_iter().collect();
+    let awaited = earlier_waves(state, service)
+        .into_iter()
+        .find(|(_, other)| {
+            let phase = other.rollout.phase;
+            matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
+                && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
+        });
+    match awaited {
+        Some((_, other)) if replaces_running() => {
+            Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
+        }
         _ => Gate::Open,
     }
+}
+
+/// The reason to pause the update of a service: an earlier wave has failed.
+pub(in crate::reconcile) fn failure(state: &State, service: &Service) -> Option<String> {
+    let mut required =
+        (earlier_waves(state, service).into_iter()).filter(|(dependency, _)| dependency.required);
+    required.find_map(|(_, other)| {
+        let outcome = match other.rollout.phase {
+            RolloutPhase::Paused | RolloutPhase::RollbackPaused => "is paused",
+            RolloutPhase::RolledBack => "was rolled back",
+            RolloutPhase::Deploying
+            | RolloutPhase::Updating
+            | RolloutPhase::Canary
+            | RolloutPhase::Completed
+            | RolloutPhase::RollingBack => return None,
+        };
+        Some(format!(
+            "the update of dependency {} {outcome}",
+            other.spec.name
+        ))
+    })
 }
 
 /// The end of the last update that the service has waited for: the deadlines of its own containers count from there.
@@ -44,34 +79,10 @@ pub(in crate::reconcile) fn released_at(state: &State, service: &Service) -> Tim
     ends.max().unwrap_or_default()
 }
 
-/// The worst state of the earlier waves; `None` if they hold nothing back.
-fn of_dependencies(state: &State, service: &Service) -> Option<Gate> {
-    let mut waiting = None;
-    for (dependency, other) in earlier_waves(state, service) {
-        let name = &other.spec.name;
-        let failure = match other.rollout.phase {
-            RolloutPhase::Deploying | RolloutPhase::Canary | RolloutPhase::Completed => continue,
-            RolloutPhase::Updating | RolloutPhase::RollingBack => {
-                waiting.get_or_insert_with(|| format!("waiting for the update of {name}"));
-                continue;
-            }
-            RolloutPhase::Paused | RolloutPhase::RollbackPaused => "is paused",
-            RolloutPhase::RolledBack => "was rolled back",
-        };
-        if dependency.required {
-            let reason = format!("the update of dependency {name} {failure}");
-            return Some(Gate::Failed(reason));
-        }
-    }
-    waiting.map(Gate::Waiting)
-}
-
 /// The direct and indirect dependencies whose rollouts have begun with that of the service, or later.
 fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Dependency, &'a Service)> {
     let stack = service.stack.as_deref().unwrap_or_default();
-    // A container loses the namespaces and volumes of a replaced owner at once: its successor cannot wait.
-    let owners = dependency::shared_with(&service.spec).into_iter();
-    let mut seen: BTreeSet<&str> = owners.map(|(_, owner)| owner).collect();
+    let mut seen = BTreeSet::new();
     let (mut unvisited, mut waves) = (vec![service], Vec::new());
     while let Some(dependent) = unvisited.pop() {
         for (name, dependency) in &dependent.spec.depends_on {

@@ -207,7 +207,7 @@ pub(super) fn slot_state(
     if has_ended_too_early(state, service, slot) {
         return SlotState::Failed(SlotFailure {
             reason: format!(
-                "container {}: it exited with code 0 before it could replace the running one",
+                "container {}: it exited with code 0 too soon to replace a running container",
                 slot.number
             ),
             recovery: Recovery::None,

@@ -799,10 +799,8 @@ fn a_failed_wave_holds_back_the_next_ones() {
         fleet.fates.insert("bad".into(), Fate::Crashes);
         fleet.up(&text("bad", "v2"));
         fleet.run(3600);
-        assert_eq!(shown(&fleet), "1:v1 | updating");
-        let expected = format!("the update of dependency db {reason}");
-        let is_held = |task: &Arc<Task>| task.status.reason == expected;
-        assert!(fleet.state.tasks.values().any(is_held), "{policy}");
+        let expected = format!("1:v1 | paused: the update of dependency db {reason}");
+        assert_eq!(shown(&fleet), expected);
         fleet.up(&text("v2", "v2"));
         fleet.run(60);
         assert_eq!(shown(&fleet), "1:v2 | completed");
@@ -825,7 +823,7 @@ fn a_wave_starts_when_the_one_before_has_been_monitored() {
 #[test]
 fn a_version_that_exits_with_code_0_replaces_no_server() {
     let paused =
-        "paused: container 1: it exited with code 0 before it could replace the running one";
+        "paused: container 1: it exited with code 0 too soon to replace a running container";
     let fates = [("v2", Fate::Completes)];
     check("x2", &fates, 60, &format!("1:v1 2:v1 | {paused}"));
     check("x2 volume data", &fates, 60, &format!("2:v1 | {paused}"));
@@ -862,4 +860,26 @@ fn a_rollback_does_not_repeat_the_migration_before_the_failed_one() {
         assert_eq!(fleet.serving("web"), "1:v1");
         assert!(fleet.rollout("migrate").is_finished() && fleet.rollout("web").is_finished());
     }
+}
+
+#[test]
+fn no_new_version_starts_after_a_failed_migration() {
+    let mut fleet = Fleet::new("n1");
+    fleet.fates.insert("good".into(), Fate::Completes);
+    fleet.fates.insert("bad".into(), Fate::Crashes);
+    fleet.up("migrate good\nweb v1 needs migrate:completed");
+    fleet.run(60);
+    fleet.up("migrate bad\nweb v2 needs migrate:completed\nnew v2 needs migrate:completed");
+    fleet.run(60);
+    assert_eq!(fleet.serving("new"), "");
+    let web = fleet.state.service_named("shop", "web").unwrap();
+    assert_eq!(
+        fleet.state.service_tasks(&web.id).count(),
+        1,
+        "only the old one can be started"
+    );
+    assert_eq!(
+        shown(&fleet),
+        "1:v1 | paused: the update of dependency migrate is paused"
+    );
 }
