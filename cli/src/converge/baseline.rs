@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::rollout::RolloutPhase;
-use scheduler::model::task::{DesiredState, HealthStatus, TaskState};
+use scheduler::model::task::{DesiredState, HealthStatus, TaskState, is_lost_namespace};
 use scheduler::model::time::Timestamp;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 
@@ -33,7 +33,7 @@ pub(super) fn has_long_restart_delay(container: &ContainerStatus) -> bool {
 
 /// True if a container could not start, because the owner of a shared namespace ended at that moment.
 pub(crate) fn has_lost_namespace(container: &ContainerStatus) -> bool {
-    (container.start_error.as_ref()).is_some_and(|error| error.contains("cannot join namespace"))
+    (container.start_error.as_deref()).is_some_and(is_lost_namespace)
 }
 
 /// The services that fail because of a crash loop.

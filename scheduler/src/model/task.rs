@@ -222,6 +222,11 @@ impl TaskStatus {
     }
 }
 
+/// True if this error of a start says that the owner of a shared namespace has ended at that moment.
+pub fn is_lost_namespace(start_error: &str) -> bool {
+    start_error.contains("cannot join namespace") && start_error.contains("no such")
+}
+
 /// The kind of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

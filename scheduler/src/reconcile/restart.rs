@@ -17,6 +17,7 @@ use super::slot::{self, RerunCause};
 use crate::model::service::{RestartCondition, RestartPolicy, Service};
 use crate::model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
+    is_lost_namespace,
 };
 use crate::model::time::Timestamp;
 use crate::state::{Draft, State};
@@ -112,7 +113,8 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
     let stale: Vec<Arc<Task>> = state
         .unsettled_services()
         .flat_map(|service| state.service_tasks(&service.id))
-        .filter(|task| task.status.stale_namespace && has_stale_namespace(state, task))
+        .filter(|task| task.status.stale_namespace || has_missed_namespace(&task.status))
+        .filter(|task| has_stale_namespace(state, task))
         .cloned()
         .collect();
     for task in stale {
@@ -126,6 +128,11 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
         let reason = "restarting, because the container whose namespace it shares was restarted";
         slot::rerun(draft, &task, DesiredState::Running, cause, reason);
     }
+}
+
+/// True if the start has failed only because the owner was between two runs. The node starts the next run when it is back.
+fn has_missed_namespace(status: &TaskStatus) -> bool {
+    status.fault == Some(Fault::Start) && is_lost_namespace(&status.reason)
 }
 
 fn has_stale_namespace(state: &State, task: &Task) -> bool {
