@@ -153,7 +153,7 @@ impl Run<'_> {
         let stop_request = self.task.stop.as_deref();
         let is_new_order =
             stop_request.is_some() && old.and_then(|old| old.stop.as_deref()) != stop_request;
-        if is_new_order && !had_ended && status.started_at.is_some() {
+        if is_new_order && self.was_stopped() && !had_ended && status.started_at.is_some() {
             let at = status
                 .finished_at
                 .map_or(self.state.at, |end| end.min(self.state.at));
@@ -204,7 +204,7 @@ impl Run<'_> {
             events.push(self.event(at, "oom", []));
         }
         let code = status.exit_code.unwrap_or_default();
-        let was_stopped = self.task.stop.is_some();
+        let was_stopped = self.was_stopped();
         let was_killed = was_stopped && self.stop_signal() == SIGKILL;
         if was_stopped && !was_killed && code == 128 + SIGKILL {
             // It did not end within the grace period.
@@ -221,6 +221,12 @@ impl Run<'_> {
         if status.state == TaskState::Shutdown && !was_killed {
             events.push(self.event(at, "stop", []));
         }
+    }
+
+    /// False for a program that has ended by itself, although `--rm` has ordered its removal since.
+    fn was_stopped(&self) -> bool {
+        let state = self.task.status.state;
+        self.task.stop.is_some() && !matches!(state, TaskState::Complete | TaskState::Failed)
     }
 
     fn kill_event(&self, at: Timestamp, signal: i32) -> Event {
