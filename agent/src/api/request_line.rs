@@ -1,4 +1,4 @@
-//! Escapes quotation marks in the first request line of a connection.
+//! Escapes `"`, `<` and `>` in the first request line of a connection.
 //!
 //! Scripts call `curl -g '…/containers/json?filters={"status":["running"]}'`. RFC 3986 forbids `"` in a URL; dockerd
 //! accepts it, and hyper refuses the request before any handler sees it. Clients that send several requests on one
@@ -27,7 +27,9 @@ impl RequestLine {
         for byte in bytes {
             self.has_ended |= *byte == b'\n';
             match byte {
-                b'"' if !self.has_ended => self.unread.extend(b"%22"),
+                b'"' | b'<' | b'>' if !self.has_ended => {
+                    self.unread.extend(format!("%{byte:02X}").bytes())
+                }
                 _ => self.unread.push(*byte),
             }
         }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use scheduler::model::container::{Mount, MountSource};
 
-use crate::drivers::container::spec::{ResolvedMount, ResolvedSource};
+use crate::drivers::container::spec::{ResolvedMount, ResolvedSource, normalize_path};
 
 /// Docker's socket on a host.
 const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
@@ -78,6 +78,7 @@ impl ApiSockets {
 
 /// True for the path of Docker's socket on a host: in a container it is the node's own.
 pub(crate) fn is_docker_socket(path: &str) -> bool {
-    // Paths are compared by their components: Portainer and Git Bash write `//var/run/docker.sock`.
-    (DOCKER_SOCKETS.iter()).any(|socket| Path::new(socket) == Path::new(path))
+    // Portainer and Git Bash write `//var/run/docker.sock`.
+    let path = normalize_path(path);
+    (DOCKER_SOCKETS.iter()).any(|socket| path == Path::new(socket))
 }
