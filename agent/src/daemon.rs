@@ -108,7 +108,10 @@ pub enum RunError {
     Listen(#[from] api::ListenError),
     #[error("cannot use the node's key")]
     Key(#[from] EncryptionError),
-    #[error("cannot read the node's identity")]
+    #[error(
+        "cannot read the node's identity, nor its copy (a worker: move `cluster` out of the data root, start the node and join \
+         again; a manager: see \"Trouble\" in docs/operating.md)"
+    )]
     Store(#[from] IdentityStoreError),
     #[error("cannot answer remote clients on {address}")]
     Remote {

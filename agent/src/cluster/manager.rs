@@ -104,9 +104,8 @@ pub enum ManagerError {
     UnknownNode { dir: PathBuf },
     /// A manager that has forgotten its votes and entries could undo what the cluster has committed.
     #[error(
-        "this manager cannot rejoin its cluster; its containers go on. With other managers: remove the node there (`wharfie node demote`, \
-         `wharfie node rm --force`), move `manager`, `manager.copy`, `cluster` and `node-id` out of the data root, and join again. \
-         Without: move them away as well, and run `wharfie cluster restore` with a backup"
+        "its log is damaged, and its containers go on (move `manager`, `manager.copy`, `cluster` and `node-id` out of the data \
+         root and start the node; then join again, or without other managers run `wharfie cluster restore`)"
     )]
     DamagedLog { source: WalError },
     #[error("cannot continue from the manager's log")]
