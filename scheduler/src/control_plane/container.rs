@@ -79,6 +79,7 @@ pub(super) fn create(
         job: None,
         created_at: draft.now,
         updated_at: draft.now,
+        revision: 0,
     };
     draft.push(Change::SetService(Arc::new(service.clone())));
     let mut task = slot::make(draft, &service, SLOT, DesiredState::Ready, None, None);

@@ -388,7 +388,7 @@ fn set_service(
     let is_new_version = options.expected.contains_key(&spec.name);
     if *old.spec != spec || replace || is_new_version {
         service.spec = Arc::new(spec);
-        service.updated_at = draft.now;
+        service.mark_updated(draft.now);
     }
     if replace {
         if service.rollout.previous.is_none() && serves(draft.state(), &service) {
@@ -595,6 +595,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         job: None,
         created_at: draft.now,
         updated_at: draft.now,
+        revision: 0,
     };
     if !service.is_job() {
         service.rollout = Rollout::first(draft.phase_start());

@@ -33,7 +33,7 @@ pub(super) fn scale(
         scaled.keep_scale();
         scaled.stopped_slots.clear();
         if scaled != *service {
-            scaled.updated_at = draft.now;
+            scaled.mark_updated(draft.now);
             draft.push(Change::SetService(Arc::new(scaled)));
         }
     }

@@ -270,7 +270,7 @@ impl Service {
         service.version = previous;
         service.versions.insert(previous, spec.clone());
         service.spec = spec;
-        service.updated_at = start.at;
+        service.mark_updated(start.at);
         Some(service)
     }
 

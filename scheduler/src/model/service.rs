@@ -309,6 +309,9 @@ pub struct Service {
     pub job: Option<Box<JobState>>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
+    /// The number of changes of `spec`, also of those that need no new containers.
+    #[serde(default)]
+    pub revision: u64,
 }
 
 /// A restart of a service, a few containers at a time.
@@ -324,6 +327,12 @@ pub struct RollingRestart {
 }
 
 impl Service {
+    /// Records a change of the spec.
+    pub fn mark_updated(&mut self, now: Timestamp) {
+        self.updated_at = now;
+        self.revision += 1;
+    }
+
     /// The virtual IPs of all families, with their networks.
     pub fn all_virtual_addresses(&self) -> impl Iterator<Item = (&NetworkId, IpAddr)> {
         let ipv6 = self.virtual_addresses_ipv6.iter();

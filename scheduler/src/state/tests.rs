@@ -101,6 +101,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         job: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
+        revision: 0,
     })
 }
 

@@ -120,8 +120,8 @@ fn with_hint(error: EngineError) -> EngineError {
     }
 }
 
-/// A number that changes with an object: clients send it back with their changes. It is below 2³¹, since
-/// clients that are generated from Docker's specification, such as bollard, send the version of a service as an `i32`.
+/// A number that changes with an object: clients send it back with their changes. 31 bits fit into the numbers of every
+/// client.
 pub(super) fn version_of(object: &impl Serialize) -> u64 {
     let digest = Sha256::digest(json!(object).to_string());
     let bytes = digest.iter().take(4);

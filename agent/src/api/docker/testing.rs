@@ -62,6 +62,7 @@ fn service(name: &str) -> Service {
         job: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
+        revision: 0,
     }
 }
 

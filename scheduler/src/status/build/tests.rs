@@ -89,6 +89,7 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
         job: None,
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
+        revision: 0,
     };
     for word in words {
         match word.split_once('=') {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::name::ServiceName;
 use super::spec::{self, SwarmService};
-use super::{services, translate, version_of};
+use super::{services, translate};
 use crate::api::Context;
 use crate::api::docker::config::{HostConfig, LogConfig};
 use crate::api::docker::create;
@@ -83,7 +83,7 @@ pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str)
     let (name, service) = services::find(&state, id)?;
     let version = request.params.number("version")?;
     let version = version.ok_or_else(|| bad_request("the request names no `version`"))?;
-    if u64::try_from(version) != Ok(version_of(&service.updated_at)) {
+    if u64::try_from(version) != Ok(services::version(service)) {
         let service = name.full();
         return Err(CommandError::ServiceChanged { service }.into());
     }

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use super::describe;
 use super::name::ServiceName;
 use super::tasks::{is_down, swarm_state};
-use super::version_of;
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::filters::Filters;
@@ -115,6 +114,12 @@ fn mode_name(mode: ServiceMode) -> &'static str {
     }
 }
 
+/// A number that grows with each change of the definition: clients send it back with their changes. It stays small, since
+/// those that are generated from Docker's specification, such as bollard, send it as an `i32`.
+pub(super) fn version(service: &Service) -> u64 {
+    service.revision + 1
+}
+
 fn view(state: &State, name: &ServiceName, service: &Service) -> Value {
     let spec = describe::service(state, name.namespace(), &service.spec);
     let previous = service.rollout.previous;
@@ -129,7 +134,7 @@ fn view(state: &State, name: &ServiceName, service: &Service) -> Value {
     }
     let mut view = json!({
         "ID": service.id.as_str(),
-        "Version": { "Index": version_of(&service.updated_at) },
+        "Version": { "Index": version(service) },
         "CreatedAt": rfc3339(service.created_at),
         "UpdatedAt": rfc3339(service.updated_at),
         "Spec": spec,

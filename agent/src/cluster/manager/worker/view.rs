@@ -157,6 +157,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         job: None,
         created_at,
         updated_at: last.created_at,
+        revision: 0,
     })
 }
 
