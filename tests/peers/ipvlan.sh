@@ -23,15 +23,12 @@ networks:
     driver_opts: {parent: cable, ipvlan_mode: "${MODE:-l2}"}
     ipam: {config: [{subnet: 192.0.2.0/24, gateway: 192.0.2.1, ip_range: 192.0.2.192/27}]}
 FILE
-for mode in l2 l3; do
-    works "$mode: up" env MODE=$mode wharfie up -d
-    # In layer 3 the containers answer no ARP: the network routes to them.
-    [ $mode = l2 ] || in_lan ip route add 192.0.2.192/27 via 192.0.2.2
-    soon "$mode: another machine reaches a container" in_lan curl -sf --max-time 5 http://192.0.2.200/hostname
-    works "$mode: containers reach each other by name" wharfie exec -T client timeout 20 wget -qO- http://server/hostname
-    is "$mode: they have the host's MAC address" "$(cat /sys/class/net/cable/address)" "$(wharfie exec -T server cat /sys/class/net/eth0/address)"
-    works "$mode: down" wharfie down -t 0
-    is "$mode: no interface is left" "" "$(ip -o link show type ipvlan)"
-done
+works "up" wharfie up -d
+soon "another machine reaches a container" in_lan curl -sf --max-time 5 http://192.0.2.200/hostname
+works "containers reach each other by name" wharfie exec -T client timeout 20 wget -qO- http://server/hostname
+is "they have the host's MAC address" "$(cat /sys/class/net/cable/address)" "$(wharfie exec -T server cat /sys/class/net/eth0/address)"
+works "down" wharfie down -t 0
+is "no interface is left" "" "$(ip -o link show type ipvlan)"
+has "layer 3 is refused" "use l2" "$(MODE=l3 wharfie up -d 2>&1)"
 DONE
 verdict
