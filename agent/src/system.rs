@@ -12,6 +12,7 @@ pub(crate) mod http_client;
 pub(crate) mod interface_counters;
 pub(crate) mod namespace;
 pub(crate) mod nfnetlink;
+pub(crate) mod nft_batch;
 pub(crate) mod packet;
 pub(crate) mod rolling_log;
 pub(crate) mod routes;

@@ -57,7 +57,7 @@ pub use sysctl::has_ipv6;
 pub use traffic::ContainerTraffic;
 
 use crate::system::namespace::NetworkNamespace;
-use crate::system::tasks;
+use crate::system::{nfnetlink, nft_batch, tasks};
 use balance::Balanced;
 use conntrack::{Flow, FlowKind};
 use error::kernel;
@@ -500,24 +500,28 @@ impl Networks {
             return Ok(());
         }
         let namespace = namespace_of(pid)?;
-        let replacement =
-            (before.rules != next.rules).then(|| balance::replacement(&before.rules, &next.rules));
+        let messages = before.messages(&next);
         let apply = move || {
-            let loaded = replacement.map_or(Ok(()), |text| nftables::load_here(&text));
+            if !messages.is_empty() {
+                let socket = nfnetlink::open()?;
+                nfnetlink::transact(&socket, nft_batch::SUBSYSTEM, &messages)?;
+                // Closing it waits some 10 ms until the kernel has freed the old rules. The new ones apply already.
+                drop(tasks::spawn_blocking(move || drop(socket)));
+            }
             for (kind, targets) in [(FlowKind::Udp, stale.udp), (FlowKind::All, stale.all)] {
                 if !targets.is_empty() {
                     let is_stale = |flow: &Flow| targets.contains(&flow.reply_source.ip());
                     conntrack::delete_flows(kind, is_stale);
                 }
             }
-            Ok(loaded)
+            Ok(())
         };
-        let applied = (namespace.run(apply).await)
-            .map_err(kernel("enter the container's network namespace"))
-            .and_then(|loaded| Ok(loaded?));
+        let applied = (namespace.run(apply).await).map_err(kernel(
+            "load the virtual addresses of services into the container",
+        ));
         match &applied {
             Ok(()) => drop(self.state().balanced.insert(container.clone(), next)),
-            // The next call replaces the tables, whatever they contain.
+            // The next call replaces all rules, whatever they are.
             Err(_) => drop(self.state().balanced.remove(container)),
         }
         applied

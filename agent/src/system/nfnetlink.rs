@@ -18,6 +18,9 @@ const NESTED: u16 = libc::NLA_F_NESTED as u16;
 /// Length of the netlink header and the nfnetlink header (family, version and resource).
 const HEADERS_LEN: usize = 20;
 
+/// A batch must fit into the socket's send buffer, which has some 200 KB by default.
+const LARGE_BATCH_LEN: usize = 128 * 1024;
+
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 
@@ -67,6 +70,9 @@ pub(crate) fn transact(
         batch.extend(request(kind, flags, family, 0, &message.attributes));
     }
     batch.extend(request(BATCH_END, 0, 0, subsystem, &[]));
+    if batch.len() > LARGE_BATCH_LEN {
+        setsockopt(socket, sockopt::SndBufForce, &batch.len())?;
+    }
     exchange(socket, &batch)
 }
 
@@ -118,6 +124,11 @@ pub(crate) fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
     to.extend(kind.to_ne_bytes());
     to.extend(value);
     to.resize(to.len().next_multiple_of(4), 0);
+}
+
+/// A name as the value of an attribute.
+pub(crate) fn zero_terminated(name: &str) -> Vec<u8> {
+    [name.as_bytes(), &[0]].concat()
 }
 
 /// Appends an attribute that contains other attributes.

@@ -1,5 +1,4 @@
-//! Rule text that load-balances virtual addresses of services, for the namespace of each client container.
-//! Pure.
+//! The rules that load-balance virtual addresses of services, for the namespace of each client container. Pure.
 //!
 //! The client's own namespace chooses a container of the service on the first packet of a connection, and
 //! conntrack keeps the choice. So the server sees the client's true address, and no other host has to answer
@@ -7,29 +6,44 @@
 //!
 //!     client ── connect 10.1.0.9 ──► output: 10.1.0.9 → one of {10.1.0.2, 10.1.0.3} ──► eth0
 //!
-//! IPv4 and IPv6 have a table each, which exists only while it has rules.
+//! IPv4 and IPv6 have a table each, which exists only while it has services. Each service has a chain, with a rule for
+//! each container: the first of three takes one connection in three, the second one in two of the rest, the last one all.
 //!
 //! A connection stays with its container also when that gets no new ones any more: it is about to stop, or ill for a
 //! moment. UDP has no connections, so its flows go to another container at once. What leads to a container that does
 //! not run any more is deleted: the client learns it from a reset, instead of waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use scheduler::assignment::AssignedNetwork;
 
-/// The name of our tables inside containers' namespaces.
-const TABLE: &str = "wharfie";
+use super::address::Family;
+use crate::system::nfnetlink::BatchMessage;
+use crate::system::nft_batch::{Hook, Rule, Table};
 
+/// Sends the first packet of a connection to the chain of its service.
+const BALANCE: &str = "balance";
+/// A container that is redirected to itself would drop packets from its own address.
+const HAIRPIN: &str = "hairpin";
+/// Answers for services without a container.
+const REFUSE: &str = "refuse";
+
+/// The base chains with their types, hooks and priorities.
+const BASE_CHAINS: [(&str, &str, i32, i32); 3] = [
+    (BALANCE, "nat", libc::NF_INET_LOCAL_OUT, -100),
+    (HAIRPIN, "nat", libc::NF_INET_POST_ROUTING, 100),
+    (REFUSE, "filter", libc::NF_INET_LOCAL_OUT, 0),
+];
+
+/// The containers behind each virtual address.
 type Services = BTreeMap<IpAddr, Vec<IpAddr>>;
 
 /// The balancing in a container's namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Balanced {
-    pub(super) rules: String,
-    /// The containers that get new connections.
-    backends: BTreeSet<IpAddr>,
+    /// With the containers that get new connections.
+    services: Services,
     /// Containers that run, and only keep the connections that they have.
     leaving: BTreeSet<IpAddr>,
 }
@@ -46,13 +60,12 @@ pub(super) struct StaleTargets {
 impl Balanced {
     /// Returns the balancing for these networks, and the flows that must not go on.
     pub(super) fn next(&self, networks: &[&AssignedNetwork]) -> (Self, StaleTargets) {
-        let services = networks
-            .iter()
-            .flat_map(|network| &network.virtual_addresses);
-        let backends: BTreeSet<IpAddr> = services
-            .flat_map(|service| service.backends.iter().copied())
+        let services: Services = (networks.iter())
+            .flat_map(|network| &network.virtual_addresses)
+            .map(|service| (service.address, service.backends.clone()))
             .collect();
-        let before = self.backends.union(&self.leaving).copied();
+        let (old_backends, backends) = (backends(&self.services), backends(&services));
+        let before = old_backends.union(&self.leaving).copied();
         // Each running container has names, also one that gets no new connections.
         let is_running = |target: &IpAddr| {
             let mut names = networks.iter().flat_map(|network| network.names.values());
@@ -62,129 +75,104 @@ impl Balanced {
             .filter(|target| !backends.contains(target))
             .partition(is_running);
         let stale = StaleTargets {
-            udp: self.backends.intersection(&leaving).copied().collect(),
+            udp: old_backends.intersection(&leaving).copied().collect(),
             all: gone,
         };
-        let next = Self {
-            rules: rules(networks),
-            backends,
-            leaving,
+        (Self { services, leaving }, stale)
+    }
+
+    /// The transaction that changes the rules of `self` into those of `next`; empty if they are the same.
+    pub(super) fn messages(&self, next: &Self) -> Vec<BatchMessage> {
+        let of_family = |family: Family| {
+            let select = |balanced: &Self| {
+                let mut services = balanced.services.clone();
+                services.retain(|address, _| Family::of(*address) == family);
+                services
+            };
+            change_table(family, &select(self), &select(next))
         };
-        (next, stale)
+        [of_family(Family::V4), of_family(Family::V6)].concat()
     }
 }
 
-/// The rules for the virtual addresses of these networks; empty text when there are none.
-pub(super) fn rules(networks: &[&AssignedNetwork]) -> String {
-    let (mut four, mut six) = (Services::new(), Services::new());
-    for service in networks
-        .iter()
-        .flat_map(|network| &network.virtual_addresses)
-    {
-        let services = match service.address {
-            IpAddr::V4(_) => &mut four,
-            IpAddr::V6(_) => &mut six,
-        };
-        services.insert(service.address, service.backends.clone());
-    }
-    family("ip", "icmp", &four) + &family("ip6", "icmpv6", &six)
+fn backends(services: &Services) -> BTreeSet<IpAddr> {
+    services.values().flatten().copied().collect()
 }
 
-/// The table of one family. `word` is the family's keyword in rule text, `icmp` that of its control messages.
-fn family(word: &str, icmp: &str, services: &Services) -> String {
-    let mut text = String::new();
-    if services.is_empty() {
-        return text;
+/// Chains that stay are filled anew in place, also those that an earlier agent process has left. If a table were replaced
+/// while a packet passes its hooks, the packet might meet the old chains without their rules, and then the new ones before
+/// they have theirs: the connection would go to the virtual address itself, where no container answers.
+fn change_table(family: Family, before: &Services, after: &Services) -> Vec<BatchMessage> {
+    // The code of "port unreachable" is from RFC 792 and RFC 4443.
+    let (family, port_unreachable) = match family {
+        Family::V4 => (libc::NFPROTO_IPV4, 3),
+        Family::V6 => (libc::NFPROTO_IPV6, 4),
+    };
+    let table = Table {
+        name: "wharfie",
+        family,
+    };
+    if before == after {
+        return Vec::new();
     }
-    let (mut refused, mut jumps, mut chains) = (Vec::new(), Vec::new(), String::new());
-    for (address, backends) in services {
-        let target = match backends.as_slice() {
-            [] => {
-                refused.push(address.to_string());
-                continue;
-            }
-            [only] => only.to_string(),
-            several => round_robin(several),
-        };
-        let chain = format!("to_{}", address.to_string().replace(['.', ':'], "_"));
-        let _ = writeln!(chains, "\tchain {chain} {{\n\t\tdnat to {target}\n\t}}");
-        jumps.push(format!("{address} : goto {chain}"));
+    if after.is_empty() {
+        return vec![table.add(), table.delete()];
     }
-    let _ = writeln!(text, "table {word} {TABLE} {{");
-    text.push_str(&chains);
-    if !jumps.is_empty() {
-        let _ = writeln!(
-            text,
-            "\tchain balance {{\n\t\ttype nat hook output priority -100; policy accept;\n\t\t{word} daddr vmap {{ {} }}\n\t}}",
-            jumps.join(", ")
-        );
-        // A container that is redirected to itself would drop packets from its own address.
-        let _ = writeln!(
-            text,
-            "\tchain hairpin {{\n\t\ttype nat hook postrouting priority srcnat; policy accept;\n\t\tct status dnat oifname \"lo\" masquerade\n\t}}",
-        );
-    }
-    if !refused.is_empty() {
-        let addresses = refused.join(", ");
-        let _ = writeln!(
-            text,
-            "\tchain refuse {{\n\t\ttype filter hook output priority filter; policy accept;\n\
-             \t\t{word} daddr {{ {addresses} }} meta l4proto tcp reject with tcp reset\n\
-             \t\t{word} daddr {{ {addresses} }} reject with {icmp} type port-unreachable\n\t}}",
-        );
-    }
-    text.push_str("}\n");
-    text
-}
-
-/// The text that replaces the rules loaded before.
-///
-/// Chains that stay are filled anew in place. If a table were replaced while a packet passes its hooks, the packet might
-/// meet the old chains without their rules, and then the new ones before they have theirs: the connection would go to
-/// the virtual address itself, where no container answers.
-///
-/// An IPv4 table left by an earlier agent process is deleted.
-pub(super) fn replacement(before: &str, rules: &str) -> String {
-    let mut text = String::new();
-    let mut obsolete = String::new();
-    for word in ["ip", "ip6"] {
-        let table = format!("table {word} {TABLE}");
-        let (was_loaded, is_wanted) = (before.contains(&table), rules.contains(&table));
-        if was_loaded && is_wanted {
-            let _ = writeln!(text, "flush {table}");
-            for chain in chains(before, &table).difference(&chains(rules, &table)) {
-                let _ = writeln!(obsolete, "delete chain {word} {TABLE} {chain}");
-            }
-        } else if word == "ip" || was_loaded || is_wanted {
-            // A kernel without IPv6 rejects `ip6` tables.
-            let _ = writeln!(text, "add {table}\ndelete {table}");
+    let mut messages = if before.is_empty() {
+        empty_table(table)
+    } else {
+        vec![table.flush_chain(BALANCE), table.flush_chain(REFUSE)]
+    };
+    for (address, backends) in after {
+        let chain = chain_of(*address);
+        if before.get(address) != Some(backends) {
+            messages.extend(round_robin(table, &chain, backends));
+        }
+        let matching = Rule::default().destination_is(*address);
+        if backends.is_empty() {
+            let tcp = matching.clone().protocol_is(libc::IPPROTO_TCP);
+            messages.push(table.append(REFUSE, tcp.reject_with_reset()));
+            messages.push(table.append(REFUSE, matching.reject_with_icmp(port_unreachable)));
+        } else {
+            messages.push(table.append(BALANCE, matching.goto(&chain)));
         }
     }
-    text + rules + &obsolete
+    let removed = before.keys().filter(|address| !after.contains_key(address));
+    messages.extend(removed.map(|address| table.delete_chain(&chain_of(*address))));
+    messages
 }
 
-/// The names of a table's chains.
-fn chains<'a>(rules: &'a str, table: &str) -> BTreeSet<&'a str> {
-    let lines = rules.lines().skip_while(|line| !line.starts_with(table));
-    lines
-        .take_while(|line| *line != "}")
-        .filter_map(|line| line.strip_prefix("\tchain ")?.strip_suffix(" {"))
-        .collect()
+/// The table with its base chains, and without services.
+fn empty_table(table: Table) -> Vec<BatchMessage> {
+    let mut messages = vec![table.add(), table.flush()];
+    for (chain, kind, number, priority) in BASE_CHAINS {
+        let hook = Hook {
+            kind,
+            number,
+            priority,
+        };
+        messages.push(table.add_chain(chain, Some(hook)));
+    }
+    let to_itself = Rule::default().has_dnat().leaves_by_loopback();
+    messages.push(table.append(HAIRPIN, to_itself.masquerade()));
+    messages
 }
 
-/// A round-robin choice, beginning with the first backend.
-fn round_robin(backends: &[IpAddr]) -> String {
-    let choices: Vec<String> = backends
-        .iter()
-        .enumerate()
-        .map(|(i, backend)| format!("{i} : {backend}"))
-        .collect();
-    // The newline before the brace is needed: nft 1.0.6 reads the last element and the brace as one word.
-    format!(
-        "numgen inc mod {} map {{ {}\n\t\t}}",
-        backends.len(),
-        choices.join(", ")
-    )
+/// A chain that takes the backends in turn, beginning with the first.
+fn round_robin(table: Table, chain: &str, backends: &[IpAddr]) -> Vec<BatchMessage> {
+    let mut messages = vec![table.add_chain(chain, None), table.flush_chain(chain)];
+    for (left, backend) in (1..=backends.len() as u32).rev().zip(backends) {
+        let share = match left {
+            1 => Rule::default(),
+            _ => Rule::default().one_in(left),
+        };
+        messages.push(table.append(chain, share.dnat(*backend)));
+    }
+    messages
+}
+
+fn chain_of(address: IpAddr) -> String {
+    format!("to_{}", address.to_string().replace(['.', ':'], "_"))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ use set::Set;
 use skeleton::SKELETON;
 pub(super) use source_address::SourceAddress;
 
-pub(super) mod element;
+mod element;
 mod set;
 mod skeleton;
 mod source_address;

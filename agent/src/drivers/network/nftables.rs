@@ -5,7 +5,7 @@
 //!     flushed by another program ─────────┘
 //!
 //! Changes that arrive while `nft` runs go into one transaction after it. Those of a few set elements, as a container's
-//! start and end need, go to the kernel without `nft` ([`element`]). The writer also listens to the
+//! start and end need, go to the kernel without `nft` (`firewall::element`). The writer also listens to the
 //! kernel's notifications. When another program deletes our rules (`nft flush ruleset`, a reloaded firewall
 //! service), it loads them again.
 
@@ -24,10 +24,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::conntrack::{self, Flow};
-use super::firewall::{Firewall, element};
+use super::firewall::Firewall;
 use super::table_monitor::TableMonitor;
 use crate::system::nfnetlink::{self, BatchMessage};
-use crate::system::tasks;
+use crate::system::{nft_batch, tasks};
 
 /// An error of loading rules.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -219,7 +219,7 @@ impl Writer {
                 Some(socket) => socket,
                 None => nfnetlink::open()?,
             };
-            nfnetlink::transact(&socket, element::SUBSYSTEM, &messages)?;
+            nfnetlink::transact(&socket, nft_batch::SUBSYSTEM, &messages)?;
             Ok(socket)
         })
         .await;

@@ -1,6 +1,7 @@
 //! Applies where new connections go: the names, virtual addresses, ingress ports and host names of an assignment.
 //!
-//!     announce ─► DNS ─► ingress ports and host names of this host ─► virtual addresses in each container ─► BalancersApplied
+//!     announce ─► DNS ─┬─► ingress ports and host names of this host ─┬─► BalancersApplied
+//!                      └─► virtual addresses in each container ───────┘
 //!
 //! Only the last assignment counts: one that comes meanwhile is applied next. A container that starts gets the last
 //! one's virtual addresses before its program runs.
@@ -8,6 +9,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use scheduler::assignment::{AssignedNetwork, Assignment, HttpIngress, IngressPort};
 use scheduler::model::id::{ContainerId, NetworkId};
 use tokio::sync::watch;
@@ -30,9 +32,12 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
     while announced.changed().await.is_ok() {
         let assignment = announced.borrow_and_update().clone();
         let Some(host) = host.upgrade() else { return };
-        let is_applied = host.publish(&mut published, &assignment.published).await
-            & host.route(&assignment.http).await
-            & host.balance_all().await;
+        let (is_published, is_routed, is_balanced) = tokio::join!(
+            host.publish(&mut published, &assignment.published),
+            host.route(&assignment.http),
+            host.balance_all(),
+        );
+        let is_applied = is_published && is_routed && is_balanced;
         if is_applied {
             let number = assignment.number();
             let event = HostEvent::BalancersApplied { number };
@@ -82,17 +87,19 @@ impl LinuxHost {
         let running: Vec<(ContainerId, u32, Vec<NetworkId>)> = (self.running().iter())
             .map(|(id, container)| (id.clone(), container.pid, container.networks.clone()))
             .collect();
-        let mut is_applied = true;
-        for (container, pid, networks) in running {
-            if let Err(error) = self.balance(&container, pid, &networks).await
+        let balance = |(container, pid, networks): (ContainerId, u32, Vec<NetworkId>)| async move {
+            match self.balance(&container, pid, &networks).await {
                 // A container that has exited meanwhile needs none.
-                && has_namespaces(pid)
-            {
-                warn!(%container, %error, "cannot update the virtual addresses of services in a container; trying again");
-                is_applied = false;
+                Err(error) if has_namespaces(pid) => {
+                    warn!(%container, %error, "cannot update the virtual addresses of services in a container; trying again");
+                    false
+                }
+                Ok(()) | Err(_) => true,
             }
-        }
-        is_applied
+        };
+        // Most of the time is waiting for the kernel. The locks limit how many containers are changed at once.
+        let results = join_all(running.into_iter().map(balance)).await;
+        results.into_iter().all(|is_applied| is_applied)
     }
 
     /// Loads the last announced virtual addresses into the namespace of a container on these networks.

@@ -1,13 +1,19 @@
-//! Checks the rule text for given services.
+//! Checks the rules for given services, as `nft` lists them in a namespace of the test.
 
 use std::net::IpAddr;
+use std::process::Command;
 
+use nix::sched::{CloneFlags, unshare};
 use scheduler::assignment::{AssignedNetwork, VirtualAddress};
 use scheduler::model::id::NetworkId;
 
 use super::{Balanced, StaleTargets};
+use crate::system::nfnetlink::{open, transact};
+use crate::system::nft_batch::SUBSYSTEM;
 
-fn network(services: &[(&str, &[&str])]) -> AssignedNetwork {
+type Services<'a> = &'a [(&'a str, &'a [&'a str])];
+
+fn network(services: Services<'_>) -> AssignedNetwork {
     AssignedNetwork {
         parent: None,
         overlay: None,
@@ -36,64 +42,65 @@ fn network(services: &[(&str, &[&str])]) -> AssignedNetwork {
     }
 }
 
-#[track_caller]
-fn check(services: &[(&str, &[&str])], expected: &str) {
-    assert_eq!(
-        super::rules(&[&network(services)])
-            .replace('\t', " ")
-            .trim(),
-        expected.trim()
-    );
+fn balanced(services: Services<'_>) -> Balanced {
+    Balanced::default().next(&[&network(services)]).0
 }
+
+/// Makes each change in a new namespace. Returns its chains with their rules, one on a line and in order.
+fn after(changes: &[(Services<'_>, Services<'_>)]) -> Vec<String> {
+    let list = || {
+        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        for (from, to) in changes {
+            let messages = balanced(from).messages(&balanced(to));
+            transact(&open().unwrap(), SUBSYSTEM, &messages).unwrap();
+        }
+        Command::new("nft").arg("list ruleset").output().unwrap()
+    };
+    let listed = std::thread::scope(|scope| scope.spawn(list).join().unwrap());
+    let text = String::from_utf8(listed.stdout).unwrap();
+    let one_line = |chain: &str| {
+        let lines = chain.lines().map(str::trim);
+        let rules = lines.take_while(|line| *line != "}");
+        let rules: Vec<&str> = rules.filter(|line| !line.starts_with("type ")).collect();
+        rules.join("; ").replace(" {;", ":").replace(" {", ":")
+    };
+    let mut chains: Vec<String> = text.split("\tchain ").skip(1).map(one_line).collect();
+    chains.sort();
+    chains
+}
+
+const HAIRPIN: &str = "hairpin: ct status dnat oif \"lo\" masquerade";
 
 #[test]
 fn without_virtual_addresses_there_are_no_rules() {
-    check(&[], "");
+    assert!(balanced(&[]).messages(&balanced(&[])).is_empty());
+    let services: Services<'_> = &[("10.1.0.9", &["10.1.0.2"]), ("fd00:1::9", &[])];
+    assert!(after(&[(&[], services), (services, &[])]).is_empty());
 }
 
 #[test]
 fn connections_go_to_one_backend_after_the_other() {
-    check(
-        &[
-            ("10.1.0.9", &["10.1.0.2", "10.1.0.3"]),
-            ("10.1.0.10", &["10.1.0.4"]),
-        ],
-        r#"
-table ip wharfie {
- chain to_10_1_0_9 {
-  dnat to numgen inc mod 2 map { 0 : 10.1.0.2, 1 : 10.1.0.3
-  }
- }
- chain to_10_1_0_10 {
-  dnat to 10.1.0.4
- }
- chain balance {
-  type nat hook output priority -100; policy accept;
-  ip daddr vmap { 10.1.0.9 : goto to_10_1_0_9, 10.1.0.10 : goto to_10_1_0_10 }
- }
- chain hairpin {
-  type nat hook postrouting priority srcnat; policy accept;
-  ct status dnat oifname "lo" masquerade
- }
-}
-"#,
+    let services: Services<'_> = &[
+        ("10.1.0.9", &["10.1.0.2", "10.1.0.3", "10.1.0.4"]),
+        ("10.1.0.10", &["10.1.0.5"]),
+    ];
+    assert_eq!(
+        after(&[(&[], services)]),
+        [
+            "balance: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 goto to_10_1_0_10",
+            HAIRPIN,
+            "refuse:",
+            "to_10_1_0_10: dnat to 10.1.0.5",
+            "to_10_1_0_9: numgen inc mod 3 0 dnat to 10.1.0.2; numgen inc mod 2 0 dnat to 10.1.0.3; dnat to 10.1.0.4",
+        ]
     );
 }
 
 #[test]
 fn a_service_without_backends_refuses() {
-    check(
-        &[("10.1.0.9", &[])],
-        r#"
-table ip wharfie {
- chain refuse {
-  type filter hook output priority filter; policy accept;
-  ip daddr { 10.1.0.9 } meta l4proto tcp reject with tcp reset
-  ip daddr { 10.1.0.9 } reject with icmp type port-unreachable
- }
-}
-"#,
-    );
+    let chains = after(&[(&[], &[("10.1.0.9", &[])])]);
+    let refuse = "refuse: ip daddr 10.1.0.9 reject with tcp reset; ip daddr 10.1.0.9 reject";
+    assert_eq!(chains, ["balance:", HAIRPIN, refuse, "to_10_1_0_9:"]);
 }
 
 /// The last numbers of the addresses whose flows are deleted, UDP only and all, when containers run and the service
@@ -129,47 +136,44 @@ fn connections_stay_with_a_container_until_it_has_ended() {
 }
 
 #[test]
-fn chains_are_filled_anew_in_place() {
-    let rules = |services| super::rules(&[&network(services)]);
-    let before = rules(&[("10.1.0.9", &["10.1.0.2"]), ("10.1.0.10", &["10.1.0.4"])]);
-    let after = rules(&[("10.1.0.9", &["10.1.0.3"]), ("10.1.0.10", &[])]);
-    let text = super::replacement(&before, &after);
-    assert!(text.starts_with("flush table ip wharfie\n"), "{text}");
-    assert!(
-        text.ends_with("}\ndelete chain ip wharfie to_10_1_0_10\n"),
-        "{text}"
-    );
-    assert!(super::replacement("", &after).starts_with("add table ip wharfie\ndelete table"));
+fn a_change_leads_to_the_same_rules_as_a_new_start() {
+    let states: [Services<'_>; 3] = [
+        &[("10.1.0.9", &["10.1.0.2"]), ("10.1.0.10", &["10.1.0.4"])],
+        &[("10.1.0.9", &["10.1.0.3", "10.1.0.2"]), ("10.1.0.10", &[])],
+        &[("10.1.0.9", &["10.1.0.2"]), ("fd00:1::9", &["fd00:1::2"])],
+    ];
+    for from in states {
+        for to in states.into_iter().filter(|to| *to != from) {
+            let changed = after(&[(&[], from), (from, to)]);
+            assert_eq!(changed, after(&[(&[], to)]), "{from:?} to {to:?}");
+        }
+    }
+    // The next agent process does not know the rules that are there.
+    let adopted = after(&[(&[], states[0]), (&[], states[1])]);
+    assert_eq!(adopted, after(&[(&[], states[1])]));
 }
 
 #[test]
 fn ipv6_has_a_table_of_its_own() {
-    let services: &[(&str, &[&str])] = &[("fd00:1::9", &["fd00:1::2"]), ("fd00:1::a", &[])];
-    check(
-        services,
-        r#"
-table ip6 wharfie {
- chain to_fd00_1__9 {
-  dnat to fd00:1::2
- }
- chain balance {
-  type nat hook output priority -100; policy accept;
-  ip6 daddr vmap { fd00:1::9 : goto to_fd00_1__9 }
- }
- chain hairpin {
-  type nat hook postrouting priority srcnat; policy accept;
-  ct status dnat oifname "lo" masquerade
- }
- chain refuse {
-  type filter hook output priority filter; policy accept;
-  ip6 daddr { fd00:1::a } meta l4proto tcp reject with tcp reset
-  ip6 daddr { fd00:1::a } reject with icmpv6 type port-unreachable
- }
-}
-"#,
+    let services: Services<'_> = &[("fd00:1::9", &["fd00:1::2"]), ("fd00:1::a", &[])];
+    assert_eq!(
+        after(&[(&[], services)]),
+        [
+            "balance: ip6 daddr fd00:1::9 goto to_fd00_1__9",
+            HAIRPIN,
+            "refuse: ip6 daddr fd00:1::a reject with tcp reset; ip6 daddr fd00:1::a reject",
+            "to_fd00_1__9: dnat to fd00:1::2",
+            "to_fd00_1__a:",
+        ]
     );
-    let rules = super::rules(&[&network(services)]);
-    let replaced = super::replacement(&rules, "");
-    assert!(replaced.contains("delete table ip6 wharfie"));
-    assert!(!super::replacement("", "").contains("ip6"));
+}
+
+#[test]
+fn a_service_may_have_thousands_of_backends() {
+    let backends: Vec<String> = (0..3000)
+        .map(|number| format!("10.2.{}.{}", number / 256, number % 256))
+        .collect();
+    let backends: Vec<&str> = backends.iter().map(String::as_str).collect();
+    let chains = after(&[(&[], &[("10.1.0.9", &backends)])]);
+    assert_eq!(chains[3].matches("dnat to").count(), 3000);
 }

@@ -16,9 +16,9 @@ use std::net::IpAddr;
 use super::Firewall;
 use super::set::Set;
 use crate::drivers::network::address::parse_mac;
-use crate::system::nfnetlink::{BatchMessage, attribute, nested};
+use crate::system::nfnetlink::{BatchMessage, attribute, nested, zero_terminated};
+use crate::system::nft_batch::SUBSYSTEM;
 
-pub(in crate::drivers::network) const SUBSYSTEM: u16 = 10;
 const NEW_ELEMENTS: u16 = SUBSYSTEM << 8 | 12;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM << 8 | 14;
 
@@ -104,10 +104,6 @@ fn message(
         family: u8::try_from(family).ok()?,
         attributes,
     })
-}
-
-fn zero_terminated(name: &str) -> Vec<u8> {
-    [name.as_bytes(), &[0]].concat()
 }
 
 /// The types of a set's keys, and for a map those of its values; `None` for sets that are changed by rule text.

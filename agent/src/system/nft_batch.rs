@@ -1,0 +1,275 @@
+//! Tables, chains and rules of nftables as netlink messages. Pure.
+//!
+//! This is for the rules in the namespaces of containers, which change with each start and each update: `nft` takes 15 ms
+//! and more for each namespace, the kernel 0.1 ms for the messages. The host's own rules are text for `nft`.
+//!
+//! A rule is a list of expressions. One loads a value into a register, and the next one compares or uses it.
+//!
+//! Source: `include/uapi/linux/netfilter/nf_tables.h`, which names the numbered attributes below.
+
+use std::net::IpAddr;
+
+use super::nfnetlink::{BatchMessage, attribute, nested, request, zero_terminated};
+
+/// `NFNL_SUBSYS_NFTABLES`.
+pub(crate) const SUBSYSTEM: u16 = 10;
+
+const NEW_TABLE: u16 = SUBSYSTEM << 8;
+const GET_TABLE: u16 = SUBSYSTEM << 8 | 1;
+const DELETE_TABLE: u16 = SUBSYSTEM << 8 | 2;
+const NEW_CHAIN: u16 = SUBSYSTEM << 8 | 3;
+const DELETE_CHAIN: u16 = SUBSYSTEM << 8 | 5;
+const NEW_RULE: u16 = SUBSYSTEM << 8 | 6;
+const DELETE_RULES: u16 = SUBSYSTEM << 8 | 8;
+
+const VERDICT_REGISTER: u32 = 0;
+const REGISTER: u32 = 1;
+
+/// A table of one address family. Its methods return the messages that change it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Table {
+    pub(crate) name: &'static str,
+    /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
+    pub(crate) family: i32,
+}
+
+/// The place of a base chain on the way of a packet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hook {
+    /// `filter` or `nat`.
+    pub(crate) kind: &'static str,
+    /// `NF_INET_LOCAL_OUT` or one of its like.
+    pub(crate) number: i32,
+    pub(crate) priority: i32,
+}
+
+impl Table {
+    /// A request that the kernel answers with `ENOENT` if the table does not exist.
+    pub(crate) fn query(self) -> Vec<u8> {
+        let message = self.message(GET_TABLE, 0, &[]);
+        request(message.kind, 0, message.family, 0, &message.attributes)
+    }
+
+    /// Keeps a table that exists.
+    pub(crate) fn add(self) -> BatchMessage {
+        self.message(NEW_TABLE, libc::NLM_F_CREATE, &[])
+    }
+
+    pub(crate) fn delete(self) -> BatchMessage {
+        self.message(DELETE_TABLE, 0, &[])
+    }
+
+    /// Deletes the rules of all chains.
+    pub(crate) fn flush(self) -> BatchMessage {
+        self.message(DELETE_RULES, 0, &[])
+    }
+
+    /// Keeps a chain that exists. Without a hook, only rules lead to it.
+    pub(crate) fn add_chain(self, chain: &str, hook: Option<Hook>) -> BatchMessage {
+        let mut attributes = text(3, chain);
+        if let Some(hook) = hook {
+            let place = [(1, hook.number), (2, hook.priority)];
+            let place = place.map(|(kind, number)| (kind, number.cast_unsigned()));
+            nested(&mut attributes, 4, &numbers(&place));
+            attributes.extend(text(7, hook.kind));
+        }
+        self.message(NEW_CHAIN, libc::NLM_F_CREATE, &attributes)
+    }
+
+    /// Deletes the rules of a chain.
+    pub(crate) fn flush_chain(self, chain: &str) -> BatchMessage {
+        self.message(DELETE_RULES, 0, &text(2, chain))
+    }
+
+    /// Deletes a chain with its rules. No rule may lead to it.
+    pub(crate) fn delete_chain(self, chain: &str) -> BatchMessage {
+        self.message(DELETE_CHAIN, 0, &text(3, chain))
+    }
+
+    pub(crate) fn append(self, chain: &str, rule: Rule) -> BatchMessage {
+        let mut attributes = text(2, chain);
+        nested(&mut attributes, 4, &rule.0);
+        let flags = libc::NLM_F_CREATE | libc::NLM_F_APPEND;
+        self.message(NEW_RULE, flags, &attributes)
+    }
+
+    fn message(self, kind: u16, flags: i32, attributes: &[u8]) -> BatchMessage {
+        BatchMessage {
+            kind,
+            flags,
+            family: self.family as u8,
+            attributes: [&text(1, self.name), attributes].concat(),
+        }
+    }
+}
+
+/// A field of a packet, by its offset in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Field {
+    Network(u32),
+    Transport(u32),
+}
+
+impl Field {
+    fn base_and_offset(self) -> (u32, u32) {
+        match self {
+            Self::Network(offset) => (1, offset),
+            Self::Transport(offset) => (2, offset),
+        }
+    }
+}
+
+/// Conditions, and at the end an action. Each method quotes what `nft list` shows for it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rule(Vec<u8>);
+
+impl Rule {
+    /// `ip saddr 127.0.0.11`, `th dport 53`
+    pub(crate) fn field_is(self, field: Field, expected: &[u8]) -> Self {
+        let (base, offset) = field.base_and_offset();
+        let length = expected.len() as u32;
+        let load = numbers(&[(1, REGISTER), (2, base), (3, offset), (4, length)]);
+        self.with("payload", &load).equals(expected)
+    }
+
+    /// `ip daddr 10.1.0.9`, in a table of the address's family.
+    pub(crate) fn destination_is(self, address: IpAddr) -> Self {
+        let offset = if address.is_ipv4() { 16 } else { 24 };
+        self.field_is(Field::Network(offset), &octets(address))
+    }
+
+    /// `meta l4proto tcp`
+    pub(crate) fn protocol_is(self, protocol: i32) -> Self {
+        self.meta(libc::NFT_META_L4PROTO).equals(&[protocol as u8])
+    }
+
+    /// `oif "lo"`: the loopback interface has the index 1 in each namespace.
+    pub(crate) fn leaves_by_loopback(self) -> Self {
+        self.meta(libc::NFT_META_OIF).equals(&1_u32.to_ne_bytes())
+    }
+
+    /// `ct status dnat`
+    pub(crate) fn has_dnat(self) -> Self {
+        const IPS_DST_NAT: u32 = 1 << 5;
+        let load = numbers(&[(1, REGISTER), (2, libc::NFT_CT_STATUS.cast_unsigned())]);
+        let mut mask = numbers(&[(1, REGISTER), (2, REGISTER), (3, 4)]);
+        mask.extend(data(4, &IPS_DST_NAT.to_ne_bytes()));
+        mask.extend(data(5, &[0; 4]));
+        let masked = self.with("ct", &load).with("bitwise", &mask);
+        masked.compare(libc::NFT_CMP_NEQ, &[0; 4])
+    }
+
+    /// `numgen inc mod 3 0`: the first of each `count` packets that get here.
+    pub(crate) fn one_in(self, count: u32) -> Self {
+        let incremental = numbers(&[(1, REGISTER), (2, count), (3, 0)]);
+        self.with("numgen", &incremental).equals(&[0; 4])
+    }
+
+    /// `th dport set 4`. `checksum` is the offset of the checksum in the field's header.
+    pub(crate) fn set_field(self, field: Field, value: &[u8], checksum: u32) -> Self {
+        const INTERNET_CHECKSUM: u32 = 1;
+        let (base, offset) = field.base_and_offset();
+        let write = [
+            (2, base),
+            (3, offset),
+            (4, value.len() as u32),
+            (5, REGISTER),
+            (6, INTERNET_CHECKSUM),
+            (7, checksum),
+        ];
+        self.load(value).with("payload", &numbers(&write))
+    }
+
+    /// `goto to_10_1_0_9`
+    pub(crate) fn goto(self, chain: &str) -> Self {
+        let mut verdict = numbers(&[(1, libc::NFT_GOTO.cast_unsigned())]);
+        verdict.extend(text(2, chain));
+        let (mut data, mut immediate) = (Vec::new(), numbers(&[(1, VERDICT_REGISTER)]));
+        nested(&mut data, 2, &verdict);
+        nested(&mut immediate, 2, &data);
+        self.with("immediate", &immediate)
+    }
+
+    /// `dnat to 10.1.0.2`
+    pub(crate) fn dnat(self, address: IpAddr) -> Self {
+        let family = match address {
+            IpAddr::V4(_) => libc::NFPROTO_IPV4,
+            IpAddr::V6(_) => libc::NFPROTO_IPV6,
+        };
+        let kind = libc::NFT_NAT_DNAT.cast_unsigned();
+        let nat = numbers(&[(1, kind), (2, family.cast_unsigned()), (3, REGISTER)]);
+        self.load(&octets(address)).with("nat", &nat)
+    }
+
+    /// `masquerade`
+    pub(crate) fn masquerade(self) -> Self {
+        self.with("masq", &[])
+    }
+
+    /// `reject with tcp reset`
+    pub(crate) fn reject_with_reset(self) -> Self {
+        let kind = libc::NFT_REJECT_TCP_RST.cast_unsigned();
+        self.with("reject", &numbers(&[(1, kind)]))
+    }
+
+    /// `reject`, by "destination unreachable" with this code.
+    pub(crate) fn reject_with_icmp(self, code: u8) -> Self {
+        let mut reject = numbers(&[(1, libc::NFT_REJECT_ICMP_UNREACH.cast_unsigned())]);
+        attribute(&mut reject, 2, &[code]);
+        self.with("reject", &reject)
+    }
+
+    fn meta(self, key: i32) -> Self {
+        self.with("meta", &numbers(&[(1, REGISTER), (2, key.cast_unsigned())]))
+    }
+
+    fn load(self, value: &[u8]) -> Self {
+        let immediate = [numbers(&[(1, REGISTER)]), data(2, value)].concat();
+        self.with("immediate", &immediate)
+    }
+
+    fn equals(self, expected: &[u8]) -> Self {
+        self.compare(libc::NFT_CMP_EQ, expected)
+    }
+
+    fn compare(self, operation: i32, value: &[u8]) -> Self {
+        let operands = numbers(&[(1, REGISTER), (2, operation.cast_unsigned())]);
+        self.with("cmp", &[operands, data(3, value)].concat())
+    }
+
+    fn with(mut self, name: &str, attributes: &[u8]) -> Self {
+        let mut expression = text(1, name);
+        nested(&mut expression, 2, attributes);
+        nested(&mut self.0, 1, &expression);
+        self
+    }
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+fn text(kind: u16, value: &str) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    attribute(&mut encoded, kind, &zero_terminated(value));
+    encoded
+}
+
+fn numbers(all: &[(u16, u32)]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for (kind, number) in all {
+        attribute(&mut encoded, *kind, &number.to_be_bytes());
+    }
+    encoded
+}
+
+/// A value as `struct nft_data` holds it.
+fn data(kind: u16, bytes: &[u8]) -> Vec<u8> {
+    let (mut value, mut encoded) = (Vec::new(), Vec::new());
+    attribute(&mut value, 1, bytes);
+    nested(&mut encoded, kind, &value);
+    encoded
+}
