@@ -18,6 +18,8 @@ use crate::system::tasks;
 
 /// For a container without a health check to listen. Programs that never do are not delayed for longer.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A small program listens within a few milliseconds. The pause doubles up to [`POLL_INTERVAL`].
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A client may have asked for the container's address or sent its first packet just before the container left the
 /// balancers.
@@ -45,12 +47,14 @@ impl LinuxHost {
             return;
         }
         let started_at = Instant::now();
+        let mut pause = FIRST_PAUSE;
         while started_at.elapsed() < LISTEN_TIMEOUT && has_namespaces(pid) {
             let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
             if sockets.is_ok_and(|sockets| sockets.is_server) {
                 return;
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(pause).await;
+            pause = (pause * 2).min(POLL_INTERVAL);
         }
     }
 
