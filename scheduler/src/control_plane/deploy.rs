@@ -115,6 +115,7 @@ pub(super) fn deploy_because(
     let entry = HistoryEntry {
         by: options.by.clone(),
         cause,
+        selected: selected.iter().cloned().collect(),
         changed: changed.clone(),
     };
     history::record(draft, &before, &stack.name, Some(&stack), entry);

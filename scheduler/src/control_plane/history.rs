@@ -157,9 +157,9 @@ pub(super) fn record(
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
         at: draft.now,
+        unfinished: unfinished(before, name, &entry),
         by: entry.by,
         cause: entry.cause,
-        unfinished: unfinished(before, name, &entry.changed),
         changed: entry.changed,
         adjusted,
         definition,
@@ -167,13 +167,13 @@ pub(super) fn record(
     })));
 }
 
-/// The services whose update had not ended before a deployment that leaves them alone.
-fn unfinished(before: &State, stack: &str, changed: &[String]) -> Vec<String> {
+/// The services whose update had not ended before a deployment that selects them, and leaves them as they are.
+fn unfinished(before: &State, stack: &str, entry: &HistoryEntry) -> Vec<String> {
     let services = before.stack_services(stack);
     services
         .filter(|service| !service.rollout.is_finished() && !deploy::serves(before, service))
         .map(|service| service.spec.name.clone())
-        .filter(|name| !changed.contains(name))
+        .filter(|name| entry.selected.contains(name) && !entry.changed.contains(name))
         .collect()
 }
 
@@ -181,6 +181,8 @@ fn unfinished(before: &State, stack: &str, changed: &[String]) -> Vec<String> {
 pub(super) struct HistoryEntry {
     pub(super) by: String,
     pub(super) cause: DeploymentCause,
+    /// The services that the command is about. Its outcome does not depend on others.
+    pub(super) selected: Vec<String>,
     pub(super) changed: Vec<String>,
 }
 

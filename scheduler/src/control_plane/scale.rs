@@ -40,6 +40,7 @@ pub(super) fn scale(
     let entry = HistoryEntry {
         by,
         cause: DeploymentCause::Up,
+        selected: names.to_vec(),
         changed: Vec::new(),
     };
     history::record(draft, &before, stack, None, entry);

@@ -575,6 +575,7 @@ pub(super) fn roll_back(
     let entry = HistoryEntry {
         by,
         cause: DeploymentCause::RollBack(None),
+        selected: changed.clone(),
         changed,
     };
     history::record(draft, &before, stack, None, entry);

@@ -233,3 +233,22 @@ fn names_a_service_that_was_only_scaled() {
     let last = deployments(world.plane.state(), "shop").last().unwrap();
     assert_eq!(last.adjusted, ["web"]);
 }
+
+#[test]
+fn a_paused_service_does_not_fail_the_deployment_of_another_one() {
+    let mut world = World::new();
+    world.fate("bad", Fate::Exit(7));
+    for text in ["web v1\ndb v1", "web bad\ndb v1"] {
+        world.up(text).unwrap();
+        world.finish_update();
+    }
+    let only_db = DeployOptions {
+        services: vec!["db".into()],
+        ..DeployOptions::default()
+    };
+    world.up_with("web bad\ndb v2", only_db).unwrap();
+    world.finish_update();
+    let shown = shown(&world);
+    assert!(shown[1].starts_with("2 web: Failed"), "{shown:?}");
+    assert_eq!(shown[2], "3 db: Completed");
+}
