@@ -17,7 +17,7 @@ use self::difference::{Difference, differences};
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node};
 use crate::model::id::{ContainerId, NodeId};
-use crate::model::node::{Node, NodeDescription, NodeStatus};
+use crate::model::node::{Node, NodeDescription, NodeStatus, Role};
 use crate::model::service::{AnonymousVolumes, Service, UpdateOrder};
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
@@ -38,6 +38,9 @@ pub struct Plan {
     /// In the order of their names.
     pub services: Vec<ServicePlan>,
     pub resources: Vec<ResourcePlan>,
+    /// Consequences for the whole cluster, a sentence each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Digest of the definitions that the plan starts from.
     pub base: String,
 }
@@ -174,6 +177,15 @@ pub fn deployment(
     let mut plan = compare(state, draft.state(), &name);
     let restarts = restarts(state, &deployed, &name);
     for service in &mut plan.services {
+        let row = deployed.service_named(&name, &service.name);
+        let is_known = |task: &Arc<Task>| state.container(&task.container).is_some();
+        let starts_again = service.action == Action::Update
+            && service.differences.is_empty()
+            && service.containers_after > service.containers_before
+            && row.is_some_and(|row| draft.state().service_tasks(&row.id).all(is_known));
+        if starts_again && restarts.contains_key(&service.name) {
+            service.action = Action::Keep;
+        }
         service.restart = restarts
             .get(&service.name)
             .filter(|_| service.action == Action::Keep)
@@ -181,7 +193,6 @@ pub fn deployment(
         if orphans.contains(&service.name) {
             service.action = Action::Orphan;
         }
-        let row = deployed.service_named(&name, &service.name);
         (service.warnings).extend(row.and_then(|row| renewed_volumes(&deployed, row)));
         let replaced = row.filter(|_| service.action == Action::Replace);
         service.replacement = replaced.map(|row| {
@@ -264,7 +275,13 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
         let name = &service.spec.name;
         let is_new = |task: &Arc<Task>| !state.tasks.contains_key(&task.id);
         if deployed.service_tasks(&service.id).any(is_new) {
-            restarts.insert(name.clone(), "it had failed".to_owned());
+            let has_failed = |task: &Arc<Task>| rollout::failure(state, task).is_some();
+            let reason = if state.slots(&service.id).values().any(has_failed) {
+                "it had failed"
+            } else {
+                "it does not run"
+            };
+            restarts.insert(name.clone(), reason.to_owned());
         }
         for dependent in &service.rollout.dependents {
             restarts.insert(dependent.clone(), format!("{name} is replaced"));
@@ -315,12 +332,31 @@ pub fn without_node(
     let mut row = (**lost).clone();
     row.status = NodeStatus::Down;
     draft.push(Change::SetNode(Arc::new(row)));
-    outlook::settle(&mut draft);
+    let quorum_loss = quorum_loss(draft.state(), lost);
+    if quorum_loss.is_none() {
+        outlook::settle(&mut draft);
+    }
     let mut plan = compare(state, draft.state(), stack);
+    plan.warnings.extend(quorum_loss);
     for service in &mut plan.services {
         subtract_stranded(draft.state(), stack, lost, service);
     }
     Ok(plan)
+}
+
+/// Warns if the managers that are left are no majority: no leader moves containers then.
+fn quorum_loss(after: &State, lost: &Node) -> Option<String> {
+    let nodes = after.nodes.values();
+    let managers: Vec<&Arc<Node>> = nodes.filter(|node| node.role == Role::Manager).collect();
+    let is_up = |node: &&&Arc<Node>| node.status != NodeStatus::Down;
+    let (left, all) = (managers.iter().filter(is_up).count(), managers.len());
+    (left * 2 <= all).then(|| {
+        format!(
+            "without {}, {left} of {all} managers are left, which is no quorum: containers on other nodes keep running, \
+             but none is moved and no command changes anything",
+            lost.name()
+        )
+    })
 }
 
 /// Takes out the containers that no other node takes over: the state keeps them for the return of theirs.
@@ -384,6 +420,7 @@ fn compare(before: &State, after: &State, stack: &str) -> Plan {
         stack: stack.to_owned(),
         services,
         resources: compare_resources(before, after, stack),
+        warnings: Vec::new(),
         base: base(before, stack),
     }
 }

@@ -96,8 +96,8 @@ fn a_lost_node_takes_along_what_is_bound_to_it() {
     let node = state.nodes.values().next().unwrap();
     assert_eq!(node.availability, Availability::Active);
     let plan = without_node(state, "shop", node.name(), state.at).unwrap();
-    let nodes = plan.services.iter().flat_map(|service| &service.placements);
-    assert!(nodes.clone().count() > 0 && nodes.clone().all(|placement| placement.node.is_none()));
+    assert_eq!(shown(&plan), "db: Update 1 → 0\nweb: Update 1 → 0");
+    assert!(plan.warnings[0].contains("0 of 1 managers are left, which is no quorum"));
     assert!(without_node(state, "shop", "none", state.at).is_err());
 }
 
@@ -297,4 +297,18 @@ fn says_whether_a_migration_runs() {
     assert!(!while_it_runs.has_changes(), "{while_it_runs:?}");
     let next = plan(&world, &text("v2"));
     assert_eq!(next.services[0].one_shot, Some(OneShot::Runs));
+}
+
+#[test]
+fn a_container_that_has_ended_starts_again() {
+    for (code, reason) in [(0, "it does not run"), (3, "it had failed")] {
+        let mut world = World::new();
+        world.up("job v1").unwrap();
+        world.settle();
+        world.crash("shop-job-1", code);
+        world.settle();
+        let next = plan(&world, "job v1");
+        assert_eq!(shown(&next), "job: Keep 0 → 1");
+        assert_eq!(next.services[0].restart.as_deref(), Some(reason));
+    }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub use self::order::of_service as update_order;
 use self::outcome::RolloutOutcome;
 pub use self::progress::{RolloutProgress, progress};
-pub(super) use self::slots::failure;
+pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
 use super::gate::{self, Gate, wave};
 use super::place::{self, Displaced, IneligibleReason};

@@ -32,7 +32,7 @@ pub(super) struct Prepared {
     /// As in [`DeployRequest::unbuilt`].
     pub(super) unbuilt: Vec<String>,
     /// About the request itself.
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Prepared {

@@ -64,6 +64,7 @@ pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str)
     if let Err(error) = prepared.fill_in_ports(context, &images.pins).await {
         images.warnings.push(error.to_string());
     }
+    images.warnings.append(&mut prepared.warnings);
     prepared.options.pins = images.pins.clone();
     let state = context.state();
     let plan = plan::deployment(&state, prepared.stack, prepared.options, state.at)

@@ -42,6 +42,9 @@ pub(super) fn render(plan: &Plan) -> String {
             resource.kind, resource.name, resource.action
         );
     }
+    for warning in &plan.warnings {
+        let _ = writeln!(text, "warning: {warning}");
+    }
     text + &summary(plan)
 }
 
@@ -112,6 +115,13 @@ fn describe(service: &ServicePlan) -> (char, String) {
             "not in the file, stays (`--remove-orphans` removes it)".to_owned(),
         ),
         Action::Keep => match &service.restart {
+            Some(reason) if after > before => (
+                '~',
+                format!(
+                    "start {} again, because {reason}",
+                    containers(after - before)
+                ),
+            ),
             Some(reason) if after > 0 => (
                 '~',
                 format!("restart {}, because {reason}", containers(after)),

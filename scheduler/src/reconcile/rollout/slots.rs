@@ -299,7 +299,7 @@ fn failed_run<'a>(state: &'a State, new: &'a Task) -> &'a Task {
 }
 
 /// The failure of a new container, if it is its own. A stop on request or the loss of its node is not.
-pub(in crate::reconcile) fn failure(state: &State, new: &Task) -> Option<String> {
+pub(crate) fn failure(state: &State, new: &Task) -> Option<String> {
     let status = &new.status;
     if matches!(status.state, TaskState::Failed | TaskState::Rejected) {
         return Some(match status.exit_code {
