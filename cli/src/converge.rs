@@ -302,6 +302,7 @@ fn has_failed(service: &ServiceStatus, goal: Goal) -> bool {
         health(container) == Some(HealthStatus::Unhealthy) || container.unhealthy_reason.is_some()
     };
     is_rolled_back(service)
+        || goal != Goal::Created && was_stopped_in_update(service)
         || match goal {
             Goal::Created | Goal::Started => {
                 service.phase == ServicePhase::Failed
@@ -315,6 +316,15 @@ fn has_failed(service: &ServiceStatus, goal: Goal) -> bool {
                         && wanted_containers(service).any(ContainerStatus::is_paused)
             }
         }
+}
+
+/// True if another command has stopped the service before its new version was known to be good.
+pub(crate) fn was_stopped_in_update(service: &ServiceStatus) -> bool {
+    service.can_roll_back
+        && service.wanted == 0
+        && service.job.is_none()
+        && service.phase == ServicePhase::Settled
+        && wanted_containers(service).next().is_some()
 }
 
 /// True if an update has ended with failures that its `update_config` tolerates.

@@ -473,3 +473,53 @@ fn a_service_behind_a_failed_wave_keeps_its_version_through_stop_start_and_rollb
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn an_update_that_is_stopped_half_way_is_no_success() {
+    let host = Host::new();
+    let text = |version: u32| {
+        format!(
+            "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    environment: {{VERSION: '{version}'}}
+    x-wharfie: {{min_healthy: 10m}}
+"
+        )
+    };
+    host.compose("app", &text(1), "up -d").succeeds();
+    std::thread::scope(|scope| {
+        let update = scope.spawn(|| host.compose("app", &text(2), "up -d"));
+        eventually("both versions run", || {
+            let running = host.wharfie("container ls -q").stdout;
+            (running.lines().count() == 2).then_some(()).ok_or(running)
+        });
+        host.wharfie("-p app stop -t0").succeeds();
+        (update.join().unwrap().fails_with(1))
+            .says("it was stopped before its update had completed")
+            .says("wharfie rollback web");
+    });
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_plan_warns_before_data_is_lost_and_a_prune_keeps_the_way_back() {
+    let host = Host::new();
+    let text =
+        "services: {web: {image: 'app:1', init: true, command: sleep 1000000, volumes: [/data]}}";
+    host.import_with("app:1", &[("app/version", "0:0 755", "1")]);
+    host.compose("app", text, "up -d").succeeds();
+    (host.compose("app", text, "plan -V").succeeds())
+        .says("the data in its anonymous volumes is deleted");
+    // The first image loses its name.
+    host.import_with("app:1", &[("app/version", "0:0 755", "2")]);
+    host.compose("app", text, "up -d").succeeds();
+    host.wharfie("image prune -f").succeeds();
+    host.wharfie("-p app rollback").succeeds();
+    host.exec("app", "web", "grep 1 /app/version").succeeds();
+    host.wharfie("-p app down -v -t0").succeeds();
+    host.leaves_nothing();
+}

@@ -13,7 +13,7 @@ use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 
-use crate::converge::has_lost_namespace;
+use crate::converge::{has_lost_namespace, was_stopped_in_update};
 
 /// The services that failed themselves among `failed` and their dependencies.
 pub(super) fn root_causes<'a>(
@@ -77,6 +77,9 @@ pub(super) fn message(causes: &[&ServiceStatus], status: &StackStatus) -> String
 }
 
 fn cause(service: &ServiceStatus) -> String {
+    if was_stopped_in_update(service) {
+        return "it was stopped before its update had completed".to_owned();
+    }
     let Some(container) = failed_containers(service).next() else {
         if service.phase == ServicePhase::Progressing
             && let Some(reason) = service.containers.iter().find_map(missing_node)
@@ -125,7 +128,8 @@ fn waiting_services(service: &ServiceStatus, status: &StackStatus) -> String {
         .services
         .iter()
         .filter(|other| other.depends_on.contains(&service.name))
-        .filter(|other| other.phase != ServicePhase::Settled)
+        // One that goes on does not require it.
+        .filter(|other| matches!(other.phase, ServicePhase::Waiting | ServicePhase::Failed))
         .map(|other| other.name.as_str())
         .collect();
     match names.split_last() {
