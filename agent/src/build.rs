@@ -6,7 +6,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`request`], [`error`] | what a client asks for, and why it does not get it |
+//! | [`request`], [`limits`], [`error`] | what a client asks for, and why it does not get it |
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
 //! | [`key`] | decides what makes a step run again |
 //! | [`remote_cache`], [`cache_option`] | caches in registries and directories |
@@ -74,6 +74,7 @@ mod fetch;
 mod file_digests;
 mod key;
 pub(crate) mod large_context;
+mod limits;
 mod lookup;
 mod prune;
 mod remote_cache;
@@ -97,6 +98,8 @@ pub use attestation::{AttestationOptions, ProvenanceMode};
 pub(crate) use cache_mount::CacheMount;
 pub use context::{TemporaryContext, read_dockerfile, unpack_files};
 pub use error::{BuildError, ProgramExit};
+pub(crate) use limits::requested_limits;
+pub use limits::set_limit;
 pub use prune::{CacheUsage, PruneSelection};
 pub use request::{BuildRequest, answer, remote_names};
 pub(crate) use result_files::{pack_files, visit_files};

@@ -7,6 +7,7 @@ pub(crate) mod call;
 mod context;
 pub(crate) mod destination;
 pub(crate) mod metadata;
+mod named_context;
 pub(crate) mod progress;
 mod request;
 pub(crate) mod services;
@@ -47,6 +48,8 @@ pub(crate) async fn build(
     contexts: &SentContexts,
     progress: &BuildProgress,
 ) -> Result<Built, CliError> {
+    let mut request = request.clone();
+    let _fetched = named_context::resolve(client, &mut request).await?;
     let request = &mut contexts.send(client, request).await?;
     if let Ok(epoch) = std::env::var(SOURCE_DATE_EPOCH) {
         request

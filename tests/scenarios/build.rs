@@ -282,6 +282,15 @@ fn a_context_comes_from_a_repository_an_archive_or_standard_input() {
     let file = "services: {web: {build: 'git://127.0.0.1/app#one:web', command: cat /f}}";
     host.compose("remote", file, "up").succeeds().says("first");
     host.compose("remote", file, "down").succeeds();
+    let file = r#"services:
+  web:
+    command: cat /git /archive
+    build:
+      additional_contexts: {git: 'git://127.0.0.1/app#one:web', archive: 'http://127.0.0.1:8000/web.tar.gz'}
+      dockerfile_inline: "FROM busybox:1.35\nCOPY --from=git f /git\nCOPY --from=archive f /archive"
+"#;
+    (host.compose("named", file, "up").succeeds().says("| first")).says("| second");
+    host.compose("named", file, "down").succeeds();
 
     daemon.kill().unwrap();
     web.kill().unwrap();

@@ -216,3 +216,34 @@ fn the_attestations_of_a_service_are_those_of_its_file() {
     drop(registry);
     host.leaves_nothing();
 }
+
+#[test]
+fn a_named_context_may_be_an_oci_layout() {
+    let host = Host::new();
+    write(&host, "FROM busybox:1.35\nRUN echo base >/marker\n");
+    let layout = host.path("layout").display().to_string();
+    build(&host, &format!("-t base:7 -o type=oci,dest={layout}.tar")).succeeds();
+    (host.shell(&format!("mkdir {layout} && tar -C {layout} -xf {layout}.tar"))).succeeds();
+    host.wharfie("builder prune -af").succeeds();
+    write(&host, "FROM base\nRUN echo from $(cat /marker)\n");
+    let context = |tag: &str| format!("--build-context base=oci-layout://{layout}{tag}");
+    build(&host, &context(":7")).succeeds().says("from base");
+    build(&host, &context("")).succeeds();
+    (build(&host, &context(":8")).fails_with(1)).says("has no image 8");
+    host.wharfie("image ls").succeeds().never_says("base");
+}
+
+#[test]
+fn a_step_gets_no_more_memory_than_its_limit() {
+    let host = Host::new();
+    let allocate = "dd if=/dev/zero of=/dev/null bs=64M count=1";
+    write(&host, &format!("FROM busybox:1.35\nRUN {allocate}\n"));
+    for limit in [
+        "--resource memory=16m --resource memory-swap=16m",
+        "-m 16m --memory-swap 16m",
+    ] {
+        build(&host, limit).fails_with(1).says("137");
+    }
+    (build(&host, "--resource disk=1g").fails_with(1)).says("unknown resource \"disk\"");
+    build(&host, "--resource memory=256m").succeeds();
+}

@@ -9,7 +9,7 @@ use scheduler::dockerfile::Dockerfile;
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::plan::{BuildOptions, BuildPlatform, NamedContext, NetworkKind};
 use scheduler::dockerfile::subrequest::{Answer, Subrequest, base_images};
-use scheduler::model::container::{HostAddress, Ulimit};
+use scheduler::model::container::{HostAddress, Resources, Ulimit};
 use scheduler::model::stack::SecretBytes;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ pub struct BuildRequest {
     /// Bytes.
     pub shm_size: Option<u64>,
     pub ulimits: BTreeMap<String, Ulimit>,
+    /// Memory and processor time of each step.
+    pub limits: Resources,
     /// `none` or `host` for all steps.
     pub network: Option<String>,
     /// `network.host`, `security.insecure`

@@ -163,6 +163,7 @@ fn configure(
         privileged: step.is_insecure,
         shm_size: request.shm_size,
         ulimits: request.ulimits.clone(),
+        resources: request.limits.clone(),
         ..ContainerSpec::default()
     };
     let container = sandbox.sandboxes.defaults.complete(&container);

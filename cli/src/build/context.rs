@@ -23,7 +23,7 @@ use crate::error::CliError;
 use crate::output;
 
 /// Data that waits for a slow connection.
-const BUFFER_BYTES: usize = 256 << 10;
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
 /// The node's copies of this host's directories. Builds of the same files share one, which is theirs until this is dropped.
 #[derive(Default)]
@@ -44,9 +44,8 @@ impl SentContexts {
     pub(super) async fn send(
         &self,
         client: &Client,
-        request: &BuildRequest,
+        mut request: BuildRequest,
     ) -> Result<BuildRequest, CliError> {
-        let mut request = request.clone();
         if matches!(client.endpoint(), Endpoint::Unix(_)) {
             return Ok(request);
         }

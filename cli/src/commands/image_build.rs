@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use agent::build::{BuildRequest, TemporaryContext};
+use agent::build::{BuildRequest, TemporaryContext, set_limit};
 use scheduler::model::container::{HostAddress, Ulimit};
 
 use super::{CommandResult, push};
@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Set build-time variables; a name alone takes its value from the environment
     #[arg(long, value_name = "NAME[=VALUE]")]
     build_arg: Vec<String>,
-    /// Additional build contexts (e.g., name=path, name=docker-image://alpine)
+    /// Additional build contexts (e.g., name=path, name=docker-image://alpine, name=oci-layout://path, name=URL)
     #[arg(long, value_name = "NAME=CONTEXT")]
     build_context: Vec<String>,
     /// Set type of progress output
@@ -89,6 +89,11 @@ pub(crate) struct Args {
     /// Ulimit options, as NAME=SOFT[:HARD]
     #[arg(long, value_name = "ULIMIT")]
     ulimit: Vec<String>,
+    /// Resource limits for build containers (format: "memory=2g", "cpu-quota=50000")
+    #[arg(long, value_name = "NAME=VALUE")]
+    resource: Vec<String>,
+    #[command(flatten)]
+    limits: Limits,
     /// Suppress the build output and print image ID on success
     #[arg(short, long)]
     quiet: bool,
@@ -131,6 +136,48 @@ pub(crate) struct Args {
     path: PathBuf,
 }
 
+/// The older spellings of `--resource`.
+#[derive(Debug, clap::Args)]
+struct Limits {
+    /// Memory limit
+    #[arg(short, long, hide = true)]
+    memory: Option<String>,
+    /// Swap limit equal to memory plus swap
+    #[arg(long, hide = true, allow_hyphen_values = true)]
+    memory_swap: Option<String>,
+    /// CPU shares (relative weight)
+    #[arg(short, long, hide = true)]
+    cpu_shares: Option<String>,
+    /// Limit the CPU CFS period
+    #[arg(long, hide = true)]
+    cpu_period: Option<String>,
+    /// Limit the CPU CFS quota
+    #[arg(long, hide = true)]
+    cpu_quota: Option<String>,
+    /// CPUs in which to allow execution
+    #[arg(long, hide = true)]
+    cpuset_cpus: Option<String>,
+    /// Memory nodes in which to allow execution
+    #[arg(long, hide = true)]
+    cpuset_mems: Option<String>,
+}
+
+impl Limits {
+    fn named(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = [
+            ("memory", &self.memory),
+            ("memory-swap", &self.memory_swap),
+            ("cpu-shares", &self.cpu_shares),
+            ("cpu-period", &self.cpu_period),
+            ("cpu-quota", &self.cpu_quota),
+            ("cpuset-cpus", &self.cpuset_cpus),
+            ("cpuset-mems", &self.cpuset_mems),
+        ];
+        all.into_iter()
+            .filter_map(|(name, value)| Some((name, value.as_deref()?)))
+    }
+}
+
 /// Options of Docker that ask for what is always done.
 #[derive(Debug, clap::Args)]
 struct Accepted {
@@ -140,6 +187,9 @@ struct Accepted {
     /// Nothing is left of a build
     #[arg(long, hide = true)]
     force_rm: bool,
+    /// A context travels as it is
+    #[arg(long, hide = true)]
+    compress: bool,
     /// The image is always stored
     #[arg(long, hide = true)]
     load: bool,
@@ -291,7 +341,7 @@ impl Args {
                 ))
             })?;
             let value = match Path::new(value).canonicalize() {
-                _ if value.starts_with("docker-image://") => value.to_owned(),
+                _ if scheduler::compose::is_remote(value) => value.to_owned(),
                 Ok(path) if path.is_dir() => path.display().to_string(),
                 _ => {
                     return Err(invalid(format!(
@@ -326,6 +376,11 @@ impl Args {
             let (name, limit) = parse_ulimit(limit)
                 .ok_or_else(|| invalid(format!("invalid ulimit argument: {limit}")))?;
             request.ulimits.insert(name, limit);
+        }
+        let resources = self.resource.iter();
+        let resources = resources.map(|text| text.split_once('=').unwrap_or((text, "")));
+        for (name, value) in self.limits.named().chain(resources) {
+            set_limit(&mut request.limits, name, value).map_err(invalid)?;
         }
         Ok((request, temporary))
     }

@@ -24,7 +24,9 @@ use super::session::Session;
 use super::ssh;
 use super::target_input::TargetInputs;
 use crate::build::large_context::Notice;
-use crate::build::{AttestationOptions, BuildRequest, Builder, CacheMount, TemporaryContext};
+use crate::build::{
+    AttestationOptions, BuildRequest, Builder, CacheMount, TemporaryContext, requested_limits,
+};
 
 /// The files and secrets that were received. They are removed with this value.
 pub(in crate::api) struct LocalFiles {
@@ -41,6 +43,8 @@ pub(in crate::api) struct LocalFiles {
     /// Directories that stay for the next build.
     kept: Vec<CacheMount>,
     remote: Option<Arc<TemporaryContext>>,
+    /// Named contexts that came from a URL.
+    fetched: Vec<TemporaryContext>,
     /// They serve the sockets.
     _listeners: JoinSet<()>,
 }
@@ -88,9 +92,7 @@ pub(in crate::api) async fn receive_files(
     session: &Session,
     origin: &Origin,
 ) -> Result<LocalFiles, Status> {
-    let directory = builder.temporary_directory();
-    let directory =
-        directory.map_err(|error| Status::new(format!("cannot store the files: {error}")))?;
+    let directory = builder.temporary_directory().map_err(cannot_store)?;
     let Definition {
         text,
         ignore,
@@ -121,6 +123,7 @@ pub(in crate::api) async fn receive_files(
         directory,
         kept: kept.into_iter().collect(),
         remote,
+        fetched: Vec::new(),
         _listeners: listeners,
     })
 }
@@ -136,9 +139,12 @@ async fn directory_for(
         return Ok((subdirectory(temporary, name)?, None));
     }
     let key = format!("{} {name}", session.key);
-    let kept = builder.client_files(&key).await;
-    let kept = kept.map_err(|error| Status::new(format!("cannot store the files: {error}")))?;
+    let kept = builder.client_files(&key).await.map_err(cannot_store)?;
     Ok((kept.files(), Some(kept)))
+}
+
+fn cannot_store(error: std::io::Error) -> Status {
+    Status::new(format!("cannot store the files: {error}"))
 }
 
 /// GetSecretRequest: ID 1; GetSecretResponse: data 1
@@ -194,10 +200,19 @@ pub(super) async fn build_request(
                 path.display().to_string()
             }
             None if value.starts_with("docker-image://") => value,
-            None => {
+            None if value.starts_with("oci-layout://") => {
                 return Err(Status::unimplemented(format!(
-                    "wharfie cannot use the context {name}={value}: give a directory or an image"
+                    "wharfie cannot read the OCI layout of context {name} from this client: use `wharfie image build`"
                 )));
+            }
+            None => {
+                let directory = builder.temporary_directory().map_err(cannot_store)?;
+                let fetched = TemporaryContext::fetch(&value, directory).await;
+                let fetched =
+                    fetched.map_err(|error| Status::new(format!("context {name}: {error}")))?;
+                let path = fetched.files().display().to_string();
+                files.fetched.push(fetched);
+                path
             }
         };
         contexts.insert(name, value);
@@ -227,6 +242,7 @@ pub(super) async fn build_request(
         ssh: files.ssh.clone(),
         shm_size: text("shm-size").and_then(|size| size.parse().ok()),
         ulimits: text("ulimit").map_or_else(BTreeMap::new, |list| ulimits(list)),
+        limits: requested_limits(|name| text(name).cloned()).map_err(Status::invalid)?,
         network: text("force-network-mode").cloned(),
         allowed: solve.entitlements.clone(),
         no_cache: no_cache.is_some() && stages.is_empty(),
@@ -252,9 +268,7 @@ pub(super) async fn answer(
     options: &BTreeMap<String, String>,
     question: Subrequest,
 ) -> Result<Answer, Status> {
-    let directory = builder.temporary_directory();
-    let directory =
-        directory.map_err(|error| Status::new(format!("cannot store the files: {error}")))?;
+    let directory = builder.temporary_directory().map_err(cannot_store)?;
     let origin = Origin::of_options(options);
     let definition = definition::receive(builder, session, &origin, directory.path()).await?;
     let request = BuildRequest {

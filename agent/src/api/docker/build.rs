@@ -283,6 +283,7 @@ fn build_request(
             .and_then(|size| size.parse().ok())
             .filter(|size| *size > 0),
         ulimits: ulimits(text("ulimits").as_deref())?,
+        limits: crate::build::requested_limits(text).map_err(bad_request)?,
         hosts: hosts.collect(),
         cache_from: cache_from.into_iter().map(CacheStore::Registry).collect(),
         logins: login::of_request(request)?,
