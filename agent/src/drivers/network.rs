@@ -502,11 +502,9 @@ impl Networks {
         let namespace = namespace_of(pid)?;
         let messages = before.messages(&next);
         let apply = move || {
+            let socket = nfnetlink::open()?;
             if !messages.is_empty() {
-                let socket = nfnetlink::open()?;
                 nfnetlink::transact(&socket, nft_batch::SUBSYSTEM, &messages)?;
-                // Closing it waits some 10 ms until the kernel has freed the old rules. The new ones apply already.
-                drop(tasks::spawn_blocking(move || drop(socket)));
             }
             for (kind, targets) in [(FlowKind::Udp, stale.udp), (FlowKind::All, stale.all)] {
                 if !targets.is_empty() {
@@ -514,9 +512,11 @@ impl Networks {
                     conntrack::delete_flows(kind, is_stale);
                 }
             }
-            Ok(())
+            Ok(socket)
         };
-        let applied = (namespace.run(apply).await).map_err(kernel(
+        // Closing the socket waits some 10 ms until the kernel has freed the old rules. The new ones apply already.
+        let close = |socket| drop(tasks::spawn_blocking(move || drop(socket)));
+        let applied = (namespace.run(apply).await).map(close).map_err(kernel(
             "load the virtual addresses of services into the container",
         ));
         match &applied {

@@ -16,6 +16,9 @@ use nix::unistd::gettid;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+/// The name of the threads that are in another network namespace than the node.
+pub(super) const THREAD_NAME: &str = "netns";
+
 /// A network namespace, kept alive by this value.
 pub(crate) struct NetworkNamespace(File);
 
@@ -38,6 +41,7 @@ impl NetworkNamespace {
     }
 
     /// Runs `work` inside the namespace. It may block, and may create sockets for the caller's runtime.
+    /// It must not use the runtime's pool of blocking threads: a thread that it starts stays in the namespace.
     pub(crate) async fn run<T, F>(&self, work: F) -> io::Result<T>
     where
         T: Send + 'static,
@@ -47,7 +51,7 @@ impl NetworkNamespace {
         let runtime = Handle::current();
         let (sender, receiver) = oneshot::channel();
         thread::Builder::new()
-            .name("netns".to_owned())
+            .name(THREAD_NAME.to_owned())
             .spawn(move || {
                 let result = setns(&namespace, CloneFlags::CLONE_NEWNET)
                     .map_err(io::Error::from)
@@ -82,7 +86,7 @@ impl HeldNamespace {
         let (created_tx, created_rx) = oneshot::channel();
         let (held_tx, held_rx) = std::sync::mpsc::channel::<()>();
         thread::Builder::new()
-            .name("netns".to_owned())
+            .name(THREAD_NAME.to_owned())
             .spawn(move || {
                 let created = unshare(CloneFlags::CLONE_NEWNET)
                     .map_err(io::Error::from)

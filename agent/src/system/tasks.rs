@@ -38,6 +38,11 @@ type AnyResult = Box<dyn Any + Send>;
 
 #[expect(clippy::disallowed_methods, reason = "the place that it is for")]
 fn start_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
+    debug_assert_ne!(
+        std::thread::current().name(),
+        Some(super::namespace::THREAD_NAME),
+        "a new thread of the pool would inherit a container's network namespace"
+    );
     tokio::task::spawn_blocking(work)
 }
 
