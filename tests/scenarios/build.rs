@@ -234,7 +234,7 @@ fn a_context_comes_from_a_repository_an_archive_or_standard_input() {
         "mkdir -p {0}/app/web && cd {0}/app && printf 'FROM busybox:1.35\nCOPY f /f\nRUN sed \"s/^/=> /\" /f\n' > web/Dockerfile \
          && echo first > web/f && git init -q -b main . && git add . && git -c user.name=a -c user.email=a@b commit -qm 1 && git tag one \
          && echo second > web/f && git -c user.name=a -c user.email=a@b commit -qam 2 && touch .git/git-daemon-export-ok \
-         && tar -czf {0}/web.tar.gz -C web . && cp web/Dockerfile {0}/plain",
+         && git clone -q --bare . {0}/app.git && git -C {0}/app.git update-server-info && tar -czf {0}/web.tar.gz -C web . && cp web/Dockerfile {0}/plain",
         served.display()
     );
     host.shell(&script).succeeds();
@@ -266,6 +266,16 @@ fn a_context_comes_from_a_repository_an_archive_or_standard_input() {
     };
     build("git://127.0.0.1/app#main:web", "second");
     build("git://127.0.0.1/app#one:web", "first");
+    build("http://127.0.0.1:8000/app.git#:web", "second");
+    build("http://127.0.0.1:8000/app.git#one:web", "first");
+    host.wharfie("image build git://127.0.0.1/app#nope")
+        .fails_with(1)
+        .says("has no branch, tag or commit nope");
+    let local = served.join("app/web");
+    build(
+        &format!("-f http://127.0.0.1:8000/plain {}", local.display()),
+        "second",
+    );
     build("http://127.0.0.1:8000/web.tar.gz", "second");
     let stdin = format!(
         "{} --progress plain image build - < {}/web.tar.gz",
@@ -547,4 +557,28 @@ fn another_machine_builds_and_gets_images_without_a_registry() {
     for host in [&host, &other] {
         leaves_only_the_default_network(host);
     }
+}
+
+#[test]
+fn an_output_leaves_the_stored_images_as_they_are() {
+    let host = Host::new();
+    let (context, out) = (host.path("context"), host.path("out"));
+    let (context, out) = (context.display(), out.display());
+    let script =
+        format!("mkdir {context} && printf 'FROM busybox:1.35\nLABEL a=1' > {context}/Dockerfile");
+    host.shell(&script).succeeds();
+    let images = || host.wharfie("image ls -q").succeeds().stdout.clone();
+    // None with the same result, then one without a name, then one with a name.
+    for stored in ["-o type=cacheonly", "", "-o type=image,name=app:1"] {
+        host.wharfie(&format!("image build {stored} {context}"))
+            .succeeds();
+        let before = images();
+        host.wharfie(&format!("image build -o {out} {context}"))
+            .succeeds();
+        assert_eq!(images(), before, "{stored}");
+    }
+    host.wharfie("image history -q app:1").succeeds();
+    host.wharfie(&format!("image build --progress json {context}"))
+        .succeeds()
+        .says("{\"id\":");
 }

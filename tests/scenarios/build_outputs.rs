@@ -223,7 +223,10 @@ fn a_named_context_may_be_an_oci_layout() {
     write(&host, "FROM busybox:1.35\nRUN echo base >/marker\n");
     let layout = host.path("layout").display().to_string();
     build(&host, &format!("-t base:7 -o type=oci,dest={layout}.tar")).succeeds();
-    (host.shell(&format!("mkdir {layout} && tar -C {layout} -xf {layout}.tar"))).succeeds();
+    (host.shell(&format!(
+        "mkdir {layout} && tar -C {layout} -xf {layout}.tar"
+    )))
+    .succeeds();
     host.wharfie("builder prune -af").succeeds();
     write(&host, "FROM base\nRUN echo from $(cat /marker)\n");
     let context = |tag: &str| format!("--build-context base=oci-layout://{layout}{tag}");

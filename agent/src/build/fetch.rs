@@ -104,25 +104,27 @@ pub(super) async fn clone(source: &GitSource, directory: &Path) -> Result<PathBu
         )));
     }
     git(directory, &["init", "--quiet"]).await?;
-    let fetch = [
-        "fetch",
-        "--quiet",
-        "--depth=1",
-        "--",
-        &source.url,
-        reference,
-    ];
-    let commit = match git(directory, &fetch).await {
-        Ok(_) => "FETCH_HEAD",
-        // Some servers give single commits only with their history.
-        Err(_) => {
-            git(
-                directory,
-                &["fetch", "--quiet", "--tags", "--", &source.url],
-            )
-            .await?;
-            reference
-        }
+    let url = source.url.as_str();
+    let shallow = ["fetch", "--quiet", "--depth=1", "--", url, reference];
+    // A plain web server gives only whole histories.
+    let whole = ["fetch", "--quiet", "--", url, reference];
+    let is_fetched = git(directory, &shallow).await.is_ok() || git(directory, &whole).await.is_ok();
+    let commit = if is_fetched {
+        "FETCH_HEAD"
+    } else {
+        // Some servers give a commit only as a part of its branch, and none knows an abbreviated one.
+        let branches = "+refs/heads/*:refs/remotes/origin/*";
+        git(
+            directory,
+            &["fetch", "--quiet", "--tags", "--", url, branches],
+        )
+        .await?;
+        let commit = format!("{reference}^{{commit}}");
+        let found = git(directory, &["rev-parse", "--quiet", "--verify", &commit]).await;
+        found.map_err(|_| {
+            BuildError::Other(format!("{url} has no branch, tag or commit {reference}"))
+        })?;
+        reference
     };
     git(directory, &["checkout", "--quiet", "--detach", commit]).await?;
     let commit = git(directory, &["rev-parse", "HEAD"]).await?;

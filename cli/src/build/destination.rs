@@ -31,15 +31,20 @@ enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Destination(Kind);
+pub(crate) struct Destination {
+    kind: Kind,
+    /// `name=…`: what `--tag` says as well.
+    pub(crate) name: Option<String>,
+}
 
 impl Destination {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if !text.contains('=') {
-            return Ok(Self(match text {
+            let kind = match text {
                 "-" => Kind::Tar(None),
                 path => Kind::Directory(path.into()),
-            }));
+            };
+            return Ok(Self { kind, name: None });
         }
         let mut fields = BTreeMap::new();
         for field in text.split(',') {
@@ -71,21 +76,26 @@ impl Destination {
                 ));
             }
         };
+        let is_image = matches!(destination, Kind::Image { .. } | Kind::Archive(_));
+        let name = is_image.then(|| fields.remove("name")).flatten();
         // `SOURCE_DATE_EPOCH` does this by itself.
         fields.retain(|name, value| (*name, *value) != ("rewrite-timestamp", "true"));
         match fields.keys().next() {
-            None => Ok(Self(destination)),
+            None => Ok(Self {
+                kind: destination,
+                name: name.map(str::to_owned),
+            }),
             Some(name) => Err(format!("an output of type {kind} does not support {name}")),
         }
     }
 
     /// True if the image stays in the store.
     pub(crate) fn is_stored(&self) -> bool {
-        matches!(self.0, Kind::Image { .. })
+        matches!(self.kind, Kind::Image { .. })
     }
 
     pub(crate) fn is_pushed(&self) -> bool {
-        self.0 == Kind::Image { is_pushed: true }
+        self.kind == Kind::Image { is_pushed: true }
     }
 
     /// Writes the result. `names` are those that the image gets in an archive.
@@ -95,7 +105,7 @@ impl Destination {
         built: &Built,
         names: &[String],
     ) -> Result<(), CliError> {
-        match &self.0 {
+        match &self.kind {
             Kind::Image { .. } | Kind::Nothing => Ok(()),
             Kind::Directory(path) => {
                 for image in &built.images {
@@ -129,13 +139,26 @@ impl Destination {
     }
 }
 
+/// The ids of the images in the store.
+pub(crate) async fn stored_images(client: &Client) -> Result<Vec<String>, CliError> {
+    let images: Vec<serde_json::Value> = client.get("/images/json?all=1").await?;
+    let ids = images.iter().filter_map(|image| image["Id"].as_str());
+    Ok(ids.map(str::to_owned).collect())
+}
+
 /// Removes images that were not asked for in the store. The build cache keeps their layers.
-pub(crate) async fn remove(client: &Client, built: &Built) {
-    for image in &built.images {
-        // One that has a name from another build stays.
-        let _ = client
-            .call(Method::DELETE, &format!("/images/{image}"))
+///
+/// Another build may have had the same result. So one stays that was stored `before`, or that has a name.
+pub(crate) async fn remove(client: &Client, built: &Built, before: &[String]) {
+    for image in built.images.iter().filter(|id| !before.contains(id)) {
+        let path = format!("/images/{image}");
+        let details = client
+            .get::<serde_json::Value>(&format!("{path}/json"))
             .await;
+        if details.is_ok_and(|details| details["RepoTags"][0].is_null()) {
+            // A container may use it by now.
+            let _ = client.call(Method::DELETE, &path).await;
+        }
     }
 }
 
@@ -165,14 +188,22 @@ mod tests {
 
     #[test]
     fn outputs_are_parsed_as_in_buildx() {
-        let parse = |text: &str| Destination::parse(text).map(|output| output.0);
+        let parse = |text: &str| Destination::parse(text).map(|output| output.kind);
         assert_eq!(parse("out"), Ok(Kind::Directory("out".into())));
         assert_eq!(parse("-"), Ok(Kind::Tar(None)));
         let file = Some(PathBuf::from("a.tar"));
         assert_eq!(parse("type=tar,dest=a.tar"), Ok(Kind::Tar(file.clone())));
         assert_eq!(parse("type=docker,dest=a.tar"), Ok(Kind::Archive(file)));
         assert!(Destination::parse("type=registry").unwrap().is_pushed());
-        for wrong in ["type=local", "dest=a", "type=x", "type=tar,mode=delete"] {
+        let named = Destination::parse("type=image,name=a:1,push=true").unwrap();
+        assert_eq!(named.name.as_deref(), Some("a:1"));
+        for wrong in [
+            "type=tar,name=a",
+            "type=local",
+            "dest=a",
+            "type=x",
+            "type=tar,mode=delete",
+        ] {
             assert!(Destination::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -42,16 +42,14 @@ struct PlainStep {
 }
 
 impl BuildProgress {
-    /// `board` is used on a terminal.
+    /// `board` is used on a terminal, and for JSON.
     pub(crate) fn new(mode: ProgressMode, board: Progress) -> Self {
         let is_terminal = output::stderr_is_terminal();
         Self(RefCell::new(match mode {
             ProgressMode::Quiet => Mode::Quiet,
-            ProgressMode::Tty => Mode::Board(board, BTreeMap::new()),
+            ProgressMode::Tty | ProgressMode::Json => Mode::Board(board, BTreeMap::new()),
             ProgressMode::Auto if is_terminal => Mode::Board(board, BTreeMap::new()),
-            ProgressMode::Auto | ProgressMode::Plain | ProgressMode::Json => {
-                Mode::Plain(PlainProgress::default())
-            }
+            ProgressMode::Auto | ProgressMode::Plain => Mode::Plain(PlainProgress::default()),
         }))
     }
 

@@ -21,6 +21,7 @@ use crate::build::{
 use crate::deploy;
 use crate::error::CliError;
 use crate::output;
+use crate::progress::Progress;
 use crate::project::Context;
 
 /// Build an image from a Dockerfile
@@ -81,7 +82,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:IP")]
     add_host: Vec<String>,
     /// Allow extra privileged entitlement (e.g., "network.host", "security.insecure")
-    #[arg(long, value_name = "ENTITLEMENT")]
+    #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', value_parser = ["network.host", "security.insecure"], hide_possible_values = true)]
     allow: Vec<String>,
     /// Shared memory size for build containers
     #[arg(long, value_name = "BYTES")]
@@ -193,6 +194,9 @@ struct Accepted {
     /// The image is always stored
     #[arg(long, hide = true)]
     load: bool,
+    /// The node is the only builder
+    #[arg(long, hide = true, value_parser = ["default"])]
+    builder: Option<String>,
 }
 
 impl Args {
@@ -211,10 +215,14 @@ impl Args {
         let is_pushed = self.push || outputs.iter().any(Destination::is_pushed);
         let goes_elsewhere = !outputs.is_empty() && !outputs.iter().any(Destination::is_stored);
         let mut request = request;
-        if goes_elsewhere {
-            request.tags.clear();
-        }
-        if is_pushed && self.tag.is_empty() {
+        let mut names = self.tag.clone();
+        names.extend(outputs.iter().filter_map(|output| output.name.clone()));
+        request.tags = if goes_elsewhere {
+            Vec::new()
+        } else {
+            names.clone()
+        };
+        if is_pushed && names.is_empty() {
             return Err(CliError::new("tag is needed when pushing to registry"));
         }
         let client = context.node().await?;
@@ -223,20 +231,26 @@ impl Args {
         } else {
             self.progress.unwrap_or(context.global.progress)
         };
-        let progress = BuildProgress::new(mode, context.progress("Building"));
+        let progress =
+            BuildProgress::new(mode, Progress::new(mode, "Building", context.error_color()));
+        let stored_before = if goes_elsewhere {
+            destination::stored_images(&client).await?
+        } else {
+            Vec::new()
+        };
         let contexts = SentContexts::default();
         let building = build(&client, "", &request, &contexts, &progress);
         let built = deploy::cancellable(building).await?;
         progress.finish();
         for output in &outputs {
-            deploy::cancellable(output.write(&client, &built, &self.tag)).await?;
-        }
-        if goes_elsewhere {
-            destination::remove(&client, &built).await;
+            deploy::cancellable(output.write(&client, &built, &names)).await?;
         }
         let mut pushed = None;
-        for tag in self.tag.iter().filter(|_| is_pushed) {
+        for tag in names.iter().filter(|_| is_pushed) {
             pushed = deploy::cancellable(push::push(&client, tag, self.quiet)).await?;
+        }
+        if goes_elsewhere {
+            destination::remove(&client, &built, &stored_before).await;
         }
         if let Some(file) = &self.metadata_file {
             metadata::write(file, &built, pushed)?;
@@ -290,6 +304,15 @@ impl Args {
             let name = PathBuf::from("Dockerfile");
             let ignore = read_ignore(&directory, &name)?;
             (name, text, ignore)
+        } else if let Some(url) = file
+            .and_then(Path::to_str)
+            .filter(|file| scheduler::compose::is_remote(file))
+        {
+            let fetched = fetch_context(url).await?;
+            let name = PathBuf::from("Dockerfile");
+            let text = read_dockerfile(&fetched.files().join(&name))?;
+            let ignore = read_ignore(&directory, &name)?;
+            (name, text, ignore)
         } else if temporary.is_some() {
             fetched_dockerfile(&directory, file.unwrap_or(Path::new("Dockerfile")))?
         } else {
@@ -303,7 +326,6 @@ impl Args {
             context: directory,
             dockerfile,
             text,
-            tags: self.tag.clone(),
             target: self.target.clone(),
             platforms: self.platform.clone(),
             network: self.network.clone(),

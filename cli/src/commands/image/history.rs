@@ -18,6 +18,12 @@ pub(crate) struct Args {
     /// Don't truncate output
     #[arg(long)]
     no_trunc: bool,
+    /// Only show image IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Print sizes and dates in human readable format
+    #[arg(long, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
+    human: bool,
     /// Format output as `table`, `json`, or with a template such as `{{.CreatedBy}}`
     #[arg(long, default_value = "table")]
     format: RowFormat,
@@ -44,8 +50,12 @@ impl Args {
         let path = format!("/images/{}/history", escape_name(&self.image));
         let steps: Vec<Step> = context.client().await?.get(&path).await?;
         let now = Timestamp::now();
-        let rows = steps.iter().map(|step| self.row(step, now)).collect();
-        output::result(self.format.list(&TITLES, &FIELDS, rows)?);
+        let rows = steps.iter().map(|step| self.row(step, now));
+        if self.quiet {
+            rows.for_each(|row| output::line(row["ID"].as_str().unwrap_or_default()));
+        } else {
+            output::result(self.format.list(&TITLES, &FIELDS, rows.collect())?);
+        }
         Ok(ExitCode::SUCCESS)
     }
 
@@ -56,13 +66,21 @@ impl Args {
         } else {
             (short_id(&step.id), ellipsis(&created_by, STEP_WIDTH))
         };
+        let (since, size) = if self.human {
+            (
+                format!("{} ago", age(step.created, now)),
+                decimal_size(step.size),
+            )
+        } else {
+            (timestamp(step.created), step.size.to_string())
+        };
         json!({
             "Comment": step.comment,
             "CreatedAt": timestamp(step.created),
             "CreatedBy": created_by,
-            "CreatedSince": format!("{} ago", age(step.created, now)),
+            "CreatedSince": since,
             "ID": id,
-            "Size": decimal_size(step.size),
+            "Size": size,
         })
     }
 }
