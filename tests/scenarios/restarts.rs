@@ -160,3 +160,31 @@ fn what_shares_a_network_survives_the_crash_and_the_replacement_of_its_owner() {
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn start_and_restart_return_when_a_sidecar_is_in_the_new_namespace() {
+    let host = Host::new();
+    let service = "image: busybox:1.35, init: true, command: sleep 1000";
+    let file = format!(
+        "services:\n  vpn: {{{service}}}\n  app: {{{service}, network_mode: 'service:vpn'}}\n"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    let rounds: [&[&str]; 3] = [
+        &["restart"],
+        &["stop vpn", "start vpn"],
+        &["stop vpn", "start app"],
+    ];
+    for commands in rounds.into_iter().cycle().take(9) {
+        for command in commands {
+            host.compose("app", &file, command).succeeds();
+        }
+        let [app, vpn] = ["app", "vpn"].map(|name| {
+            let ran = host.exec("app", name, "readlink /proc/self/ns/net");
+            assert_eq!(ran.code, 0, "after {commands:?}: {ran}");
+            ran.stdout
+        });
+        assert_eq!(app, vpn, "after {commands:?}");
+    }
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}

@@ -1,10 +1,11 @@
 //! `start`: starts existing containers.
 
 use agent::api::x::ServicesRequest;
+use scheduler::status::{ServicePhase, StackStatus};
 
 use super::CommandResult;
 use crate::converge;
-use crate::converge::Goal;
+use crate::converge::{Convergence, Goal};
 use crate::deploy::ServiceAction;
 use crate::progress::Intent;
 use crate::project::{Context, OrphanSelection};
@@ -42,8 +43,23 @@ impl Args {
             timeout: self.wait_timeout.filter(|_| self.wait),
         }
         .run(context, |stack, services| {
-            converge::reached(stack, services, target)
+            match converge::reached(stack, services, target) {
+                Convergence::Reached if is_sidecar_following(stack, services) => {
+                    Convergence::Pending
+                }
+                convergence => convergence,
+            }
         })
         .await
     }
+}
+
+/// True if a service is being restarted because of those that were started, as one that shares their namespace is.
+fn is_sidecar_following(stack: &StackStatus, started: &[String]) -> bool {
+    stack.services.iter().any(|service| {
+        service.phase == ServicePhase::Progressing
+            && service.depends_on.iter().any(|name| started.contains(name))
+            && converge::reached(stack, std::slice::from_ref(&service.name), Goal::Started)
+                == Convergence::Pending
+    })
 }

@@ -113,7 +113,7 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
     let stale: Vec<Arc<Task>> = state
         .unsettled_services()
         .flat_map(|service| state.service_tasks(&service.id))
-        .filter(|task| task.status.stale_namespace || has_missed_namespace(&task.status))
+        .filter(|task| must_join_again(&task.status))
         .filter(|task| has_stale_namespace(state, task))
         .cloned()
         .collect();
@@ -128,6 +128,11 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
         let reason = "restarting, because the container whose namespace it shares was restarted";
         slot::rerun(draft, &task, DesiredState::Running, cause, reason);
     }
+}
+
+/// True if this run ends, or has ended, for no fault of its own: the next one joins the owner's new namespace.
+fn must_join_again(status: &TaskStatus) -> bool {
+    status.stale_namespace || has_missed_namespace(status)
 }
 
 /// True if the start has failed only because the owner was between two runs. The node starts the next run when it is back.
@@ -157,6 +162,15 @@ pub fn run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
     let runs = state.container_tasks(&task.container);
     let before = runs.filter(|run| run.id < task.id && task.restarts > 0);
     before.max_by(|a, b| a.id.cmp(&b.id))
+}
+
+/// The previous run of a container, if its own end or its health check was the reason for the restart.
+pub fn failed_run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
+    run_before(state, task).filter(|run| {
+        let was_stopped =
+            run.status.state == TaskState::Shutdown && run.stopped_as_unhealthy.is_none();
+        !was_stopped && !must_join_again(&run.status)
+    })
 }
 
 /// The next attempt to run a container that keeps ending.
@@ -193,7 +207,7 @@ pub fn start_error<'a>(state: &'a State, task: &'a Task) -> Option<&'a str> {
     let last = match task.status.state {
         TaskState::Running => return None,
         state if state.is_terminal() => &task.status,
-        _ => &run_before(state, task)?.status,
+        _ => &failed_run_before(state, task)?.status,
     };
     cannot_start(last).then_some(last.reason.as_str())
 }

@@ -216,7 +216,8 @@ fn container_status(state: &State, service: &Service, task: &Task) -> ContainerS
         current: task.version == service.version,
         one_off: service.is_one_off(),
         restarts: task.restarts,
-        restarted_after: restart::run_before(state, task).map(|run| run.status.reason.clone()),
+        restarted_after: restart::failed_run_before(state, task)
+            .map(|run| run.status.reason.clone()),
         next_attempt: restart::pending_restart(state, task).map(|restart| restart.at),
         waits_for_node: unavailable_data(state, service, task),
         warnings: task.status.warnings.to_vec(),
