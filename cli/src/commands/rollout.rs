@@ -115,6 +115,9 @@ async fn status(context: &Context, services: &[String]) -> CommandResult {
 fn describe(service: &ServiceStatus) -> String {
     match (&service.rollout, service.phase) {
         (Some(rollout), _) => rollout.text.clone(),
+        (None, _) if converge::was_stopped_in_update(service) => {
+            "stopped during its update: `wharfie start` goes on with it".to_owned()
+        }
         (None, ServicePhase::Settled) => "up to date".to_owned(),
         (None, _) => service.reason.clone(),
     }

@@ -15,7 +15,7 @@ use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, ServiceMode};
 use crate::model::stack::Stack;
 use crate::model::task::TaskState;
-use crate::reconcile::gate::{Gate, gate_of_task};
+use crate::reconcile::gate::{Gate, gate_of_task, wave};
 use crate::state::{Change, Draft, State};
 
 /// Deployments that are remembered for each stack.
@@ -37,9 +37,12 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
     if let Some(outcome) = &deployment.outcome {
         return outcome.clone();
     }
-    let services = (deployment.changed.iter())
+    let mut services: Vec<_> = (deployment.changed.iter())
         .chain(&deployment.unfinished)
-        .filter_map(|name| state.service_named(&deployment.stack, name));
+        .filter_map(|name| state.service_named(&deployment.stack, name))
+        .collect();
+    // The cause comes before the services that it holds back.
+    services.sort_by_key(|service| wave::failure(state, service).is_some());
     let mut outcome = DeploymentOutcome::Completed;
     for service in services {
         let rollout = &service.rollout;

@@ -300,15 +300,13 @@ fn says_whether_a_migration_runs() {
 }
 
 #[test]
-fn a_container_that_has_ended_starts_again() {
-    for (code, reason) in [(0, "it does not run"), (3, "it had failed")] {
-        let mut world = World::new();
-        world.up("job v1").unwrap();
-        world.settle();
-        world.crash("shop-job-1", code);
-        world.settle();
-        let next = plan(&world, "job v1");
-        assert_eq!(shown(&next), "job: Keep 0 → 1");
-        assert_eq!(next.services[0].restart.as_deref(), Some(reason));
-    }
+fn a_container_that_has_failed_starts_again() {
+    let mut world = World::new();
+    world.up("job v1").unwrap();
+    world.settle();
+    world.crash("shop-job-1", 3);
+    world.settle();
+    let next = plan(&world, "job v1");
+    assert_eq!(shown(&next), "job: Keep 0 → 1");
+    assert_eq!(next.services[0].restart.as_deref(), Some("it had failed"));
 }

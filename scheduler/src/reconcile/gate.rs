@@ -4,7 +4,7 @@
 //! policy wait as well, so that stacks start in order after a reboot, but only for dependencies that can
 //! still start. A task that is held back has no address yet. An update also waits for those of its dependencies ([`wave`]).
 
-pub(super) mod wave;
+pub(crate) mod wave;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -52,7 +52,7 @@ pub(super) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
 }
 
 /// The reason to pause the update of a service: an earlier wave has failed.
-pub(in crate::reconcile) fn failure(state: &State, service: &Service) -> Option<String> {
+pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
     let mut required =
         (earlier_waves(state, service).into_iter()).filter(|(dependency, _)| dependency.required);
     required.find_map(|(_, other)| {
