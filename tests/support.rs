@@ -398,7 +398,11 @@ impl Host {
         let mut found = String::new();
         for process in self.processes() {
             let command = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-            if command.starts_with(b"wharfie-shim") || command.starts_with(b"wharfie-ingress") {
+            let names = ["wharfie-shim", "wharfie-ingress", "wharfie-wireguard"];
+            if names
+                .iter()
+                .any(|name| command.starts_with(name.as_bytes()))
+            {
                 let _ = writeln!(found, "{process} {}", String::from_utf8_lossy(&command));
             }
         }

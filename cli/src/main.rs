@@ -56,6 +56,9 @@ fn main() -> ExitCode {
     if agent::drivers::http_ingress::is_ingress() {
         return agent::drivers::http_ingress::run();
     }
+    if agent::drivers::network::wireguard::userspace::is_wireguard() {
+        return agent::drivers::network::wireguard::userspace::run();
+    }
     let Cli { global, command } = Cli::parse_with_dotenv(without_compose(std::env::args_os()));
     let color = project::color(global.ansi, output::stderr_is_terminal());
     let outcome = run(global, command);

@@ -35,6 +35,11 @@ services:
         constraints:
           - node.role == worker
 
+networks:
+  default:
+    # Between the hosts, by WireGuard.
+    driver_opts: {encrypted: "true"}
+
 configs:
   greeting:
     content: Hello from another host.

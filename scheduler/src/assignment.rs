@@ -209,6 +209,18 @@ pub struct AssignedOverlay {
     /// The other nodes' own addresses on the network, from which they forward their clients' connections.
     #[serde(default)]
     pub ingress_addresses: Vec<IngressAddress>,
+    /// `None`: the tunnels carry plain packets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<WireGuardKeys>,
+}
+
+/// The public keys of the nodes on an encrypted network, in hex.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WireGuardKeys {
+    /// That of this node, as the others know it.
+    pub own: String,
+    /// By the tunnel address of each node with an endpoint. A node without a key gets no packet.
+    pub peers: BTreeMap<IpAddr, String>,
 }
 
 /// A node's own address on a network, with its IPv6 address on a dual-stack network.

@@ -201,6 +201,11 @@ impl Cluster {
 
     /// Joins a host to the cluster that another one is a manager of.
     pub(crate) fn join(&self, index: usize, manager: usize, role: Role) -> Ran {
+        self.join_from(index, &self.address(index), manager, role)
+    }
+
+    /// The same for a host with another address.
+    pub(crate) fn join_from(&self, index: usize, own: &str, manager: usize, role: Role) -> Ran {
         let word = match role {
             Role::Manager => "manager",
             Role::Worker => "worker",
@@ -209,7 +214,7 @@ impl Cluster {
             .wharfie(&format!("cluster join-token -q {word}"))
             .succeeds()
             .stdout;
-        let (own, other) = (self.address(index), self.address(manager));
+        let other = self.address(manager);
         let token = token.trim();
         self.hosts[index]
             .wharfie(&format!(

@@ -77,6 +77,11 @@ impl OwnDescription {
         self.0.subscribe()
     }
 
+    pub(crate) fn set_wireguard_key(&self, key: String) {
+        self.0
+            .send_modify(|description| description.wireguard_key = key);
+    }
+
     /// Reads the host's routes again, and returns them.
     pub(crate) fn refresh_routes(&self) -> Vec<Ipv4Net> {
         let routes = host_routes();
@@ -129,6 +134,7 @@ pub(crate) fn detect(
         address_pools: Vec::new(),
         ca: String::new(),
         ui_url: String::new(),
+        wireguard_key: String::new(),
         preserves_client_ip: network::preserves_client_ip(),
     }
 }

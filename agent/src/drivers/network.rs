@@ -17,7 +17,7 @@
 //! | [`child`], [`source_route`] | interfaces of macvlan and ipvlan networks, which have no bridge; the way back of connections beside them |
 //! | [`progress`] | the result of changing a running container's interfaces |
 //! | [`interface_removal`] | deletes interfaces in batches, and makes conflicting operations wait for that |
-//! | [`overlay`] | VXLAN tunnels to other nodes |
+//! | [`overlay`], [`wireguard`] | VXLAN tunnels to other nodes, and their encryption |
 //! | [`firewall`], [`nftables`], [`table_monitor`] | rule text (pure), its writer, and notifications about changes by other programs |
 //! | [`forwarding`] | switches on IP forwarding for containers only |
 //! | [`iptables`], [`firewall_conflict`] | other firewalls on this host: accepts our bridges, or warns |
@@ -101,6 +101,7 @@ mod sysctl;
 mod table_monitor;
 mod traffic;
 mod uplink;
+pub mod wireguard;
 
 /// For a container that ends to release its ports: it may use most of its grace period.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -178,6 +179,10 @@ pub struct Networks {
     change_lock: tokio::sync::RwLock<()>,
     /// Serializes changes to iptables.
     iptables_lock: tokio::sync::Mutex<()>,
+    /// Serializes changes to the WireGuard interface.
+    wireguard_lock: tokio::sync::Mutex<()>,
+    /// Of the process that serves that interface, on a kernel without WireGuard.
+    wireguard_socket: PathBuf,
     /// Notified when containers have lost an interface together with the host's interface below it.
     lost_interface_tx: watch::Sender<()>,
 }
@@ -191,6 +196,8 @@ struct DriverState {
     held: HashMap<ContainerId, Vec<HeldPort>>,
     /// The overlay that this process has written to each network's tunnel.
     applied_overlays: BTreeMap<NetworkId, AssignedOverlay>,
+    /// The private keys of this node, the newest last.
+    wireguard_keys: Vec<wireguard::Key>,
     ingress: IngressPorts,
     source_address: SourceAddress,
     forwarding_guard: ForwardingGuard,
@@ -260,6 +267,8 @@ impl Networks {
             bind_lock: Mutex::default(),
             change_lock: tokio::sync::RwLock::default(),
             iptables_lock: tokio::sync::Mutex::default(),
+            wireguard_lock: tokio::sync::Mutex::default(),
+            wireguard_socket: config.state_dir.with_file_name("wireguard.sock"),
             lost_interface_tx: watch::Sender::default(),
         });
         networks.bind_ingress(&published);
@@ -338,12 +347,12 @@ impl Networks {
         };
         let (netlink, deleter) = (&self.netlink, &self.deleter);
         overlay::ensure(netlink, deleter, &self.instance, &record, applied).await?;
-        let mut state = self.state();
-        state.applied_overlays.remove(&network.id);
-        state
-            .applied_overlays
-            .extend(record.overlay.map(|overlay| (record.id, overlay)));
-        Ok(())
+        {
+            let applied = &mut self.state().applied_overlays;
+            applied.remove(&network.id);
+            applied.extend(record.overlay.map(|overlay| (record.id, overlay)));
+        }
+        self.ensure_wireguard(Some(&network.id), None).await
     }
 
     /// Deletes the network's bridge and rules. Does nothing when they are gone already.
@@ -364,6 +373,7 @@ impl Networks {
         )
         .await?;
         overlay::delete(&self.deleter, &self.instance.tunnel(id)).await?;
+        self.ensure_wireguard(None, Some(id)).await?;
         if self.state().networks.keys().all(|other| other == id) {
             // Before the rules go that keep the host's other networks apart.
             forwarding::switch_off().map_err(kernel("switch off forwarding"))?;

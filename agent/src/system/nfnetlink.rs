@@ -1,4 +1,4 @@
-//! Builds and parses nfnetlink messages, the protocol of nftables and conntrack.
+//! Builds and parses nfnetlink messages, the protocol of nftables and conntrack. Those of generic netlink have the same form.
 //!
 //! Used only where `nft` is unsuitable or too slow: starting it takes some milliseconds.
 //!
@@ -35,11 +35,15 @@ pub(crate) struct BatchMessage {
 
 /// Opens a socket in the network namespace of the calling thread.
 pub(crate) fn open() -> io::Result<OwnedFd> {
+    open_for(SockProtocol::NetlinkNetFilter)
+}
+
+pub(crate) fn open_for(protocol: SockProtocol) -> io::Result<OwnedFd> {
     let socket = socket(
         AddressFamily::Netlink,
         SockType::Raw,
         SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkNetFilter,
+        protocol,
     )?;
     // The kernel replies at once; the timeout is a safeguard.
     setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::seconds(1))?;
@@ -82,6 +86,27 @@ pub(crate) fn exchange(socket: &OwnedFd, request: &[u8]) -> io::Result<()> {
     let mut response = [0; 4096];
     let length = recv(socket.as_raw_fd(), &mut response, MsgFlags::empty())?;
     parse_response(response.get(..length).unwrap_or_default())
+}
+
+/// Sends a request, and returns the attributes of each response up to the end of a dump, or up to an acknowledgement.
+pub(crate) fn collect(socket: &OwnedFd, request: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    send(socket.as_raw_fd(), request, MsgFlags::empty())?;
+    // The kernel splits dumps into parts of at most this size.
+    let (mut responses, mut buffer) = (Vec::new(), vec![0; 32 * 1024]);
+    loop {
+        let length = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+        let mut messages = buffer.get(..length).unwrap_or_default();
+        while let Some((kind, body, rest)) = split_message(messages) {
+            if matches!(kind.into(), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
+                return match body.first_chunk().copied().map(i32::from_ne_bytes) {
+                    Some(code) if code < 0 => Err(io::Error::from_raw_os_error(-code)),
+                    Some(_) | None => Ok(responses),
+                };
+            }
+            responses.push(body.get(4..).unwrap_or_default().to_vec());
+            messages = rest;
+        }
+    }
 }
 
 /// An error contains the request, and may be longer than the buffer: only its beginning is read.
@@ -147,16 +172,20 @@ pub(crate) fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 }
 
 /// The value of the first attribute of that kind.
-pub(crate) fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    while let Some(header) = attributes.get(..4) {
-        let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
-        let value = attributes.get(4..length)?;
-        if u16::from_ne_bytes([header[2], header[3]]) & !NESTED == kind {
-            return Some(value);
-        }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
-    }
-    None
+pub(crate) fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
+    let (_, value) = attributes(bytes).find(|(own, _)| *own == kind)?;
+    Some(value)
+}
+
+/// The kind and the value of each attribute, up to the first malformed one.
+pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let &[a, b, c, d] = bytes.first_chunk()?;
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = bytes.get(4..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((u16::from_ne_bytes([c, d]) & !NESTED, value))
+    })
 }
 
 #[cfg(test)]

@@ -120,6 +120,8 @@ pub enum ParentError {
         "a network with the driver `{driver}` needs the option `parent`: the name of the host's interface, such as eth0"
     )]
     Missing { driver: &'static str },
+    #[error("a network with the driver `{driver}` cannot be encrypted: use the driver `overlay`")]
+    Encrypted { driver: &'static str },
     #[error("`{mode}` is not supported as `{option}`: use {usable}")]
     Mode {
         option: &'static str,
@@ -132,6 +134,12 @@ impl NetworkSpec {
     /// True if the host can publish ports of containers on it, and lead host names to them.
     pub fn can_publish(&self) -> bool {
         !self.internal && self.driver.has_bridge()
+    }
+
+    /// True if the option `encrypted` is set. As in Docker, it needs no value.
+    pub fn is_encrypted(&self) -> bool {
+        let value = self.driver_opts.get("encrypted");
+        value.is_some_and(|value| !matches!(value.as_str(), "false" | "0"))
     }
 
     /// The parent of a macvlan or ipvlan network; `None` for the others.
@@ -169,6 +177,9 @@ impl NetworkSpec {
         };
         let name = option("parent").filter(|name| !name.is_empty());
         let driver = self.driver.as_str();
+        if self.is_encrypted() {
+            return Err(ParentError::Encrypted { driver });
+        }
         let name = name.ok_or(ParentError::Missing { driver })?.to_owned();
         Ok(Some(ParentInterface { name, kind }))
     }

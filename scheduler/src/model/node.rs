@@ -41,6 +41,9 @@ pub struct NodeDescription {
     /// `https://node1.example.org:8443`, if browsers find the web view there.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ui_url: String,
+    /// Its public key for encrypted networks, in hex; empty on a standalone host.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub wireguard_key: String,
 }
 
 /// Subnets with a prefix length of `size` within `base`.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | bridge | `wh-0123456789a` | `wharfie:<network id>` |
 //! | tunnel to other nodes | `whx0123456789a` | `wharfie:<network id>` |
+//! | WireGuard, for all encrypted networks | `whxg0123456789` | |
 //! | host's end of a container's interface | `whv0123456789a` | `wharfie:<container id>` |
 //! | nftables tables | `wharfie` | |
 //! | iptables chain | `WHARFIE` | |
@@ -17,6 +18,9 @@ use std::path::Path;
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::network::mac_of;
 use scheduler::sha256::Sha256;
+
+/// The rules of the firewall know the WireGuard interface by it.
+const WIREGUARD_PREFIX: &str = "whxg";
 
 /// Identifies one of several nodes on this machine. The default is the node with the usual data root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +64,10 @@ impl Instance {
     pub(super) fn tunnel(&self, network: &NetworkId) -> String {
         let parts = [self.tag.as_bytes(), network.as_str().as_bytes()];
         format!("whx{}", digest(&parts, 11))
+    }
+
+    pub(super) fn wireguard(&self) -> String {
+        format!("{WIREGUARD_PREFIX}{}", digest(&[self.tag.as_bytes()], 10))
     }
 
     pub(super) fn veth(&self, container: &ContainerId, network: &NetworkId) -> String {

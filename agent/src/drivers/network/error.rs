@@ -61,6 +61,10 @@ pub enum NetworkError {
     HostNamespace { pid: u32 },
     #[error("cannot use state directory {path}")]
     Records { path: PathBuf, source: io::Error },
+    #[error(
+        "cannot set up encryption to other nodes, which needs UDP port {port}, IPv6 in the kernel, and its WireGuard or TUN driver"
+    )]
+    WireGuard { port: u16, source: io::Error },
     #[error("cannot load firewall rules")]
     Firewall(#[from] NftError),
     #[error("cannot {action}")]

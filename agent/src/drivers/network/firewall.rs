@@ -149,7 +149,13 @@ impl Firewall {
     }
 
     fn add_overlay(&mut self, overlay: &AssignedOverlay) {
-        self.add(Set::TunnelPorts, overlay::VXLAN_PORT.to_string());
+        match overlay.encryption {
+            Some(_) => self.add(
+                Set::EncryptedPorts,
+                super::wireguard::INNER_PORT.to_string(),
+            ),
+            None => self.add(Set::TunnelPorts, overlay::VXLAN_PORT.to_string()),
+        }
         for remote in &overlay.remote {
             self.add(Set::Nodes(Family::of(remote.node)), remote.node.to_string());
             if let Some(own) = overlay.address_like(remote.address) {

@@ -20,7 +20,7 @@ use netlink_packet_route::route::{RouteProtocol, RouteScope};
 use netlink_packet_route::rule::RuleAction;
 use rtnetlink::{
     AddressMessageBuilder, Handle, LinkBridge, LinkIpVlan, LinkMacVlan, LinkMessageBuilder,
-    LinkUnspec, LinkVeth, LinkVxlan, RouteMessageBuilder,
+    LinkUnspec, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder,
 };
 use scheduler::model::network::{ChildKind, MacvlanMode};
 use tokio::sync::Mutex;
@@ -354,6 +354,13 @@ impl Netlink {
             .execute()
             .await
             .map_err(into_io)
+    }
+
+    /// Creates an interface of the kernel's WireGuard; `EOPNOTSUPP` if it has none.
+    pub(super) async fn add_wireguard(&self, name: &str) -> io::Result<()> {
+        let link = LinkWireguard::new(name).build();
+        let added = self.handle.link().add(link).execute().await;
+        added.map_err(into_io)
     }
 
     /// Adds the forwarding and neighbour entries of a container on another node.

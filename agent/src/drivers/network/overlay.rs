@@ -12,6 +12,8 @@
 //!
 //! On a network with published ports, a node also has its own address, with a MAC address derived from it. From
 //! this address it forwards to containers on other nodes, and to it they answer.
+//!
+//! The tunnels of an encrypted network run between other addresses and ports: see [`wireguard`].
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,7 +25,7 @@ use super::address::{Instance, parse_mac};
 use super::interface_removal::InterfaceDeleter;
 use super::netlink::{ForwardingEntry, Link, Netlink, Tunnel};
 use super::record::NetworkRecord;
-use super::{NetworkError, kernel};
+use super::{NetworkError, kernel, wireguard};
 
 /// The UDP port of the tunnels (IANA `vxlan`).
 pub(super) const VXLAN_PORT: u16 = 4789;
@@ -42,11 +44,26 @@ fn overhead(node: IpAddr) -> u32 {
 ///
 /// Fails if the host does not have the tunnels' address, or if the kernel refuses a request.
 pub(super) async fn mtu(netlink: &Netlink, overlay: &AssignedOverlay) -> Result<u32, NetworkError> {
-    let address = overlay.local;
-    let outer = (netlink.mtu_at(address).await)
+    let mut outer = outer_mtu(netlink, overlay.local).await?;
+    if overlay.encryption.is_some() {
+        outer = wireguard::mtu(outer, overlay.local);
+    }
+    Ok(outer.saturating_sub(overhead(tunnel_end(overlay, overlay.local))))
+}
+
+/// The MTU of the interface that has this node's tunnel address.
+pub(super) async fn outer_mtu(netlink: &Netlink, address: IpAddr) -> Result<u32, NetworkError> {
+    (netlink.mtu_at(address).await)
         .map_err(kernel("look up the interface of the tunnels"))?
-        .ok_or(NetworkError::NotOurAddress { address })?;
-    Ok(outer.saturating_sub(overhead(address)))
+        .ok_or(NetworkError::NotOurAddress { address })
+}
+
+/// The address at which a network's tunnel ends on the node with this tunnel address.
+fn tunnel_end(overlay: &AssignedOverlay, node: IpAddr) -> IpAddr {
+    match overlay.encryption {
+        Some(_) => wireguard::inner_address(node).into(),
+        None => node,
+    }
 }
 
 /// The overlay whose entries a tunnel may have already.
@@ -112,7 +129,8 @@ pub(super) async fn delete(deleter: &InterfaceDeleter, name: &str) -> Result<(),
 }
 
 fn is_same_tunnel(one: &AssignedOverlay, other: &AssignedOverlay) -> bool {
-    (one.vni, one.local) == (other.vni, other.local)
+    let identity = |overlay: &AssignedOverlay| (overlay.vni, tunnel_end(overlay, overlay.local));
+    identity(one) == identity(other)
 }
 
 async fn create(
@@ -130,8 +148,11 @@ async fn create(
         name,
         alias: instance.alias(network.id.as_str()),
         vni: overlay.vni,
-        port: VXLAN_PORT,
-        local: overlay.local,
+        port: match overlay.encryption {
+            Some(_) => wireguard::INNER_PORT,
+            None => VXLAN_PORT,
+        },
+        local: tunnel_end(overlay, overlay.local),
         bridge: bridge.index,
         isolation: network.isolation(),
         mtu: network.effective_mtu().unwrap_or(1450),
@@ -151,11 +172,8 @@ async fn sync_entries(
     overlay: &AssignedOverlay,
     applied: &AppliedOverlay,
 ) -> Result<(), NetworkError> {
-    let wanted: BTreeSet<ForwardingEntry> = overlay.remote.iter().filter_map(entry).collect();
-    let before: BTreeSet<ForwardingEntry> = (applied.overlay().into_iter())
-        .flat_map(|overlay| &overlay.remote)
-        .filter_map(entry)
-        .collect();
+    let wanted = entries(overlay);
+    let before = applied.overlay().map(entries).unwrap_or_default();
     for entry in before.difference(&wanted) {
         let deleted = netlink.delete_forwarding_entry(link.index, entry).await;
         deleted.map_err(kernel(format!(
@@ -176,12 +194,15 @@ async fn sync_entries(
     Ok(())
 }
 
-fn entry(endpoint: &RemoteEndpoint) -> Option<ForwardingEntry> {
-    Some(ForwardingEntry {
-        address: endpoint.address,
-        mac: parse_mac(&endpoint.mac)?,
-        node: endpoint.node,
-    })
+fn entries(overlay: &AssignedOverlay) -> BTreeSet<ForwardingEntry> {
+    let entry = |endpoint: &RemoteEndpoint| {
+        Some(ForwardingEntry {
+            address: endpoint.address,
+            mac: parse_mac(&endpoint.mac)?,
+            node: tunnel_end(overlay, endpoint.node),
+        })
+    };
+    overlay.remote.iter().filter_map(entry).collect()
 }
 
 /// Makes the bridge accept packets to this node's own MAC address on the network.

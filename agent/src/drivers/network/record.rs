@@ -85,6 +85,11 @@ impl NetworkRecord {
         self.gateways().any(|gateway| gateway.is_ipv6())
     }
 
+    pub(super) fn is_encrypted(&self) -> bool {
+        let overlay = self.overlay.as_ref();
+        overlay.is_some_and(|overlay| overlay.encryption.is_some())
+    }
+
     pub(super) fn isolation(&self) -> Isolation {
         if self.inter_container {
             Isolation::Open

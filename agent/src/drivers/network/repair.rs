@@ -10,6 +10,7 @@
 //! | switches it off (`sysctl -p` on a hardened host) | switches it on again |
 //! | creates or flushes iptables rules (ufw, Docker) | accepts our bridges again: see [`iptables`] |
 //! | drops forwarded packets in an nftables table of its own | warns: see [`firewall_conflict`] |
+//! | deletes the WireGuard interface, or kills the process that serves it | sets it up again |
 //! | deletes an interface that containers have theirs on top of (macvlan) | tells the node, which connects them again |
 
 use std::collections::BTreeSet;
@@ -30,6 +31,7 @@ use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
 use super::table_monitor::{self, table_names};
 use super::{NetworkError, Networks, bridge, forwarding, iptables, kernel};
 use crate::drivers::network::firewall_conflict;
+use crate::system::error_chain::ErrorChain;
 
 /// Waits for further changes before it checks: a stack that starts changes many interfaces.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(200);
@@ -164,6 +166,9 @@ impl Networks {
             let state = self.state();
             (state.networks.clone(), state.containers.clone())
         };
+        if let Err(error) = self.ensure_wireguard(None, None).await {
+            tracing::warn!(error = %ErrorChain(&error), "encrypted networks do not reach other nodes");
+        }
         if networks.is_empty() {
             return Ok(());
         }

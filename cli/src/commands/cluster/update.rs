@@ -25,8 +25,12 @@ pub(super) struct Args {
     /// Number of log entries between Raft snapshots
     #[arg(long, value_name = "ENTRIES", value_parser = clap::value_parser!(u64).range(1..))]
     snapshot_interval: Option<u64>,
-    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
-    autolock: Option<String>,
+    /// Change manager autolocking setting, as `cluster lock` does
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    autolock: Option<bool>,
+    /// Encrypt the traffic of all networks between hosts, not only of those with the option `encrypted`
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    encrypt_networks: Option<bool>,
     #[arg(long, hide = true)]
     task_history_limit: Option<String>,
     #[arg(long, hide = true)]
@@ -44,9 +48,10 @@ impl Args {
             certificate_hours: self.cert_expiry,
             heartbeat_millis: self.dispatcher_heartbeat,
             snapshot_interval: self.snapshot_interval,
+            encrypts_networks: self.encrypt_networks,
             ..ClusterUpdate::default()
         };
-        if update == ClusterUpdate::default() {
+        if update == ClusterUpdate::default() && self.autolock.is_none() {
             return Err(CliError::new("no setting to update was given")
                 .hint("See `wharfie cluster update --help`."));
         }
@@ -54,16 +59,14 @@ impl Args {
             .send(Method::POST, "/x/cluster/settings", &update)
             .await?;
         output::line("The cluster was updated.");
-        Ok(ExitCode::SUCCESS)
+        match self.autolock {
+            Some(autolock) => super::lock::set_autolock(client, autolock, false).await,
+            None => Ok(ExitCode::SUCCESS),
+        }
     }
 
     fn unsupported_option(&self) -> Option<(&'static str, &'static str)> {
         let options = [
-            (
-                self.autolock.is_some(),
-                "--autolock",
-                "a manager's disk is always encrypted, with the key in `node.key` of its data root",
-            ),
             (
                 self.task_history_limit.is_some(),
                 "--task-history-limit",

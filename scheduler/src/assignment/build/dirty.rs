@@ -138,7 +138,8 @@ impl DirtyNodes {
         self.rows.extend(services.map(|service| service.id.clone()));
     }
 
-    /// Other nodes know a manager's address and role, and the endpoints on a node while it is up.
+    /// Other nodes know a manager's address and role, the endpoints on a node while it is up, and its key for encrypted
+    /// networks.
     fn node(&mut self, id: &NodeId, [before, after]: [&State; 2]) {
         let known = |state: &State| state.nodes.get(id).cloned();
         let (old, new) = (known(before), known(after));
@@ -147,6 +148,13 @@ impl DirtyNodes {
         let joins = old.is_none() && is_worker && before.nodes.len() > 1;
         if !joins && old.as_deref().map(shared) != new.as_deref().map(shared) {
             self.common = true;
+        }
+        let key = |node: &Node| node.description.wireguard_key.clone();
+        if old.as_deref().map(key) != new.as_deref().map(key) {
+            let networks = after.networks.values();
+            let encrypted = networks.filter(|network| super::overlay::is_encrypted(after, network));
+            self.networks
+                .extend(encrypted.map(|network| network.id.clone()));
         }
         if old.map(|node| node.status) != new.map(|node| node.status) {
             let tasks = after.node_tasks(id);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{gateway_order, http, spec_of};
 use crate::assignment::{
     AssignedCertificate, AssignedOverlay, AssignedRoute, IngressAddress, IngressPort,
-    RemoteEndpoint,
+    RemoteEndpoint, WireGuardKeys,
 };
 use crate::model::container::{NetworkMode, PublishedPort};
 use crate::model::id::{NetworkId, NodeId, ServiceId};
@@ -101,7 +101,28 @@ pub(super) fn overlay(
         ipv6: network.node_addresses_ipv6.get(node).copied(),
         remote,
         ingress_addresses: ingress_addresses.collect(),
+        encryption: is_encrypted(state, network).then(|| wireguard_keys(state, node, endpoints)),
     })
+}
+
+/// True if the network's options say so, or the cluster's settings.
+pub(super) fn is_encrypted(state: &State, network: &Network) -> bool {
+    let cluster = state.cluster.as_ref();
+    network.spec.is_encrypted() || cluster.is_some_and(|cluster| cluster.settings.encrypts_networks)
+}
+
+fn wireguard_keys(state: &State, node: &NodeId, endpoints: &[EndpointOnNode]) -> WireGuardKeys {
+    let key = |node: &NodeId| {
+        let key = &state.nodes.get(node)?.description.wireguard_key;
+        (!key.is_empty()).then(|| key.clone())
+    };
+    let remote = endpoints.iter().filter(|(_, holder)| holder != node);
+    WireGuardKeys {
+        own: key(node).unwrap_or_default(),
+        peers: remote
+            .filter_map(|(endpoint, holder)| Some((endpoint.node, key(holder)?)))
+            .collect(),
+    }
 }
 
 fn preserves_client_ip(state: &State, node: &NodeId) -> bool {

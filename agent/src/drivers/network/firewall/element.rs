@@ -137,6 +137,7 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         | Set::EntryZone
         | Set::Marks
         | Set::TunnelPorts
+        | Set::EncryptedPorts
         | Set::Nodes(_)
         | Set::NodeMacs
         | Set::TunnelMac

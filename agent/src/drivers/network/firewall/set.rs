@@ -59,6 +59,8 @@ pub(super) enum Set {
     Marks,
     /// UDP ports of tunnels, which accept packets of `Nodes` only.
     TunnelPorts,
+    /// UDP ports of tunnels whose packets may pass only the WireGuard interface.
+    EncryptedPorts,
     /// Addresses of the other nodes.
     Nodes(Family),
     /// Table `bridge`: the host's ends of containers' interfaces.
@@ -133,6 +135,7 @@ impl Set {
             Self::EntryZone => ("entry_zone", Family::V4),
             Self::Marks | Self::MarksOfFamily(_) => ("entry_marks", Family::V4),
             Self::TunnelPorts => ("tunnel_ports", Family::V4),
+            Self::EncryptedPorts => ("encrypted_ports", Family::V4),
             Self::Nodes(family) => ("nodes", family),
             Self::Veths => ("veths", Family::V4),
             Self::Pinned(family) => ("pinned", family),

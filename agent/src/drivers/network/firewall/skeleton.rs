@@ -47,6 +47,7 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	map entry_zone { typeof iifname . ether saddr : ct zone; }
 	set entry_marks { type mark; }
 	set tunnel_ports { type inet_service; }
+	set encrypted_ports { type inet_service; }
 	set nodes { type ipv4_addr; }
 	set nodes6 { type ipv6_addr; }
 
@@ -100,9 +101,17 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 		type filter hook input priority filter - 5; policy accept;
 		udp dport @tunnel_ports ip saddr != @nodes drop
 		udp dport @tunnel_ports ip6 saddr != @nodes6 drop
+		udp dport @encrypted_ports iifname != "whxg*" drop
+		udp dport @encrypted_ports accept
+		iifname "whxg*" drop
+	}
+	chain leaving {
+		type filter hook output priority filter - 5; policy accept;
+		ip6 daddr fd77:6861:7266::/64 oifname != "whxg*" drop
 	}
 	chain forward {
 		type filter hook forward priority filter - 5; policy accept;
+		iifname "whxg*" drop
 		iifname . oifname @same_host_interface accept
 		meta nfproto ipv4 iifname @forward_blocked oifname @host_interfaces drop
 		meta nfproto ipv6 iifname @forward_blocked6 oifname @host_interfaces drop

@@ -152,6 +152,7 @@ fn tunnels_accept_only_nodes_and_packets_to_other_nodes_have_the_nodes_address()
     let mut overlay = network("front", "10.1.0.0/24", "internal");
     let before = firewall(&[overlay.clone()], &[]);
     overlay.overlay = Some(AssignedOverlay {
+        encryption: None,
         driver: scheduler::model::network::NetworkDriver::Overlay,
         vni: 4097,
         local: "192.0.2.1".parse().unwrap(),
@@ -363,6 +364,7 @@ fn overlay_network() -> NetworkRecord {
     let mut overlay = network("front", "10.1.0.0/24", "");
     overlay.tunnel = Some("whx-front".to_owned());
     overlay.overlay = Some(AssignedOverlay {
+        encryption: None,
         driver: scheduler::model::network::NetworkDriver::Overlay,
         vni: 4097,
         local: "192.0.2.1".parse().unwrap(),

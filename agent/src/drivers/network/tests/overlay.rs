@@ -20,6 +20,7 @@ fn overlay_network(own: u8, remote: &[u8]) -> AssignedNetwork {
     };
     AssignedNetwork {
         overlay: Some(AssignedOverlay {
+            encryption: None,
             driver: scheduler::model::network::NetworkDriver::Overlay,
             vni: 4097,
             local: end(here),

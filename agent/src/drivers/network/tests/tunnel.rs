@@ -40,6 +40,7 @@ async fn check(local: &'static str, node: &'static str, stranger: &'static str) 
     let node: IpAddr = node.parse().unwrap();
     let net = AssignedNetwork {
         overlay: Some(AssignedOverlay {
+            encryption: None,
             driver: scheduler::model::network::NetworkDriver::Overlay,
             vni: 4097,
             local: local.parse().unwrap(),

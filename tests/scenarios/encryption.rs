@@ -1,0 +1,150 @@
+//! Encrypted networks: what a listener on the wire sees, and what goes on when keys, processes and addresses change.
+
+use crate::support::cluster::{Cluster, Role, secs};
+use crate::support::{Host, eventually};
+
+const SECRET: &str = "attack-at-dawn";
+
+/// A server on the second host, and a client on the first.
+fn stack(network: &str) -> String {
+    format!(
+        "services:
+  server:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'mkdir /www; yes {SECRET} | head -5000 >/www/index.html; exec httpd -f -h /www'
+    deploy: {{placement: {{constraints: [node.hostname==node1]}}}}
+  client:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    deploy: {{placement: {{constraints: [node.hostname==node0]}}}}
+networks:
+  default: {{{network}}}
+"
+    )
+}
+
+const ENCRYPTED: &str = "driver_opts: {encrypted: 'true'}";
+
+/// Fetches the page, which needs many packets of full size, from the client's namespace: that takes no node.
+fn fetch(host: &Host, client: u64) -> Result<(), String> {
+    let line = format!(
+        "nsenter -a -t {client} /bin/timeout 3 /bin/wget -qO- http://server/ | grep -c {SECRET}"
+    );
+    let ran = host.shell(&line);
+    (ran.stdout.trim() == "5000")
+        .then_some(())
+        .ok_or(ran.to_string())
+}
+
+/// True if a capture at the switch has the page's text, while the client fetches it.
+fn is_readable_on_the_wire(cluster: &Cluster, client: u64) -> bool {
+    eventually("the server answers", || fetch(cluster.host(0), client));
+    let switch = cluster.switch();
+    let (capture, log) = (switch.path("capture"), switch.path("capture.log"));
+    let (capture, log) = (capture.display(), log.display());
+    let line =
+        format!("exec tcpdump -Z root -U --immediate-mode -i port0 -c 60 -w {capture} udp 2>{log}");
+    let _ = std::fs::remove_file(switch.path("capture.log"));
+    let mut tcpdump = switch.command("sh").args(["-c", &line]).spawn().unwrap();
+    eventually("the capture has its packets", || {
+        let _ = fetch(cluster.host(0), client);
+        tcpdump.try_wait().unwrap().ok_or_else(String::new)
+    });
+    switch
+        .shell(&format!("grep -q '60 packets captured' {log}"))
+        .succeeds();
+    switch.shell(&format!("grep -qa {SECRET} {capture}")).code == 0
+}
+
+fn deploy(cluster: &Cluster, network: &str) -> u64 {
+    cluster
+        .host(0)
+        .compose("app", &stack(network), "up -d")
+        .succeeds();
+    cluster.pid_of(0, "app-client-1").expect("the client runs")
+}
+
+fn remove(cluster: &Cluster) {
+    cluster.host(0).wharfie("-p app down -t0").succeeds();
+    for index in 0..cluster.count() {
+        cluster.host(index).leaves_nothing();
+    }
+}
+
+#[test]
+fn a_capture_of_an_encrypted_network_holds_no_plain_text() {
+    let mut cluster = Cluster::of(1, 1);
+    let client = deploy(&cluster, ENCRYPTED);
+    assert!(!is_readable_on_the_wire(&cluster, client));
+
+    // Each node gets another key with its next certificate.
+    let key_file =
+        |cluster: &Cluster| std::fs::read(cluster.host(1).path("data/cluster/wireguard")).unwrap();
+    let before = key_file(&cluster);
+    cluster.host(0).wharfie("cluster ca --rotate").succeeds();
+    assert_ne!(key_file(&cluster), before);
+    assert!(!is_readable_on_the_wire(&cluster, client));
+
+    // The node is not in the way of the packets.
+    cluster.kill(1);
+    fetch(cluster.host(0), client).unwrap();
+    cluster.start(1);
+
+    // Without its interface a node sends nothing, even where a default route would take it.
+    cluster.kill(0);
+    let host = cluster.host(0);
+    let interface = "$(ip -o link | grep -o 'whxg[0-9a-f]*')";
+    host.shell(&format!(
+        "ip -6 route add default dev cable0 && ip link del {interface}"
+    ))
+    .succeeds();
+    assert!(fetch(host, client).is_err());
+    host.shell("ip -6 neighbour | grep fd77:").fails_with(1);
+    cluster.start(0);
+    assert!(!is_readable_on_the_wire(&cluster, client));
+    remove(&cluster);
+}
+
+#[test]
+fn a_setting_of_the_cluster_encrypts_networks_that_are_in_use() {
+    let cluster = Cluster::of(1, 1);
+    let client = deploy(&cluster, "");
+    assert!(is_readable_on_the_wire(&cluster, client));
+    for (value, is_readable) in [(true, false), (false, true)] {
+        let update = format!("cluster update --encrypt-networks={value}");
+        cluster.host(0).wharfie(&update).succeeds();
+        eventually("the nodes have changed their tunnels", || {
+            let found = is_readable_on_the_wire(&cluster, client);
+            (found == is_readable).then_some(()).ok_or_else(String::new)
+        });
+    }
+    remove(&cluster);
+}
+
+#[test]
+fn a_worker_behind_a_nat_is_on_an_encrypted_network() {
+    let cluster = Cluster::nodes(2);
+    // The switch becomes the router of the second host, and hides its address.
+    (cluster.switch().shell(
+        "ip link set port1 nomaster && ip addr add 192.168.9.1/24 dev port1 && sysctl -qw net.ipv4.ip_forward=1 \
+         && nft 'table ip nat { chain out { type nat hook postrouting priority 100; ip saddr 192.168.9.2 masquerade random; }; \
+         chain in { type filter hook forward priority 0; oifname port1 ct state new drop; }; }'",
+    ))
+    .succeeds();
+    let hidden = cluster.host(1);
+    (hidden.shell("ip addr flush dev cable0 && ip addr add 192.168.9.2/24 dev cable0 && ip route add default via 192.168.9.1"))
+        .succeeds();
+    cluster.init(0);
+    cluster.join_from(1, "192.168.9.2", 0, Role::Worker);
+    cluster.wait_until_ready();
+    for host in [cluster.host(0), hidden] {
+        host.import("busybox", "busybox:1.35", &[]);
+    }
+    let client = deploy(&cluster, ENCRYPTED);
+    cluster.within(secs(60), "the server answers", || {
+        fetch(cluster.host(0), client)
+    });
+    remove(&cluster);
+}
