@@ -33,6 +33,7 @@ mod filters;
 mod frame;
 mod hijack;
 mod listen;
+pub mod locked;
 pub mod proxy;
 mod query;
 mod read_consistency;
@@ -90,7 +91,8 @@ pub async fn serve(
         .into_iter()
         .map(|listener| remote::serve(listener, socket.clone(), shutdown.clone()));
     let ui = ui::serve(context.clone(), socket.clone(), shutdown.clone());
-    futures::future::join3(join_all(servers), join_all(remote), ui).await;
+    let readers = ui::serve_readers(context.clone(), socket.clone(), shutdown.clone());
+    futures::future::join4(join_all(servers), join_all(remote), ui, readers).await;
     publisher.abort();
     webhooks.abort();
     // It ends after a last write. Errors are panics.

@@ -10,6 +10,7 @@
 pub mod acme;
 mod address;
 pub mod advertise;
+pub(crate) mod autolock;
 pub mod ca_rotation;
 mod certificate_renewal;
 mod error;
@@ -24,6 +25,7 @@ mod reconnect;
 mod restore;
 pub mod session;
 pub mod transition;
+pub(crate) mod wireguard_keys;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

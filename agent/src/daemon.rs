@@ -17,6 +17,7 @@ mod process;
 mod role;
 mod stop_containers;
 mod tasks;
+mod user_remap;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,6 +25,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use scheduler::model::id::{ContainerId, NodeId};
+use scheduler::model::node::Role;
+use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -31,8 +34,10 @@ use crate::api;
 use crate::api::Events;
 use crate::api::proxy::ProxyServer;
 use crate::build::{Builder, SandboxConfig, Sandboxes};
+use crate::cluster::autolock::{self, KeyFile};
 use crate::cluster::identity::{IdentityStoreError, Store};
 use crate::cluster::manager::{ManagerError, is_log_readable};
+use crate::cluster::wireguard_keys::WireGuardKeyStore;
 use crate::cluster::{ClusterError, Membership, MembershipConfig, transition};
 use crate::distribution::registry::{HostedRegistry, RegistryServerError};
 use crate::drivers::network::networkd;
@@ -49,6 +54,7 @@ pub use self::config::DaemonConfig;
 pub use self::kept_sockets::KeptSockets;
 pub use self::node_info::{GenericResources, ResourcesError};
 pub use self::stop_containers::stop_containers;
+pub use self::user_remap::{UserRemapError, user_remap};
 
 use self::drivers::{is_default_instance, open_drivers};
 use self::node_info::OwnDescription;
@@ -159,11 +165,19 @@ async fn serve(
     config.listen.push(for_containers);
     let _lock = process::lock(&config.data_root)?;
     data_formats::check(&config.data_root)?;
-    let key = open_key(&config.data_root)?;
+    let Some(key) = unlock_key(&config, &mut kept_sockets, &shutdown).await? else {
+        remove_sockets(&config);
+        return Ok(ExitReason::Stopped);
+    };
     let identity_store = Store::new(&config.data_root, &key)?;
     let transition = transition::complete(&config.data_root, &identity_store)?;
     let node = node_id::read_or_create(&config.data_root, &identity_store)?;
     let membership = open_membership(&config, &node, &key)?;
+    let key_file = KeyFile::new(&key, &config.data_root, &config.exec_root);
+    if membership.role() != Some(Role::Manager) && NodeKey::is_locked(&config.data_root) {
+        // It was a manager, and must start by itself from now on.
+        key_file.store(None).await?;
+    }
     let restart = membership.restart_requested();
     let shutdown = cancelled_by_either(&shutdown, &restart);
     let clock = Clock::start();
@@ -216,6 +230,7 @@ async fn serve(
         insecure_registries: config.insecure_registries.clone(),
         manager: role.manager.clone(),
         membership: membership.clone(),
+        key_file,
         containers: drivers.containers.clone(),
         images: drivers.images.clone(),
         puller: drivers.puller.clone(),
@@ -227,6 +242,7 @@ async fn serve(
         history: monitoring.history.clone(),
         webhooks: config.webhooks.clone(),
         ui: config.ui.clone(),
+        read_only_socket: config.read_only_socket.clone(),
         operation_errors: channels.operation_error_rx.clone(),
         events: Arc::new(Events::open(&config.data_root.join("events"))),
         execs: Default::default(),
@@ -234,21 +250,7 @@ async fn serve(
         quorum_backoff: Default::default(),
     });
     api_proxy.open(&context);
-    let mut listeners = Vec::new();
-    for path in &config.listen {
-        let listener = match kept_sockets.take(path) {
-            Some(listener) => listener,
-            None => api::listen(path, config.group.as_deref()).await?,
-        };
-        listeners.push(listener);
-    }
-    // Those that the settings no longer name are closed.
-    let mut kept_sockets = KeptSockets::default();
-    for (path, listener) in config.listen.iter().zip(&listeners) {
-        if let Err(error) = kept_sockets.add(path, listener) {
-            warn!(%error, "clients will not be able to connect during a restart");
-        }
-    }
+    let listeners = open_sockets(&config, &mut kept_sockets).await?;
 
     let mut remote = Vec::new();
     for address in &config.remote {
@@ -278,6 +280,7 @@ async fn serve(
             membership,
             role,
             own_description,
+            wireguard_keys: WireGuardKeyStore::open(&config.data_root, &key)?,
             drivers,
             exit_event_rx,
             store,
@@ -295,9 +298,7 @@ async fn serve(
         channels,
     );
     info!(%node, data_root = %config.data_root.display(), "node started");
-    if let Err(error) = process::notify_systemd() {
-        warn!(%error, "cannot notify systemd that the node has started");
-    }
+    notify_systemd();
     let result = tasks.join().await;
     history.flush(wall_time());
     builder.stop().await;
@@ -307,12 +308,67 @@ async fn serve(
     if restart.is_cancelled() && result.is_ok() {
         return Ok(ExitReason::Restart(kept_sockets));
     }
+    remove_sockets(&config);
+    result?;
+    Ok(ExitReason::Stopped)
+}
+
+/// Opens the API's sockets, or goes on with kept ones. Afterwards exactly these are kept.
+async fn open_sockets(
+    config: &DaemonConfig,
+    kept: &mut KeptSockets,
+) -> Result<Vec<UnixListener>, RunError> {
+    let mut before = std::mem::take(kept);
+    let mut listeners = Vec::new();
     for path in &config.listen {
+        let listener = match before.take(path) {
+            Some(listener) => listener,
+            None => api::listen(path, config.group.as_deref()).await?,
+        };
+        if let Err(error) = kept.add(path, &listener) {
+            warn!(%error, "clients will not be able to connect during a restart");
+        }
+        listeners.push(listener);
+    }
+    Ok(listeners)
+}
+
+fn remove_sockets(config: &DaemonConfig) {
+    for path in config.listen.iter().chain(&config.read_only_socket) {
         // Another program may have removed it already.
         let _ = std::fs::remove_file(path);
     }
-    result?;
-    Ok(ExitReason::Stopped)
+}
+
+fn notify_systemd() {
+    if let Err(error) = process::notify_systemd() {
+        warn!(%error, "cannot notify systemd that the node has started");
+    }
+}
+
+/// Reads the node's key. If it is locked, waits until a user unlocks it; `None` if the node is stopped before.
+async fn unlock_key(
+    config: &DaemonConfig,
+    kept_sockets: &mut KeptSockets,
+    shutdown: &CancellationToken,
+) -> Result<Option<NodeKey>, RunError> {
+    let (data_root, exec_root) = (&config.data_root, &config.exec_root);
+    if !NodeKey::is_locked(data_root) {
+        return open_key(data_root).map(Some);
+    }
+    if let Some(key) = autolock::unlock_again(data_root, exec_root) {
+        return Ok(Some(key));
+    }
+    let listeners = open_sockets(config, kept_sockets).await?;
+    warn!("this manager is locked: it does nothing before `wharfie cluster unlock`");
+    notify_systemd();
+    tokio::select! {
+        (key, unlock_key) = api::locked::wait_for_unlock(data_root, &listeners) => {
+            autolock::remember(exec_root, Some(&unlock_key));
+            Ok(Some(key))
+        }
+        () = shutdown.cancelled() => Ok(None),
+    }
 }
 
 /// Names everything that this host lacks at once, and not when the first container needs it.

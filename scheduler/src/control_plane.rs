@@ -890,8 +890,10 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         Command::CreateUiToken {
             name,
             digest,
+            is_read_only,
             session_key,
-        } => ui_access::create_token(draft, name, digest, session_key),
+        } => ui_access::create_token(draft, name, digest, is_read_only, session_key),
+        Command::SetUnlockKey { key } => cluster::set_unlock_key(draft, key),
         Command::RemoveUiToken { name } => ui_access::remove_token(draft, name),
         Command::SetCertificate { certificate } => {
             draft.push(Change::SetCertificate(Arc::new(*certificate)));

@@ -25,8 +25,6 @@ ServiceTest::test_create_service_with_privileges             wharfie does not su
 ServiceTest::test_create_service_with_resources_constraints  a thousandth is the smallest part of a CPU
 SwarmTest::test_init_swarm_custom_addr_pool_defaults         the pools are those of `docker network create`
 SwarmTest::test_init_swarm_data_path_port                    containers use UDP port 4789
-SwarmTest::test_init_swarm_with_autolock_managers            each node encrypts its state with a key of its own
-SwarmTest::test_rotate_manager_unlock_key                    each node encrypts its state with a key of its own
 ContainerTest::test_exec_run_failed                          newer versions of Docker have the exit code 127, too
 ImageCollectionTest::test_pull_with_sha                      the digest of an image that only Docker Hub has
 KNOWN

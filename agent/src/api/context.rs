@@ -19,6 +19,7 @@ use crate::api::docker::event_history::Events;
 use crate::api::read_consistency::QuorumBackoff;
 use crate::build::Builder;
 use crate::cluster::Membership;
+use crate::cluster::autolock::KeyFile;
 use crate::cluster::manager::ManagerHandle;
 use crate::daemon::node_info::OwnDescription;
 use crate::distribution::puller::Puller;
@@ -46,6 +47,7 @@ pub struct Context {
     pub insecure_registries: Vec<String>,
     pub manager: ManagerHandle,
     pub membership: Arc<Membership>,
+    pub(crate) key_file: Arc<KeyFile>,
     pub containers: Arc<Containers>,
     pub images: Arc<Images>,
     pub puller: Arc<Puller>,
@@ -58,6 +60,8 @@ pub struct Context {
     pub webhooks: Vec<Webhook>,
     /// The address of the web view for browsers.
     pub ui: Option<UiSettings>,
+    /// A socket for all users of this host, on which a token reads.
+    pub read_only_socket: Option<PathBuf>,
     /// Operations that fail on this node at the moment.
     pub operation_errors: watch::Receiver<OperationErrors>,
     pub(crate) events: Arc<Events>,

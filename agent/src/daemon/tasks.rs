@@ -27,12 +27,15 @@ use crate::api::remote::RemoteListener;
 use crate::backup::schedule;
 use crate::cluster::acme::{self, AcmeConfig};
 use crate::cluster::manager::worker::Statuses;
+use crate::cluster::peer::Identities;
 use crate::cluster::session::{self, SessionConfig};
-use crate::cluster::{self, Membership};
+use crate::cluster::wireguard_keys::WireGuardKeyStore;
+use crate::cluster::{self, Membership, autolock};
 use crate::distribution::follow;
 use crate::distribution::registry::HostedRegistry;
 use crate::drivers::container::ExitEvent;
 use crate::drivers::container::log::FormerLogs;
+use crate::drivers::network::{Networks, wireguard};
 use crate::host::OpError;
 use crate::host::linux::{Drivers, LinuxHost};
 use crate::monitoring::Monitoring;
@@ -108,6 +111,7 @@ pub(super) struct TaskConfig {
     pub(super) membership: Arc<Membership>,
     pub(super) role: NodeRole,
     pub(super) own_description: Arc<OwnDescription>,
+    pub(super) wireguard_keys: WireGuardKeyStore,
     pub(super) drivers: Drivers,
     pub(super) exit_event_rx: mpsc::Receiver<ExitEvent>,
     pub(super) store: AssignmentStore,
@@ -136,6 +140,29 @@ async fn expire_logs(logs: FormerLogs) {
     }
 }
 
+/// Gives the network driver this node's private keys, and announces the public one. Does so at once, and in the returned
+/// future after each new certificate.
+fn follow_wireguard_keys(
+    mut store: WireGuardKeyStore,
+    mut identities: Identities,
+    networks: Arc<Networks>,
+    description: Arc<OwnDescription>,
+) -> impl Future<Output = ()> {
+    let mut update = move |identities: &mut Identities| {
+        let identity = identities.borrow_and_update().clone();
+        let keys = identity.map_or_else(Vec::new, |identity| store.keys_for(&identity));
+        let public_key = keys.last().map(wireguard::public_key);
+        networks.set_wireguard_keys(keys);
+        description.set_wireguard_key(public_key.map(hex::encode).unwrap_or_default());
+    };
+    update(&mut identities);
+    async move {
+        while identities.changed().await.is_ok() {
+            update(&mut identities);
+        }
+    }
+}
+
 /// The running tasks. All of them end with the node loop.
 pub(super) struct Tasks {
     node_loop: JoinHandle<Result<(), OpError>>,
@@ -150,6 +177,12 @@ impl Tasks {
         let manager = config.role.manager;
         let containers = config.drivers.containers.clone();
         let puller = config.drivers.puller.clone();
+        let wireguard_keys = follow_wireguard_keys(
+            config.wireguard_keys,
+            config.membership.identities(),
+            config.drivers.networks.clone(),
+            config.own_description.clone(),
+        );
         let (host, host_event_rx) = LinuxHost::new(config.drivers, config.exit_event_rx);
         let last_assignment = config.last_known.assignment.as_ref();
 
@@ -161,6 +194,9 @@ impl Tasks {
             background.spawn(registry.serve(listener, config.shutdown.clone()).boxed());
         }
         background.spawn(acme::run(manager.clone(), config.acme, config.clock).boxed());
+        background.spawn(wireguard_keys.boxed());
+        background
+            .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
         if let Some(settings) = config.backup {
             background.spawn(schedule::run(config.context.clone(), settings).boxed());
         }

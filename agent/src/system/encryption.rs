@@ -7,14 +7,16 @@
 //! as another one. AES-256-GCM also authenticates: a file with a changed bit is rejected.
 //!
 //! `DATA/node.key.copy` has the same bytes. Each start restores one of the two from the other if necessary.
+//!
+//! On a manager of a locked cluster, both files are themselves encrypted with the unlock key, which no disk has.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
-use ring::hkdf::{HKDF_SHA256, Prk, Salt};
+use ring::hkdf::{HKDF_SHA256, Salt};
 use thiserror::Error;
 
 use super::durable;
@@ -29,6 +31,7 @@ const ENCRYPTED_FILES: [&str; 4] = [
 
 /// The first bytes of all encrypted data.
 const MAGIC: &[u8; 8] = b"WHFSEAL1";
+const KEY_FILES: [&str; 2] = ["node.key", "node.key.copy"];
 const KEY_LEN: usize = 32;
 /// Bytes that encryption adds.
 const OVERHEAD: usize = MAGIC.len() + NONCE_LEN + MAX_TAG_LEN;
@@ -39,7 +42,7 @@ pub type KeySalt = [u8; 32];
 /// An error of encryption or decryption.
 #[derive(Debug, Error)]
 pub enum EncryptionError {
-    #[error("cannot create the node's key {path}")]
+    #[error("cannot write the node's key {path}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
         "node.key and node.key.copy in {root} are missing or damaged, and the node's state is encrypted with that key: put \
@@ -63,7 +66,7 @@ pub enum EncryptionError {
 
 /// The key of this host. Cheap to clone.
 #[derive(Clone)]
-pub struct NodeKey(Prk);
+pub struct NodeKey([u8; KEY_LEN]);
 
 impl std::fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -83,7 +86,7 @@ impl NodeKey {
         data_root: &Path,
         decrypts_state: impl Fn(&Self) -> bool,
     ) -> Result<Self, EncryptionError> {
-        let paths = ["node.key", "node.key.copy"].map(|name| data_root.join(name));
+        let paths = KEY_FILES.map(|name| data_root.join(name));
         let found = [read_key(&paths[0])?, read_key(&paths[1])?];
         let has_state = ENCRYPTED_FILES
             .iter()
@@ -118,8 +121,51 @@ impl NodeKey {
         Ok(Self::from_bytes(&key))
     }
 
-    fn from_bytes(bytes: &[u8]) -> Self {
-        Self(Salt::new(HKDF_SHA256, b"wharfie node key").extract(bytes))
+    fn from_bytes(bytes: &[u8; KEY_LEN]) -> Self {
+        Self(*bytes)
+    }
+
+    /// True if the key of this data root needs an unlock key: see [`Self::unlock`].
+    pub fn is_locked(data_root: &Path) -> bool {
+        let contents = KEY_FILES.map(|name| fs::read(data_root.join(name)).unwrap_or_default());
+        let has_plain_key = contents.iter().any(|content| content.len() == KEY_LEN);
+        !has_plain_key && contents.iter().any(|content| is_encrypted(content))
+    }
+
+    /// Reads the key of a locked data root; `None` for a wrong unlock key.
+    pub fn unlock(data_root: &Path, unlock_key: &str) -> Option<Self> {
+        let read = |name: &&str| Self::unwrapped(&fs::read(data_root.join(name)).ok()?, unlock_key);
+        KEY_FILES.iter().find_map(read)
+    }
+
+    /// Writes both files of the key, encrypted with an unlock key or plain, unless they are like that already.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EncryptionError::Io`] if a file cannot be written. Each of them is whole at any time.
+    pub fn store(&self, data_root: &Path, unlock_key: Option<&str>) -> Result<(), EncryptionError> {
+        for path in KEY_FILES.map(|name| data_root.join(name)) {
+            let old = fs::read(&path).unwrap_or_default();
+            let new = match unlock_key {
+                Some(key) if Self::unwrapped(&old, key).is_some() => continue,
+                Some(key) => wrapping(key)?.encrypt(&self.0)?,
+                None if old == self.0 => continue,
+                None => self.0.to_vec(),
+            };
+            let old_file = fs::File::options().write(true).open(&path);
+            durable::replace(&path, &new).map_err(|source| EncryptionError::Io { path, source })?;
+            // Most file systems overwrite in place, so that no free block keeps the plain key.
+            let _ = old_file.and_then(|mut file| {
+                file.write_all(&vec![0; old.len()])?;
+                file.sync_data()
+            });
+        }
+        Ok(())
+    }
+
+    fn unwrapped(content: &[u8], unlock_key: &str) -> Option<Self> {
+        let bytes = wrapping(unlock_key).ok()?.decrypt(content).ok()?;
+        bytes.try_into().ok().map(Self)
     }
 
     /// A fixed key for tests.
@@ -152,10 +198,20 @@ impl NodeKey {
     }
 
     fn derive(&self, info: &[&[u8]]) -> Result<Encryptor, EncryptionError> {
-        let material = self.0.expand(info, &AES_256_GCM);
-        let key = UnboundKey::from(material.map_err(|_| EncryptionError::Cipher)?);
-        Ok(Encryptor(LessSafeKey::new(key)))
+        derive(b"wharfie node key", &self.0, info)
     }
+}
+
+/// Encrypts the node's key. An unlock key is random, and needs no slow hash.
+fn wrapping(unlock_key: &str) -> Result<Encryptor, EncryptionError> {
+    derive(b"wharfie unlock key", unlock_key.as_bytes(), &[])
+}
+
+fn derive(salt: &[u8], secret: &[u8], info: &[&[u8]]) -> Result<Encryptor, EncryptionError> {
+    let extracted = Salt::new(HKDF_SHA256, salt).extract(secret);
+    let material = extracted.expand(info, &AES_256_GCM);
+    let key = UnboundKey::from(material.map_err(|_| EncryptionError::Cipher)?);
+    Ok(Encryptor(LessSafeKey::new(key)))
 }
 
 /// `None` if the file is missing, unreadable or of another length.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod ca;
+mod lock;
 mod update;
 
 use std::net::SocketAddr;
@@ -52,6 +53,10 @@ enum Command {
     },
     Ca(ca::Args),
     Update(update::Args),
+    Lock(lock::LockArgs),
+    /// Unlock this manager after a reboot; the key is asked for, or read from standard input
+    Unlock,
+    UnlockKey(lock::UnlockKeyArgs),
     Backup(backup::BackupArgs),
     Restore(backup::RestoreArgs),
     /// Display the state of the cluster
@@ -81,6 +86,9 @@ impl Args {
             } => join_token(&context.client().await?, role.into(), rotate, quiet).await,
             Command::Ca(args) => args.run(&context.client().await?).await,
             Command::Update(args) => args.run(&context.client().await?).await,
+            Command::Lock(args) => args.run(&context.client().await?).await,
+            Command::Unlock => lock::unlock(&context.client().await?).await,
+            Command::UnlockKey(args) => args.run(&context.client().await?).await,
             Command::Backup(args) => args.run(context).await,
             Command::Restore(args) => args.run(context).await,
             Command::Info => {

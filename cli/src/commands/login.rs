@@ -109,7 +109,7 @@ pub(crate) enum Echo {
 }
 
 /// Reads a line from the terminal. Ctrl-C ends the program, with the echo on again.
-async fn ask(question: &'static str, echo: Echo) -> Result<String, CliError> {
+pub(crate) async fn ask(question: &'static str, echo: Echo) -> Result<String, CliError> {
     if !io::stdin().is_terminal() {
         let error = CliError::new("Cannot perform an interactive login from a non TTY device");
         return Err(error.hint("use --username and --password-stdin"));

@@ -49,7 +49,11 @@ pub(super) fn register_node(
         Some(known) => (**known).clone(),
         None => new_node(id, draft),
     };
-    node.description = description;
+    let known_key = std::mem::replace(&mut node.description, description).wireguard_key;
+    // Only the node's session brings the key.
+    if node.description.wireguard_key.is_empty() {
+        node.description.wireguard_key = known_key;
+    }
     if node.status != NodeStatus::Ready {
         node.status = NodeStatus::Ready;
         node.status_since = draft.now;
@@ -304,9 +308,23 @@ pub(super) fn update_settings(
     if let Some(number) = update.ca_force_rotate {
         settings.ca_force_rotate = number;
     }
+    if let Some(encrypts) = update.encrypts_networks {
+        settings.encrypts_networks = encrypts;
+    }
     if draft.state().cluster.as_deref() != Some(&cluster) {
         draft.push(Change::SetCluster(Arc::new(cluster)));
     }
+    Ok(Reply::Done)
+}
+
+pub(super) fn set_unlock_key(
+    draft: &mut Draft<'_>,
+    key: Option<Secret>,
+) -> Result<Reply, CommandError> {
+    let cluster = draft.state().cluster.as_deref();
+    let mut cluster = cluster.ok_or(CommandError::NoCluster)?.clone();
+    cluster.settings.unlock_key = key;
+    draft.push(Change::SetCluster(Arc::new(cluster)));
     Ok(Reply::Done)
 }
 

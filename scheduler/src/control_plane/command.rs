@@ -262,16 +262,22 @@ pub enum Command {
     UpdateCluster {
         update: ClusterUpdate,
     },
-    /// `ui token create`
+    /// `cluster lock`; `None` switches it off.
+    SetUnlockKey {
+        key: Option<Secret>,
+    },
+    /// `token create`
     CreateUiToken {
         /// Of the user.
         name: String,
         /// SHA-256 of the token in hex.
         digest: String,
+        #[serde(default)]
+        is_read_only: bool,
         /// Signs sessions from now on, unless there is a key already.
         session_key: Secret,
     },
-    /// `ui token rm`: ends the sessions that it has begun.
+    /// `token rm`: ends the sessions that it has begun.
     RemoveUiToken {
         name: String,
     },
@@ -336,6 +342,7 @@ pub struct ClusterUpdate {
     pub kept_log_entries: Option<u64>,
     pub address_pools: Option<Vec<AddressPool>>,
     pub ca_force_rotate: Option<u64>,
+    pub encrypts_networks: Option<bool>,
 }
 
 /// Confirmation of a command that may lose data or the quorum.

@@ -109,6 +109,12 @@ pub struct ClusterSettings {
     /// A number that Swarm's clients increase to have the CA rotated.
     #[serde(skip_serializing_if = "is_zero")]
     pub ca_force_rotate: u64,
+    /// All networks are encrypted between hosts, whatever their options say.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts_networks: bool,
+    /// Managers encrypt their own keys with it, and need it after a reboot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlock_key: Option<Secret>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -126,6 +132,8 @@ impl Default for ClusterSettings {
             kept_log_entries: None,
             address_pools: Vec::new(),
             ca_force_rotate: 0,
+            encrypts_networks: false,
+            unlock_key: None,
         }
     }
 }

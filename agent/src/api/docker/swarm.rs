@@ -75,7 +75,7 @@ async fn handle(
 ) -> ApiResult {
     match (method, path) {
         ("GET", ["swarm"]) => cluster::inspect(&context),
-        ("GET", ["swarm", "unlockkey"]) => cluster::unlock_key(),
+        ("GET", ["swarm", "unlockkey"]) => cluster::unlock_key(&context),
         ("POST", ["swarm", action]) => membership::change(&context, request, action).await,
         ("GET", ["nodes"]) => nodes::list(&context, &request),
         ("GET", ["nodes", id]) => nodes::inspect(&context, id),

@@ -11,6 +11,7 @@
 //! | `GET /x/cluster/ca` | → [`CaView`](ca_rotation::CaView) |
 //! | `POST /x/cluster/ca` | [`RotateRequest`] → [`CaView`](ca_rotation::CaView) |
 //! | `POST /x/cluster/settings` | [`ClusterUpdate`] → nothing |
+//! | `POST /x/cluster/lock` | [`LockRequest`] → [`LockAnswer`] |
 //! | `GET /x/nodes`, `GET /x/nodes/{node}` | → [`NodeView`]s |
 //! | `GET /x/nodes/{node}/tasks` | → [`TaskView`]s |
 //! | `POST /x/nodes/{node}` | [`NodeUpdate`] → [`NodeView`] |
@@ -19,6 +20,7 @@
 use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
 use scheduler::control_plane::find_node;
+use scheduler::model::cluster::Secret;
 use scheduler::model::node::Role;
 use serde::{Deserialize, Serialize};
 
@@ -27,11 +29,11 @@ use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::cluster::ca_rotation;
 use crate::cluster::ca_rotation::RotateRequest;
 use crate::cluster::identity::{IdentityError, digest_of_pem, new_secret};
 use crate::cluster::info::{self, ClusterInfo, NodeView, TaskView};
 use crate::cluster::{self, ClusterError, InitRequest, JoinRequest, Tokens};
+use crate::cluster::{autolock, ca_rotation};
 use crate::system::error_chain::ErrorChain;
 use crate::system::time_format;
 
@@ -48,6 +50,23 @@ pub struct LeaveRequest {
 pub struct TokensRequest {
     /// Replaces the token of this role: nodes cannot join with the old one any more.
     pub rotate: Option<Role>,
+}
+
+/// `POST /x/cluster/lock`; with the defaults it changes nothing.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LockRequest {
+    /// Whether managers need the unlock key after a reboot.
+    pub autolock: Option<bool>,
+    /// Replaces the unlock key, if there is one.
+    pub rotate: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LockAnswer {
+    /// `None` if the cluster is not locked.
+    pub unlock_key: Option<Secret>,
 }
 
 /// The response to the removal of a node.
@@ -87,6 +106,9 @@ pub(super) async fn route(
             require_cluster(context)?;
             context.command(Command::UpdateCluster { update }).await?;
             response::empty(StatusCode::NO_CONTENT)
+        }
+        ("POST", ["cluster", "lock"]) => {
+            response::json(&lock(context, request.json().await?).await?)
         }
         ("GET", ["nodes"]) => response::json(&nodes(context)?),
         ("GET", ["nodes", name]) => response::json(&node_view(context, name)?),
@@ -204,6 +226,26 @@ async fn tokens(context: &Context, mut request: ApiRequest) -> ApiResult {
     let addresses: Vec<_> = own_address.into_iter().chain(other_addresses).collect();
     let tokens: Tokens = cluster::tokens(cluster, addresses)?;
     response::json(&tokens)
+}
+
+/// Returns when this manager has stored its key accordingly. The others follow as they get the change.
+pub(in crate::api) async fn lock(
+    context: &Context,
+    request: LockRequest,
+) -> Result<LockAnswer, EngineError> {
+    require_cluster(context)?;
+    let cluster = context.state().cluster.clone();
+    let before = cluster.and_then(|cluster| cluster.settings.unlock_key.clone());
+    let is_locked = request.autolock.unwrap_or(before.is_some());
+    let kept = before.clone().filter(|_| !request.rotate);
+    let unlock_key = is_locked.then(|| kept.unwrap_or_else(autolock::new_unlock_key));
+    if unlock_key != before {
+        let key = unlock_key.clone();
+        context.command(Command::SetUnlockKey { key }).await?;
+        let stored = context.key_file.store(unlock_key.clone()).await;
+        stored.map_err(|error| EngineError::internal(&error))?;
+    }
+    Ok(LockAnswer { unlock_key })
 }
 
 fn ca(context: &Context) -> ApiResult {

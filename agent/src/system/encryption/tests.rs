@@ -85,3 +85,24 @@ fn another_host_cannot_decrypt() {
         Err(EncryptionError::NotEncrypted)
     ));
 }
+
+#[test]
+fn a_locked_key_needs_its_unlock_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    let key = NodeKey::open(root, |_| true).unwrap();
+    key.store(root, Some("first")).unwrap();
+    assert!(NodeKey::is_locked(root));
+    assert!(NodeKey::unlock(root, "wrong").is_none());
+    // A crash in a rotation leaves one file for each unlock key.
+    let of_first = fs::read(root.join("node.key.copy")).unwrap();
+    key.store(root, Some("second")).unwrap();
+    assert!(NodeKey::unlock(root, "first").is_none());
+    fs::write(root.join("node.key.copy"), of_first).unwrap();
+    for unlock_key in ["first", "second"] {
+        assert_eq!(NodeKey::unlock(root, unlock_key).unwrap().0, key.0);
+    }
+    key.store(root, None).unwrap();
+    assert!(!NodeKey::is_locked(root));
+    assert_eq!(NodeKey::open(root, |_| true).unwrap().0, key.0);
+}

@@ -85,9 +85,11 @@ pub(super) fn inspect(context: &Context) -> ApiResult {
     response::json(&body)
 }
 
-/// `GET /swarm/unlockkey`: the state on disk is encrypted with a key of the node, and users have none.
-pub(super) fn unlock_key() -> ApiResult {
-    response::json(&json!({ "UnlockKey": "" }))
+/// `GET /swarm/unlockkey`: empty if the cluster is not locked.
+pub(super) fn unlock_key(context: &Context) -> ApiResult {
+    let cluster = context.state().cluster.clone();
+    let key = cluster.and_then(|cluster| cluster.settings.unlock_key.clone());
+    response::json(&json!({ "UnlockKey": key.unwrap_or_default() }))
 }
 
 /// The settings that `docker swarm update` changes.
@@ -111,7 +113,7 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
         "Dispatcher": { "HeartbeatPeriod": heartbeat },
         "CAConfig": { "NodeCertExpiry": expiry, "ForceRotate": settings.ca_force_rotate },
         "TaskDefaults": {},
-        "EncryptionConfig": { "AutoLockManagers": false },
+        "EncryptionConfig": { "AutoLockManagers": settings.unlock_key.is_some() },
     })
 }
 

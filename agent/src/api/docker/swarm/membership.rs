@@ -17,6 +17,7 @@ use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::x::cluster::{LockRequest, lock};
 use crate::cluster::ca_rotation::{self, RotateRequest};
 use crate::cluster::identity::new_secret;
 use crate::cluster::{ClusterError, InitRequest, JoinRequest};
@@ -56,20 +57,11 @@ async fn init(context: &Context, body: InitBody) -> ApiResult {
         ));
     }
     refuse_data_path(&body.data_path_addr)?;
-    let unsupported = [
-        (
-            !matches!(body.data_path_port, 0 | DATA_PATH_PORT),
+    if !matches!(body.data_path_port, 0 | DATA_PATH_PORT) {
+        return Err(unsupported_flag(
             "--data-path-port",
             "containers use UDP port 4789",
-        ),
-        (
-            body.auto_lock_managers,
-            "--autolock",
-            "each node encrypts its state with a key of its own",
-        ),
-    ];
-    if let Some((_, flag, instead)) = unsupported.iter().find(|(is_set, _, _)| *is_set) {
-        return Err(unsupported_flag(flag, instead));
+        ));
     }
     let settings = ClusterUpdate {
         address_pools: address_pools(&body.default_addr_pool, body.subnet_size)?,
@@ -91,6 +83,11 @@ async fn init(context: &Context, body: InitBody) -> ApiResult {
         let update = settings;
         context.command(Command::UpdateCluster { update }).await?;
     }
+    let lock_request = LockRequest {
+        autolock: Some(body.auto_lock_managers || autolock(&body.spec) == Some(true)),
+        rotate: false,
+    };
+    lock(context, lock_request).await?;
     if availability != Availability::Active {
         let update = NodeUpdate {
             availability: Some(availability),
@@ -253,10 +250,6 @@ async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
     if version.and_then(|version| u64::try_from(version).ok()) != Some(version_of(&current)) {
         return Err(out_of_sequence());
     }
-    if request.params.flag("rotateManagerUnlockKey") {
-        let text = "wharfie has no unlock key: each node encrypts its state with a key of its own";
-        return Err(EngineError::NotImplemented(text.into()));
-    }
     let update = changed_settings(&wanted, &current)?;
     let ca = signing_ca(&wanted);
     if update.ca_force_rotate.is_some() || ca.certificate.is_some() || ca.private_key.is_some() {
@@ -265,6 +258,11 @@ async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
     if update != ClusterUpdate::default() {
         context.command(Command::UpdateCluster { update }).await?;
     }
+    let lock_request = LockRequest {
+        autolock: autolock(&wanted),
+        rotate: request.params.flag("rotateManagerUnlockKey"),
+    };
+    lock(context, lock_request).await?;
     let tokens = [
         ("rotateWorkerToken", Role::Worker),
         ("rotateManagerToken", Role::Manager),
@@ -277,6 +275,10 @@ async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
         }
     }
     response::empty(StatusCode::OK)
+}
+
+fn autolock(spec: &Value) -> Option<bool> {
+    spec["EncryptionConfig"]["AutoLockManagers"].as_bool()
 }
 
 /// The CA that a client brings along.
@@ -292,7 +294,7 @@ fn signing_ca(spec: &Value) -> RotateRequest {
     }
 }
 
-/// The settings in `wanted` that are not in `current`. [`signing_ca`] reads the CA.
+/// The settings in `wanted` that are not in `current`. [`signing_ca`] and [`autolock`] read the rest.
 ///
 /// # Errors
 ///
@@ -328,7 +330,9 @@ fn changed_settings(wanted: &Value, current: &Value) -> Result<ClusterUpdate, En
                 ));
             }
             "CAConfig.ForceRotate" => update.ca_force_rotate = value.as_u64(),
-            "CAConfig.SigningCACert" | "CAConfig.SigningCAKey" => {}
+            "CAConfig.SigningCACert"
+            | "CAConfig.SigningCAKey"
+            | "EncryptionConfig.AutoLockManagers" => {}
             "Raft.SnapshotInterval" => update.snapshot_interval = value.as_u64(),
             "Raft.LogEntriesForSlowFollowers" => update.kept_log_entries = value.as_u64(),
             _ => {
