@@ -11,12 +11,14 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Once;
 
-use agent::api::remote::TlsFiles;
+use agent::api::remote::{ClientProof, TlsFiles};
 use agent::api::{OWN_USER_AGENT, STALE_HEADER};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, TE, UPGRADE, USER_AGENT};
+use hyper::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, TE, UPGRADE, USER_AGENT,
+};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
@@ -397,10 +399,11 @@ impl Client {
             Endpoint::Tcp(address) => TcpStream::connect(with_port(address, PLAIN_PORT))
                 .await
                 .map(|stream| Box::new(stream) as _),
-            Endpoint::Tls { address, files } => files
-                .connect(address)
-                .await
-                .map(|stream| Box::new(stream) as _),
+            Endpoint::Tls { address, files } => {
+                let proof = token().map_or(ClientProof::Certificate, |_| ClientProof::Token);
+                let connected = files.connect(address, proof).await;
+                connected.map(|stream| Box::new(stream) as _)
+            }
         };
         opened.map_err(|cause| ApiError::Unreachable {
             endpoint: self.endpoint.clone(),
@@ -409,7 +412,10 @@ impl Client {
     }
 
     /// Sends a request on a connection of its own. An error status becomes an [`ApiError::Refused`].
-    async fn exchange(&self, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+    async fn exchange(&self, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+        if let Some(token) = token() {
+            request.headers_mut().insert(AUTHORIZATION, token);
+        }
         let io = TokioIo::new(self.open().await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
         // Ends with the answer's body, or with the data of a taken-over connection.
@@ -432,6 +438,14 @@ impl Client {
         }
         Ok(response)
     }
+}
+
+/// The header for a read-only address, if `WHARFIE_TOKEN` is set.
+fn token() -> Option<HeaderValue> {
+    let token = std::env::var("WHARFIE_TOKEN")
+        .ok()
+        .filter(|token| !token.is_empty())?;
+    HeaderValue::from_str(&format!("Bearer {}", token.trim())).ok()
 }
 
 /// Warns once if the answer is a stale read: without a quorum, a manager answers from its own state.

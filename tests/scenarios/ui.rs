@@ -55,14 +55,14 @@ fn a_browser_needs_a_token_and_can_do_what_the_view_offers() {
     page.says("content-security-policy: default-src 'none'");
     check(&host, "/x/stacks/app/deployments", "", 401);
 
-    let token = host.wharfie("ui token create ann").succeeds().stdout;
-    host.wharfie("ui token create ann")
+    let token = host.wharfie("token create ann").succeeds().stdout;
+    host.wharfie("token create ann")
         .fails_with(1)
         .says("already exists");
-    host.wharfie("ui token create a;b")
+    host.wharfie("token create a;b")
         .fails_with(1)
         .says("letters, digits");
-    host.wharfie("ui token ls -q").succeeds().says("ann");
+    host.wharfie("token ls -q").succeeds().says("ann");
     check(&host, "/ui/session", "-d '{\"token\": \"guess\"}'", 401);
     let page_token = log_in(&host, token.trim());
     let cookies = fs::read_to_string(host.path("cookies")).unwrap();
@@ -119,7 +119,7 @@ fn a_browser_needs_a_token_and_can_do_what_the_view_offers() {
     let open = format!(
         "curl -sN --max-time 20 -b {jar} {page_token} {VIEW}/x/overview/watch >{events} & stream=$!
         timeout 10 sh -c 'until grep -q is_complete {events}; do sleep 0.1; done' &&
-        {} ui token rm ann && wait $stream",
+        {} token rm ann && wait $stream",
         binary()
     );
     host.shell(&open).succeeds();
@@ -137,5 +137,98 @@ fn a_browser_needs_a_token_and_can_do_what_the_view_offers() {
     let logins = host.shell(&once).says("page_token");
     logins.says("this link was already used");
     host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_token_reads_the_api_and_changes_nothing() {
+    let mut host = Host::bare();
+    let socket = host.path("read-only.sock").display().to_string();
+    let settings = format!("ui: {{address: '127.0.0.1:8080'}}\nread-only-socket: {socket}\n");
+    fs::write(host.path("agent.yaml"), settings).unwrap();
+    let settings = host.path("agent.yaml").display().to_string();
+    host.options = vec!["--config-file".to_owned(), settings];
+    host.start_agent();
+    host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    host.compose("app", STACK, "up -d --wait").succeeds();
+    let token = host
+        .wharfie("token create --read-only eve")
+        .succeeds()
+        .stdout;
+    let token = token.trim();
+    host.wharfie("token ls").succeeds().says("read-only");
+
+    let addresses = [
+        format!("unix://{socket}"),
+        "tcp://127.0.0.1:8080".to_owned(),
+    ];
+    let run = |address: &str, token: &str, words: &str| {
+        host.shell(&format!(
+            "WHARFIE_TOKEN={token} {} -H {address} {words}",
+            binary()
+        ))
+    };
+    for address in &addresses {
+        for words in [
+            "-p app ps",
+            "-p app logs",
+            "-p app why web",
+            "node ls",
+            "image ls",
+            "container inspect app-web-1",
+        ] {
+            run(address, token, words).succeeds();
+        }
+        for words in [
+            "-p app stop",
+            "-p app cp web:/etc/passwd -",
+            "secret ls",
+            "token create mallory",
+            "image save busybox:1.35",
+        ] {
+            run(address, token, words)
+                .fails_with(1)
+                .says("a token changes nothing");
+        }
+        run(address, "guess", "node ls")
+            .fails_with(1)
+            .says("needs a valid token");
+    }
+    run(&addresses[0], "", "node ls")
+        .fails_with(1)
+        .says("needs a valid token");
+
+    // In the web view it sees what a change would do, and no more.
+    let scale = format!(
+        r#"{} -d '{{"services": ["web"], "replicas": 2}}'"#,
+        log_in(&host, token)
+    );
+    check(&host, "/x/stacks/app/plan/scale", &scale, 200);
+    check(&host, "/x/stacks/app/scale", &scale, 403);
+
+    host.wharfie("token rm eve").succeeds();
+    run(&addresses[0], token, "node ls").fails_with(1);
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn the_dashboard_shows_a_log_and_scales_a_service() {
+    let host = Host::new();
+    let file = "services: {web: {image: 'busybox:1.35', init: true, command: sh -c 'echo greetings; exec sleep 1000000'}}";
+    host.compose("app", file, "up -d").succeeds();
+    host.wharfie("dashboard")
+        .fails_with(1)
+        .says("needs a terminal");
+    let screen = host.path("screen").display().to_string();
+    // Each key waits for the answer to the one before it.
+    let session = format!(
+        "shown() {{ timeout 30 sh -c \"until grep -qs $1 {screen}; do sleep 0.1; done\"; }}
+        {{ shown greetings && printf + && shown y/N && printf y && shown 'web-2' && printf 3 && shown HOSTNAME; printf q; }} |
+        script -qefc 'stty cols 100 rows 20; {} dashboard' {screen}",
+        binary()
+    );
+    host.shell(&session).succeeds().says("HOSTNAME");
+    assert_eq!(host.wharfie("-p app ps -q").stdout.lines().count(), 2);
+    host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }

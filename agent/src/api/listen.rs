@@ -54,6 +54,15 @@ pub async fn listen(path: &Path, group: Option<&str>) -> Result<UnixListener, Li
     Ok(listener)
 }
 
+/// Listens on a socket that every user may connect to. Its server has to ask for a token.
+pub(super) async fn listen_for_all(path: &Path) -> Result<UnixListener, ListenError> {
+    let listener = listen(path, None).await?;
+    let opened = std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666));
+    let path = path.to_owned();
+    opened.map_err(|source| ListenError::Io { path, source })?;
+    Ok(listener)
+}
+
 /// Binds under another name and renames, so that the socket never exists with open permissions.
 fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let hidden = path.with_extension("new");

@@ -43,6 +43,14 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
+/// The way in which a client shows who it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientProof {
+    Certificate,
+    /// Its requests have a token: it needs no certificate.
+    Token,
+}
+
 /// A TCP address that the API answers on.
 #[derive(Clone, Debug)]
 pub struct RemoteAddress {
@@ -151,17 +159,18 @@ impl TlsFiles {
             .map_err(TlsFilesError::Unusable)
     }
 
-    fn client(&self) -> Result<ClientConfig, TlsFilesError> {
+    fn client(&self, proof: ClientProof) -> Result<ClientConfig, TlsFilesError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let roots = self.roots()?;
-        let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
-        ClientConfig::builder_with_provider(provider)
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .and_then(|builder| {
-                let builder = builder.with_root_certificates(roots);
-                builder.with_client_auth_cert(chain, key)
-            })
-            .map_err(TlsFilesError::Unusable)
+            .map_err(TlsFilesError::Unusable)?
+            .with_root_certificates(self.roots()?);
+        if proof == ClientProof::Token && !self.certificate.exists() {
+            return Ok(builder.with_no_client_auth());
+        }
+        let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
+        let config = builder.with_client_auth_cert(chain, key);
+        config.map_err(TlsFilesError::Unusable)
     }
 
     fn roots(&self) -> Result<RootCertStore, TlsFilesError> {
@@ -175,8 +184,12 @@ impl TlsFiles {
     /// # Errors
     ///
     /// Fails if the files cannot be used, the node does not answer, or one side refuses the other's certificate.
-    pub async fn connect(&self, address: &str) -> io::Result<TlsStream<TcpStream>> {
-        let config = self.client().map_err(unusable)?;
+    pub async fn connect(
+        &self,
+        address: &str,
+        proof: ClientProof,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let config = self.client(proof).map_err(unusable)?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;

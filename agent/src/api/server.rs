@@ -33,7 +33,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Pause after an error of `accept` (too many open files), so that the loop does not spin.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves one socket until shutdown.
 pub(super) async fn run(
@@ -144,7 +144,7 @@ fn refuse_browsers(headers: &HeaderMap) -> Result<(), EngineError> {
 }
 
 /// Adds the headers that every response of Docker has.
-fn add_docker_headers(headers: &mut HeaderMap) {
+pub(super) fn add_docker_headers(headers: &mut HeaderMap) {
     let docker_headers = [
         (HeaderName::from_static("api-version"), docker::API_VERSION),
         (HeaderName::from_static("docker-experimental"), "false"),

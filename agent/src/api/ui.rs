@@ -152,12 +152,44 @@ pub(super) async fn serve(context: Arc<Context>, socket: PathBuf, shutdown: Canc
     };
     let mut hosts = settings.hosts;
     hosts.push(context.description.hostname.clone());
-    let states = context.watch();
     let gateway = Gateway::new(GatewayConfig {
         port: settings.address.port(),
         hosts,
         tls,
         token_use: TokenUse::Often,
+        ..gateway_config(&context, socket)
+    });
+    gateway.serve(listener, shutdown).await;
+}
+
+/// Serves programs with a token on the socket of the setting `read-only-socket`, if there is one, until shutdown.
+pub(super) async fn serve_readers(
+    context: Arc<Context>,
+    socket: PathBuf,
+    shutdown: CancellationToken,
+) {
+    let Some(path) = &context.read_only_socket else {
+        return;
+    };
+    match super::listen::listen_for_all(path).await {
+        Ok(listener) => {
+            let gateway = Gateway::new(gateway_config(&context, socket));
+            gateway.serve_local(listener, shutdown).await;
+        }
+        Err(error) => {
+            tracing::warn!(error = %ErrorChain(&error), "cannot open the read-only socket")
+        }
+    }
+}
+
+/// A gateway to the API's socket that knows the cluster's tokens, and no browser.
+fn gateway_config(context: &Context, socket: PathBuf) -> GatewayConfig {
+    let states = context.watch();
+    GatewayConfig {
+        port: 0,
+        hosts: Vec::new(),
+        tls: None,
+        token_use: TokenUse::Never,
         access: Box::new(move || states.borrow().ui_access.clone()),
         connect: Box::new(move || {
             let socket = socket.clone();
@@ -167,8 +199,7 @@ pub(super) async fn serve(context: Arc<Context>, socket: PathBuf, shutdown: Canc
             };
             connect.boxed()
         }),
-    });
-    gateway.serve(listener, shutdown).await;
+    }
 }
 
 async fn open(settings: &UiSettings) -> Result<(TcpListener, Option<ServerTls>), String> {

@@ -9,13 +9,14 @@ use crate::model::ui_access::UiToken;
 use crate::state::{Change, Draft};
 
 /// The kind of object in errors.
-const KIND: &str = "web view token";
+const KIND: &str = "token";
 
 /// `session_key` is used if there is no key yet.
 pub(super) fn create_token(
     draft: &mut Draft<'_>,
     name: String,
     digest: String,
+    is_read_only: bool,
     session_key: Secret,
 ) -> Result<Reply, CommandError> {
     let mut access = (*draft.state().ui_access).clone();
@@ -26,8 +27,12 @@ pub(super) fn create_token(
     if access.session_key == Secret::default() {
         access.session_key = session_key;
     }
-    let created_at = draft.now;
-    access.tokens.insert(name, UiToken { digest, created_at });
+    let token = UiToken {
+        digest,
+        is_read_only,
+        created_at: draft.now,
+    };
+    access.tokens.insert(name, token);
     draft.push(Change::SetUiAccess(Arc::new(access)));
     Ok(Reply::Done)
 }
@@ -54,12 +59,13 @@ mod tests {
         let create = |name: &str, key: &str| Command::CreateUiToken {
             name: name.to_owned(),
             digest: format!("digest of {name}"),
+            is_read_only: false,
             session_key: Secret::new(key),
         };
         world.command(create("ann", "first")).unwrap();
         world.command(create("bob", "second")).unwrap();
         let taken = world.command(create("ann", "third")).unwrap_err();
-        assert_eq!(taken.to_string(), "web view token `ann` already exists");
+        assert_eq!(taken.to_string(), "token `ann` already exists");
         let access = world.plane.state().ui_access.clone();
         assert_eq!(access.session_key, Secret::new("first"));
         assert_eq!(access.tokens["bob"].digest, "digest of bob");
@@ -67,7 +73,7 @@ mod tests {
         let remove = || Command::RemoveUiToken { name: "ann".into() };
         world.command(remove()).unwrap();
         let gone = world.command(remove()).unwrap_err();
-        assert_eq!(gone.to_string(), "there is no web view token `ann`");
+        assert_eq!(gone.to_string(), "there is no token `ann`");
         let access = world.plane.state().ui_access.clone();
         assert_eq!(access.tokens.keys().collect::<Vec<_>>(), ["bob"]);
         assert_eq!(access.session_key, Secret::new("first"));

@@ -23,5 +23,8 @@ pub struct UiAccess {
 pub struct UiToken {
     /// SHA-256 in hex. Only the user has the token itself.
     pub digest: String,
+    /// Its user can change nothing in the web view. In the API every token only reads.
+    #[serde(default)]
+    pub is_read_only: bool,
     pub created_at: Timestamp,
 }

@@ -1,5 +1,6 @@
-//! Lets browsers in: logs users in, checks each request, and passes it on to the API's socket.
+//! Lets browsers in, and programs with a token: logs users in, checks each request, and passes it on to the API's socket.
 //!
+//!     request with `Authorization` ─► token ─► only reads? ────────────────► socket
 //!     request ─► Host, Origin ─┬─► `GET /ui…` ─────────────────────────────► socket     the files are no secret
 //!                              ├─► `POST /ui/session` ─ token ─► cookie, page token
 //!                              └─► cookie and page token ─► allowed? ──────► socket
@@ -9,7 +10,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,7 +28,7 @@ use scheduler::model::ui_access::{UiAccess, UiToken};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -85,6 +86,8 @@ pub type Connect =
 pub(super) enum TokenUse {
     Once,
     Often,
+    /// Every request has the token.
+    Never,
 }
 
 pub(super) struct GatewayConfig {
@@ -131,6 +134,7 @@ impl Gateway {
         let token = new_secret().reveal().to_owned();
         let row = UiToken {
             digest: digest_of(&token),
+            is_read_only: false,
             created_at: wall_time(),
         };
         let access = Arc::new(UiAccess {
@@ -150,6 +154,35 @@ impl Gateway {
 
     /// Serves browsers until shutdown.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
+        let accept = || async {
+            let (stream, client) = listener.accept().await?;
+            let _ = stream.set_nodelay(true);
+            Ok((Box::new(stream) as Box<dyn Connection>, client.ip()))
+        };
+        self.accept_all(&|| accept().boxed(), shutdown).await;
+    }
+
+    /// Serves the users of this host until shutdown.
+    pub(super) async fn serve_local(
+        self: Arc<Self>,
+        listener: UnixListener,
+        shutdown: CancellationToken,
+    ) {
+        let accept = || async {
+            let (stream, _) = listener.accept().await?;
+            Ok((
+                Box::new(stream) as Box<dyn Connection>,
+                Ipv4Addr::LOCALHOST.into(),
+            ))
+        };
+        self.accept_all(&|| accept().boxed(), shutdown).await;
+    }
+
+    async fn accept_all<'a>(
+        self: Arc<Self>,
+        accept: &(dyn Fn() -> BoxFuture<'a, io::Result<(Box<dyn Connection>, IpAddr)>> + Sync),
+        shutdown: CancellationToken,
+    ) {
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         loop {
             // The semaphore is never closed.
@@ -157,7 +190,7 @@ impl Gateway {
                 return;
             };
             let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
+                accepted = accept() => accepted,
                 () = shutdown.cancelled() => return,
             };
             let Ok((stream, client)) = accepted else {
@@ -168,17 +201,16 @@ impl Gateway {
             tasks::spawn(async move {
                 let _permit = permit;
                 tokio::select! {
-                    () = gateway.serve_stream(stream, client.ip()) => {}
+                    () = gateway.serve_stream(stream, client) => {}
                     () = shutdown.cancelled() => {}
                 }
             });
         }
     }
 
-    async fn serve_stream(self: Arc<Self>, stream: TcpStream, client: IpAddr) {
-        let _ = stream.set_nodelay(true);
+    async fn serve_stream(self: Arc<Self>, stream: Box<dyn Connection>, client: IpAddr) {
         let stream: Box<dyn Connection> = match &self.config.tls {
-            None => Box::new(stream),
+            None => stream,
             Some(tls) => {
                 let acceptor = TlsAcceptor::from(tls.config());
                 match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
@@ -220,6 +252,9 @@ impl Gateway {
 
     async fn respond(self: &Arc<Self>, client: IpAddr, request: Request<Incoming>) -> ApiResult {
         let (parts, body) = request.into_parts();
+        if self.is_of_program(&parts.headers) {
+            return self.read_for_program(parts).await;
+        }
         self.check_source(&parts)?;
         let path = parts.uri.path();
         match (parts.method.as_str(), path) {
@@ -239,11 +274,46 @@ impl Gateway {
                         "the web view has no access to this part of the API".to_owned(),
                     ));
                 }
+                if guard::is_change(&parts.method, path) && self.is_read_only(&user) {
+                    return Err(EngineError::Forbidden(format!(
+                        "the token of {user} is read-only"
+                    )));
+                }
                 let body = read(body).await?;
                 let response = self.pass_on(&parts, body, Some(&user)).await?;
                 Ok(self.end_with_session(parts.headers, response))
             }
         }
+    }
+
+    /// A proxy in front of the view may have a login of its own, whose header browsers send as well.
+    fn is_of_program(&self, headers: &HeaderMap) -> bool {
+        match self.config.token_use {
+            TokenUse::Once => false,
+            TokenUse::Often => bearer_token(headers).is_some() && self.session(headers).is_none(),
+            TokenUse::Never => true,
+        }
+    }
+
+    /// No page can make a browser send the token, so that names and origins do not matter. Tokens have 128 random bits.
+    async fn read_for_program(self: &Arc<Self>, parts: Parts) -> ApiResult {
+        let user = self.user_of(&parts.headers)?;
+        if !guard::is_readable(&parts.method, parts.uri.path()) {
+            let (method, path) = (&parts.method, parts.uri.path());
+            return Err(EngineError::Forbidden(format!(
+                "`{method} {path}` is refused: a token changes nothing, and reads neither secrets nor files"
+            )));
+        }
+        let response = self.pass_on(&parts, Bytes::new(), Some(&user)).await?;
+        Ok(self.end_with_session(parts.headers, response))
+    }
+
+    fn is_read_only(&self, user: &str) -> bool {
+        let access = (self.config.access)();
+        access
+            .tokens
+            .get(user)
+            .is_none_or(|token| token.is_read_only)
     }
 
     /// Refuses requests under a foreign name, and from foreign pages.
@@ -290,7 +360,7 @@ impl Gateway {
                 sleep(WRONG_TOKEN_DELAY).await;
                 drop(turn);
             });
-            let hint = "`wharfie ui token create NAME` makes a token.";
+            let hint = "`wharfie token create NAME` makes a token.";
             return Err(unauthorized("this token is not valid", hint));
         };
         if self.config.token_use == TokenUse::Once
@@ -332,9 +402,17 @@ impl Gateway {
         Ok(())
     }
 
-    /// The user whose session a request has, both halves of it.
+    /// The user whose token a request has, or whose session, both halves of it.
     fn user_of(&self, headers: &HeaderMap) -> Result<String, EngineError> {
         let access = (self.config.access)();
+        if self.is_of_program(headers) {
+            let user =
+                bearer_token(headers).and_then(|token| session::user_of_token(&access, token));
+            return user.map(str::to_owned).ok_or_else(|| {
+                let hint = "`wharfie token create --read-only NAME` makes one for WHARFIE_TOKEN, or for `Authorization: Bearer`.";
+                unauthorized("this needs a valid token", hint)
+            });
+        }
         let now = unix_seconds(wall_time());
         let page_token = header_text(headers, &HeaderName::from_static(PAGE_HEADER));
         let session = self.session(headers);
@@ -343,7 +421,7 @@ impl Gateway {
                 .then(|| session::user_of_pass(&access, PassKind::Session, session, now))?
         });
         user.map(str::to_owned).ok_or_else(|| {
-            let hint = "Use a token of `wharfie ui token create`, or a link of `wharfie ui`.";
+            let hint = "Use a token of `wharfie token create`, or a link of `wharfie ui`.";
             unauthorized("this needs a login", hint)
         })
     }
@@ -400,6 +478,9 @@ impl Gateway {
             .header(header::HOST, "wharfie")
             // The page shows the warning.
             .header(read_consistency::HEADER, "accept");
+        if let Some(agent) = parts.headers.get(header::USER_AGENT) {
+            request = request.header(header::USER_AGENT, agent);
+        }
         // With `wharfie ui`, the socket knows the user.
         if let Some(user) = user.filter(|_| self.config.token_use == TokenUse::Often) {
             request = request.header(USER_HEADER, user);
@@ -437,6 +518,11 @@ async fn read(body: Incoming) -> Result<Bytes, EngineError> {
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
+}
+
+/// Source: RFC 6750, section 2.1.
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    header_text(headers, &header::AUTHORIZATION)?.strip_prefix("Bearer ")
 }
 
 fn redirect(path: &'static str) -> ApiResult {

@@ -5,6 +5,7 @@
 //! | a name of the attacker leads to this address (DNS rebinding) | [`is_known_host`]: browsers name an address, `localhost`, or a name of the settings |
 //! | a page of another site sends requests | [`is_own_origin`], and a session has a part that only this page knows |
 //! | a session is stolen | [`is_allowed`]: it can do what the view can do, and nothing else of the API |
+//! | the token of a program is stolen | [`is_readable`]: it changes nothing, and reads no secret and no file |
 
 use std::net::IpAddr;
 
@@ -69,6 +70,40 @@ pub(super) fn is_allowed(method: &Method, path: &str) -> bool {
     }
 }
 
+/// True for those requests of the view that change something. A plan does not.
+pub(super) fn is_change(method: &Method, path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    method != Method::GET && !matches!(parts.as_slice(), ["x", "stacks", _, "plan", _])
+}
+
+/// True for what a program may ask with a token: states, definitions, logs and measurements. Not for secrets, configs, join
+/// tokens, backups, or the files of containers, images and volumes.
+pub(super) fn is_readable(method: &Method, path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').skip(1).collect();
+    let is_version = |part: &str| part.starts_with("v1.") && !part.contains('%');
+    let parts = match parts.split_first() {
+        Some((version, rest)) if is_version(version) => rest,
+        _ => &parts,
+    };
+    let is_plain = !parts.iter().any(|part| matches!(*part, "" | "." | ".."));
+    is_plain
+        && matches!(method.as_str(), "GET" | "HEAD")
+        && matches!(
+            parts,
+            ["_ping" | "version" | "info" | "events" | "metrics"]
+                | ["system", "df"]
+                | ["containers" | "images", "json"]
+                | ["containers", _, "json" | "logs" | "stats"]
+                | ["images", _, .., "json" | "history"]
+                | ["networks" | "volumes" | "nodes" | "services" | "tasks"]
+                | ["networks" | "volumes" | "nodes" | "services" | "tasks", _]
+                | ["services" | "tasks", _, "logs"]
+                | ["x", "cluster" | "history" | "ingress" | "jobs"]
+                | ["x", "overview", "watch"]
+                | ["x", "nodes" | "stacks", ..]
+        )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,6 +140,40 @@ mod tests {
         check("https://node1", false);
         check("https://attacker.example", false);
         check("null", false);
+    }
+
+    #[test]
+    fn a_token_reads_no_secret_and_no_file() {
+        let is_let_in = |request: &str| {
+            let (method, path) = request.split_once(' ').unwrap();
+            is_readable(&method.parse().unwrap(), path)
+        };
+        for request in [
+            "HEAD /_ping",
+            "GET /v1.44/containers/json",
+            "GET /containers/web/logs",
+            "GET /images/example.org/shop/web:1/json",
+            "GET /x/stacks/shop/why/web",
+        ] {
+            assert!(is_let_in(request), "{request}");
+        }
+        for request in [
+            "POST /containers/web/stop",
+            "DELETE /volumes/data",
+            "GET /swarm",
+            "GET /swarm/unlockkey",
+            "GET /secrets",
+            "GET /v1.44/configs/one",
+            "GET /containers/web/archive",
+            "GET /containers/web/export",
+            "GET /images/get",
+            "GET /images/web/get",
+            "GET /x/cluster/backup",
+            "GET /x/volumes/data/backup",
+            "GET /x/stacks/../ui/tokens",
+        ] {
+            assert!(!is_let_in(request), "{request}");
+        }
     }
 
     #[test]

@@ -102,6 +102,7 @@ mod tests {
         let row = |(name, token): &(&str, &str)| {
             let token = UiToken {
                 digest: digest_of(token),
+                is_read_only: false,
                 created_at: Timestamp::EPOCH,
             };
             ((*name).to_owned(), token)

@@ -1,4 +1,4 @@
-//! `/x/ui/tokens`: the tokens that users log in to the web view with.
+//! `/x/ui/tokens`: the tokens that users log in to the web view with, and that programs read the API with.
 
 use http::StatusCode;
 use scheduler::control_plane::command::Command;
@@ -20,6 +20,8 @@ const MAX_NAME_BYTES: usize = 64;
 pub struct NewUiToken {
     /// Of the user.
     pub name: String,
+    #[serde(default)]
+    pub is_read_only: bool,
 }
 
 /// The answer: the only one that ever has the token.
@@ -28,21 +30,23 @@ pub struct CreatedUiToken {
     pub token: String,
 }
 
-/// A row of `ui token ls`.
+/// A row of `token ls`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UiTokenView {
     pub name: String,
+    pub is_read_only: bool,
     pub created_at: Timestamp,
 }
 
 pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
     cluster::require_manager(context)?;
-    let NewUiToken { name } = request.json().await?;
+    let NewUiToken { name, is_read_only } = request.json().await?;
     check_name(&name)?;
     let token = new_secret().reveal().to_owned();
     let command = Command::CreateUiToken {
         name,
         digest: digest_of(&token),
+        is_read_only,
         session_key: new_secret(),
     };
     context.command(command).await?;
@@ -54,6 +58,7 @@ pub(super) fn list(context: &Context) -> ApiResult {
     let access = context.state().ui_access.clone();
     let rows = access.tokens.iter().map(|(name, token)| UiTokenView {
         name: name.clone(),
+        is_read_only: token.is_read_only,
         created_at: token.created_at,
     });
     response::json(&rows.collect::<Vec<_>>())

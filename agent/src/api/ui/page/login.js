@@ -28,7 +28,7 @@ export function showLogin(parent, problem, then) {
       token.select();
     }
   } }, element("h1", {}, "Log in"), element("label", {}, "Token", token), element("button", { class: "primary" }, "Log in"), message,
-  element("p", {}, element("code", {}, "wharfie ui token create NAME"), " makes a token. On the node itself, ", element("code", {}, "wharfie ui"), " opens this page without one."));
+  element("p", {}, element("code", {}, "wharfie token create NAME"), " makes a token. On the node itself, ", element("code", {}, "wharfie ui"), " opens this page without one."));
   parent.replaceChildren(form);
   token.focus();
 }
