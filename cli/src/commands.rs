@@ -19,6 +19,7 @@ mod config;
 mod container;
 mod cp;
 mod create;
+mod dashboard;
 mod down;
 mod events;
 mod exec;
@@ -56,6 +57,7 @@ mod start;
 mod stats;
 mod stop;
 mod system;
+mod token;
 mod top;
 mod ui;
 pub(crate) mod unsupported;
@@ -109,7 +111,9 @@ pub(crate) enum Command {
     Wait(wait::Args),
     Why(why::Args),
     Events(events::Args),
+    Dashboard(dashboard::Args),
     Ui(ui::Args),
+    Token(token::Args),
     Export(export::Args),
     Commit(commit::Args),
     Image(image::Args),
@@ -170,6 +174,8 @@ impl Command {
             Self::Wait(args) => args.run(context).await,
             Self::Why(args) => args.run(context).await,
             Self::Events(args) => args.run(context).await,
+            Self::Dashboard(args) => args.run(context).await,
+            Self::Token(args) => args.run(context).await,
             Self::Ui(args) => args.run(context).await,
             Self::Image(args) => args.run(context).await,
             Self::Container(args) => args.run(context).await,
