@@ -31,6 +31,7 @@
 #dns-search: [example.org]
 #dns-opts: [ndots:1]
 #default-ulimits: {nofile: 65536}
+#userns-remap: default
 
 # Where certificates of host names come from.
 #acme: {email: admin@example.org}
@@ -44,5 +45,6 @@
 #metrics-allow: [192.0.2.0/24]
 #webhooks: [{url: "https://hooks.example.org/wharfie"}]
 #ui: {address: "0.0.0.0:8443", tlscert: /etc/wharfie/ui.pem, tlskey: /etc/wharfie/ui-key.pem}
+#read-only-socket: /run/wharfie/read-only.sock
 #backup: {directory: /var/backups/wharfie, interval: 24h, keep: 7}
 #log-level: info

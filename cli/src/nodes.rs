@@ -89,6 +89,6 @@ pub(crate) async fn warn_about_cluster(client: &Client) {
 /// The message about two nodes whose containers cannot reach each other.
 pub(crate) fn unreachable_peers(from: &str, to: &str, since: &str) -> String {
     format!(
-        "containers on {from} do not reach those on {to} ({since}); check that UDP port 4789 is open"
+        "containers on {from} do not reach those on {to} ({since}); check that UDP port 4789 is open, or 51830 for encrypted networks"
     )
 }

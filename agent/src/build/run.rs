@@ -15,7 +15,7 @@ use std::sync::Arc;
 use scheduler::dockerfile::plan::{
     BuildPlatform, CopyItem, CopyStep, Mount, MountKind, NetworkKind, RunStep, Sharing,
 };
-use scheduler::model::container::{ContainerSpec, HostAddress};
+use scheduler::model::container::{ContainerSpec, HostAddress, NamespaceMode};
 use scheduler::model::id::TaskId;
 use tokio::task::JoinSet;
 
@@ -164,6 +164,12 @@ fn configure(
         shm_size: request.shm_size,
         ulimits: request.ulimits.clone(),
         resources: request.limits.clone(),
+        // The entitlements are the user's exception.
+        userns: if step.is_insecure || step.network == NetworkKind::Host {
+            NamespaceMode::Host
+        } else {
+            NamespaceMode::Private
+        },
         ..ContainerSpec::default()
     };
     let container = sandbox.sandboxes.defaults.complete(&container);
@@ -211,6 +217,8 @@ fn configure(
         terminal_size: None,
     };
     let mut built = spec::build(&input).map_err(|error| failed(&error))?;
+    let remap = sandbox.sandboxes.defaults.user_remap.as_ref();
+    spec::remap_users(&mut built.spec, &container, remap).map_err(|error| failed(&error))?;
     // Containers have this variable, but the steps of a build don't.
     let has_hostname = image.env.iter().any(|line| line.starts_with("HOSTNAME="));
     if !has_hostname {

@@ -57,6 +57,8 @@ pub struct DaemonConfig {
     pub backup: Option<BackupSettings>,
     /// The address of the web view for browsers.
     pub ui: Option<UiSettings>,
+    /// A socket for all users of this host, on which a token reads.
+    pub read_only_socket: Option<PathBuf>,
 }
 
 impl DaemonConfig {

@@ -44,6 +44,7 @@ mod session;
 mod shim_connection;
 mod spawner;
 mod sysctl;
+mod user_namespace;
 
 pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers};
 pub use cgroup_probe::unsupported_limits;

@@ -201,6 +201,17 @@ impl Rule {
         self.load(&octets(address)).with("nat", &nat)
     }
 
+    /// `dnat to :4`, in a table of IPv4.
+    pub(crate) fn dnat_port(self, port: u16) -> Self {
+        let (kind, family) = (libc::NFT_NAT_DNAT, libc::NFPROTO_IPV4);
+        let nat = [
+            (1, kind.cast_unsigned()),
+            (2, family.cast_unsigned()),
+            (5, REGISTER),
+        ];
+        self.load(&port.to_be_bytes()).with("nat", &numbers(&nat))
+    }
+
     /// `masquerade`
     pub(crate) fn masquerade(self) -> Self {
         self.with("masq", &[])

@@ -173,11 +173,18 @@ impl Args {
         insecure_registries.extend(self.insecure_registries);
         let mut labels = settings.labels;
         labels.extend(self.labels);
+        let data_root = or_default(self.data_root.or(settings.data_root), DATA_ROOT);
+        let exec_root = or_default(self.exec_root.or(settings.exec_root), EXEC_ROOT);
+        let mut defaults = settings.containers;
+        if let Some(owner) = &settings.userns_remap {
+            let remap = agent::daemon::user_remap(owner, &data_root, &exec_root);
+            defaults.user_remap = Some(remap.map_err(|error| CliError::new(error.to_string()))?);
+        }
         Ok(agent::daemon::DaemonConfig {
             listen,
             remote,
-            data_root: or_default(self.data_root.or(settings.data_root), DATA_ROOT),
-            exec_root: or_default(self.exec_root.or(settings.exec_root), EXEC_ROOT),
+            data_root,
+            exec_root,
             pidfile: self.pidfile,
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr,
@@ -202,11 +209,12 @@ impl Args {
             metrics: settings.metrics,
             webhooks: settings.webhooks,
             mtu: settings.mtu,
-            defaults: settings.containers,
+            defaults,
             labels,
             generic_resources: resources,
             backup: settings.backup,
             ui: settings.ui,
+            read_only_socket: settings.read_only_socket,
         })
     }
 

@@ -420,7 +420,7 @@ mod tests {
         node0     1         possible
         node1     0         no: down
 
-        containers on node0 do not reach those on node1 (for 30 seconds); check that UDP port 4789 is open
+        containers on node0 do not reach those on node1 (for 30 seconds); check that UDP port 4789 is open, or 51830 for encrypted networks
 
         Last failures:
           shop-web-3 on node1, about a minute ago: exit code 3: exited

@@ -60,12 +60,16 @@ pub struct NodeSettings {
     /// In bytes, for networks without an MTU of their own.
     pub mtu: Option<u32>,
     pub containers: ContainerDefaults,
+    /// `default`, `USER` or `USER:GROUP`: the owner of the subordinate identifiers for containers.
+    pub userns_remap: Option<String>,
     pub metrics: MetricsSettings,
     pub webhooks: Vec<Webhook>,
     /// The leader makes regular backups of the cluster.
     pub backup: Option<BackupSettings>,
     /// `None`: no TCP port has the web view.
     pub ui: Option<UiSettings>,
+    /// A socket for all users of the host, on which a token reads.
+    pub read_only_socket: Option<PathBuf>,
 }
 
 /// The node as a registry.
@@ -263,6 +267,7 @@ static SETTINGS: &[Attribute] = &[
     supported("metrics-allow", &ONE_OR_MORE),
     supported("mtu", &COUNT),
     supported("node-generic-resources", &ONE_OR_MORE),
+    supported("read-only-socket", &Schema::Path),
     supported(
         "registry",
         &Schema::Object(&[
@@ -285,6 +290,7 @@ static SETTINGS: &[Attribute] = &[
     supported("tlskey", &Schema::Path),
     supported("tlsverify", &Schema::Bool),
     supported("ui", &ui::UI),
+    supported("userns-remap", &Schema::Text),
     supported(
         "webhooks",
         &Schema::List {
@@ -360,6 +366,7 @@ impl Reader<'_> {
             address_pools: self.pools(file),
             mtu: self.mtu(file),
             ui: self.ui(file),
+            read_only_socket: text("read-only-socket").map(PathBuf::from),
             metrics: MetricsSettings {
                 address: self.metrics_address(file),
                 allow: self.metrics_readers(file),
@@ -372,7 +379,9 @@ impl Reader<'_> {
                 dns_options: texts(file, "dns-opts"),
                 ulimits: ulimits(file),
                 apparmor: None,
+                user_remap: None,
             },
+            userns_remap: text("userns-remap").filter(|owner| !owner.is_empty()),
             backup: self.backup(file),
         }
     }

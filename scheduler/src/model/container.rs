@@ -105,6 +105,9 @@ pub struct ContainerSpec {
     pub pid: NamespaceMode,
     pub uts: NamespaceMode,
     pub cgroup: NamespaceMode,
+    /// `Host` keeps the container out of the user namespace that `userns-remap` gives to all others.
+    #[serde(skip_serializing_if = "NamespaceMode::is_private")]
+    pub userns: NamespaceMode,
     pub cgroup_parent: Option<String>,
     pub oom_score_adj: Option<i32>,
     pub oom_kill_disable: bool,
@@ -490,6 +493,24 @@ pub struct ContainerDefaults {
     pub ulimits: BTreeMap<String, Ulimit>,
     /// `None` on a host without AppArmor.
     pub apparmor: Option<String>,
+    /// `None`: containers have the users of the host.
+    pub user_remap: Option<UserRemap>,
+}
+
+/// The users and groups of a host that stand for those of its containers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserRemap {
+    pub users: IdRange,
+    pub groups: IdRange,
+    /// The engine's own files lie below these, with the owners that containers see.
+    pub own_directories: Vec<String>,
+}
+
+/// Subordinate identifiers, as a line of subuid(5) has them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    pub first: u32,
+    pub count: u32,
 }
 
 impl ContainerDefaults {
@@ -692,4 +713,10 @@ pub enum NamespaceMode {
     Container(String),
     /// The namespace of another service of the stack.
     Service(String),
+}
+
+impl NamespaceMode {
+    fn is_private(&self) -> bool {
+        *self == Self::Private
+    }
 }

@@ -391,6 +391,7 @@ fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec, Engine
         ipc: namespace("IpcMode", &host.ipc_mode)?,
         pid: namespace("PidMode", &host.pid_mode)?,
         uts: namespace("UTSMode", &host.uts_mode)?,
+        userns: namespace("UsernsMode", &host.userns_mode)?,
         cgroup: namespace("CgroupnsMode", &host.cgroupns_mode)?,
         cgroup_parent: text(&host.cgroup_parent),
         oom_score_adj: Some(host.oom_score_adj).filter(|score| *score != 0),

@@ -131,6 +131,7 @@ pub(in crate::api) async fn info(context: &Context, request: &ApiRequest) -> Api
         "IndexServerAddress": "https://index.docker.io/v1/",
         "NCPU": description.cpu_millis / 1000,
         "MemTotal": description.memory,
+        "SecurityOptions": security_options(context),
         "DockerRootDir": context.data_root.display().to_string(),
         "Name": description.hostname,
         "Labels": description.engine_labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>(),
@@ -197,8 +198,14 @@ fn constants() -> Value {
         "ContainerdCommit": { "ID": "", "Expected": "" },
         "RuncCommit": { "ID": "", "Expected": "" },
         "InitCommit": { "ID": "", "Expected": "" },
-        "SecurityOptions": ["name=seccomp,profile=builtin"],
     })
+}
+
+fn security_options(context: &Context) -> Vec<&'static str> {
+    let userns = context.defaults.user_remap.as_ref().map(|_| "name=userns");
+    std::iter::once("name=seccomp,profile=builtin")
+        .chain(userns)
+        .collect()
 }
 
 /// A value of os-release(5).

@@ -11,10 +11,11 @@ use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 use super::apparmor;
 use super::capability::CapabilitySet;
 use super::kernel;
-use super::oci::{LinuxSeccomp, PosixRlimit, Process};
+use super::oci::{Linux, PosixRlimit, Process};
 use super::rlimit;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::seccomp;
+use super::user_namespace::IdMap;
 
 /// The confinement of one program.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub(super) struct Confinement {
     pub(super) uid: u32,
     pub(super) gid: u32,
     pub(super) groups: Vec<u32>,
+    /// `None` in the host's user namespace.
+    pub(super) ids: Option<IdMap>,
     umask: u32,
     /// The bounding, permitted and effective set; the inheritable and ambient sets are always empty.
     capabilities: CapabilitySet,
@@ -33,10 +36,7 @@ pub(super) struct Confinement {
 }
 
 impl Confinement {
-    pub(super) fn read(
-        process: &Process,
-        profile: Option<&LinuxSeccomp>,
-    ) -> Result<Self, RuntimeError> {
+    pub(super) fn read(process: &Process, linux: &Linux) -> Result<Self, RuntimeError> {
         // An unsupported label is an error: the container must not run less confined than configured.
         if let Some(label) = &process.selinux_label
             && !label.is_empty()
@@ -49,7 +49,7 @@ impl Confinement {
             .clone()
             .filter(|profile| !matches!(profile.as_str(), "" | "unconfined"));
         let user = &process.user;
-        let seccomp = profile
+        let seccomp = (linux.seccomp.as_ref())
             .map(seccomp::compile)
             .transpose()
             .map_err(|error| RuntimeError::new("use seccomp profile", "", error.to_string()))?;
@@ -57,6 +57,7 @@ impl Confinement {
             uid: user.uid,
             gid: user.gid,
             groups: user.additional_gids.clone(),
+            ids: IdMap::of(linux),
             umask: user.umask.unwrap_or(0o022),
             capabilities: CapabilitySet::from_oci(&process.capabilities.bounding),
             no_new_privileges: process.no_new_privileges,
@@ -65,6 +66,13 @@ impl Confinement {
             limits: process.rlimits.clone(),
             oom_score_adj: process.oom_score_adj,
         })
+    }
+
+    /// The program's user and group, as the host knows them.
+    pub(super) fn user_on_host(&self) -> (Uid, Gid) {
+        let uid = self.ids.map_or(self.uid, |ids| ids.host_uid(self.uid));
+        let gid = self.ids.map_or(self.gid, |ids| ids.host_gid(self.gid));
+        (Uid::from_raw(uid), Gid::from_raw(gid))
     }
 
     /// The confinement of a privileged exec: only the user stays.
@@ -137,6 +145,12 @@ impl Confinement {
     /// Without no_new_privs the kernel accepts a filter only from a process with CAP_SYS_ADMIN, so it is
     /// loaded first and must allow the system calls below. With no_new_privs it is loaded last.
     pub(super) fn apply(&self) -> Result<(), RuntimeError> {
+        if let Some(ids) = self.ids {
+            ids.check(
+                self.uid,
+                self.groups.iter().copied().fold(self.gid, u32::max),
+            )?;
+        }
         umask(Mode::from_bits_truncate(self.umask));
         if self.no_new_privileges {
             set_no_new_privs().context("set no_new_privs", "")?;

@@ -42,7 +42,7 @@ impl RunningContainer<'_> {
     ) -> Result<Spawned, RuntimeError> {
         let entry = self.cgroup.exec_entry(self.init)?;
         let (ours, theirs) = runtime::progress_pair()?;
-        match runtime::fork_in_pid_namespace(0, &entry, Some(self.pidfd))? {
+        match runtime::fork_in_namespaces(0, &entry, [(self.pidfd, CloneFlags::CLONE_NEWPID)])? {
             Forked::Parent { pid, pidfd } => Ok(Spawned {
                 pid,
                 pidfd,
@@ -101,6 +101,10 @@ impl RunningContainer<'_> {
             }
         }
         drop(root);
+        if confinement.ids.is_some() {
+            kernel::join_namespaces(self.pidfd, CloneFlags::CLONE_NEWUSER.bits())
+                .context("enter the user namespace", "")?;
+        }
         runtime::exec_program(&confinement, &program, false)
     }
 

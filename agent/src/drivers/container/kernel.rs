@@ -107,6 +107,31 @@ pub(super) fn clone_mount(from: impl AsFd, scope: MountScope) -> nix::Result<Own
 
 /// Changes a mount, given by a descriptor of its root.
 pub(super) fn change_mount(mount: impl AsFd, change: MountChange) -> nix::Result<()> {
+    set_mount_attributes(mount.as_fd(), change, 0)
+}
+
+/// Shifts the owners in a mount that was never attached by the map of a user namespace.
+pub(super) fn idmap_mount(mount: impl AsFd, user_namespace: impl AsFd) -> nix::Result<()> {
+    let change = MountChange {
+        set: libc::MOUNT_ATTR_IDMAP,
+        ..MountChange::default()
+    };
+    set_mount_attributes(mount.as_fd(), change, user_namespace.as_fd().as_raw_fd())
+}
+
+/// Opens the user namespace that owns a namespace. Source: ioctl_nsfs(2).
+pub(super) fn owner_of_namespace(namespace: impl AsFd) -> nix::Result<OwnedFd> {
+    // SAFETY: the request has no argument; the descriptor is borrowed.
+    let fd = unsafe { libc::ioctl(namespace.as_fd().as_raw_fd(), libc::NS_GET_USERNS) };
+    // SAFETY: the kernel has returned a new descriptor.
+    Errno::result(fd).map(|fd| unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+fn set_mount_attributes(
+    mount: BorrowedFd<'_>,
+    change: MountChange,
+    user_namespace: RawFd,
+) -> nix::Result<()> {
     #[repr(C)]
     struct Attributes {
         set: u64,
@@ -118,13 +143,13 @@ pub(super) fn change_mount(mount: impl AsFd, change: MountChange) -> nix::Result
         set: change.set,
         clear: change.clear,
         propagation: change.propagation,
-        user_namespace: 0,
+        user_namespace: user_namespace as u64,
     };
     // SAFETY: `Attributes` is `struct mount_attr`, version 0, and its size is passed.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,
-            mount.as_fd().as_raw_fd(),
+            mount.as_raw_fd(),
             c"".as_ptr(),
             libc::AT_EMPTY_PATH as libc::c_uint | change.scope.flag(),
             &raw const attributes,

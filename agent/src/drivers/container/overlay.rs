@@ -19,6 +19,8 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use nix::unistd::{chdir, fchdir};
 
+use super::kernel;
+use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use crate::system::durable::Durability;
 
@@ -38,26 +40,83 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    /// Mounts the overlay, and returns its root directory.
-    ///
-    /// The mount options must fit in one page, and the paths of a hundred layers do not. So the
-    /// layers are opened, and named by their descriptor numbers relative to `/proc/self/fd`.
-    pub(super) fn mount(&self) -> Result<OwnedFd, RuntimeError> {
-        let lower = open_layers(std::iter::once(&self.init_layer).chain(&self.layers))?;
-        let (upper, work) = (open_directory(&self.upper)?, open_directory(&self.work)?);
+    /// Mounts the overlay, and returns its root directory. With `remap`, its owners are shifted.
+    pub(super) fn mount(&self, remap: Option<Remap<'_>>) -> Result<OwnedFd, RuntimeError> {
         // The writable layer may become a layer of an image: it must hold whole files.
-        let mut options = format!(
-            "lowerdir={},upperdir={},workdir={},index=off,redirect_dir=off,metacopy=off",
-            numbers(&lower),
-            upper.as_raw_fd(),
-            work.as_raw_fd(),
-        );
-        if self.durability == Durability::Atomic {
+        let options = if self.durability == Durability::Atomic {
             // The kernel's mark of an earlier volatile mount forbids the next one.
             let _ = fs::remove_dir_all(self.work.join("work/incompat"));
-            options += ",volatile";
+            "index=off,redirect_dir=off,metacopy=off,volatile"
+        } else {
+            "index=off,redirect_dir=off,metacopy=off"
+        };
+        let layers = Layers {
+            lower: (std::iter::once(&self.init_layer)
+                .chain(&self.layers)
+                .cloned())
+            .collect(),
+            writable: Some((self.upper.clone(), self.work.clone())),
+            options,
+            flags: MsFlags::empty(),
+        };
+        let Some(remap) = remap else {
+            return layers.mount(&self.root);
+        };
+        let shifted = layers.shifted(remap)?;
+        kernel::attach_mount(shifted, open_directory(&self.root)?)
+            .context("mount overlay on", &self.root)?;
+        open_directory(&self.root)
+    }
+}
+
+/// The directories and options of any overlay.
+pub(super) struct Layers {
+    /// Uppermost first.
+    pub(super) lower: Vec<PathBuf>,
+    /// The upper and the work directory, beside each other.
+    pub(super) writable: Option<(PathBuf, PathBuf)>,
+    pub(super) options: &'static str,
+    pub(super) flags: MsFlags,
+}
+
+impl Layers {
+    /// The mount options must fit in one page, and the paths of a hundred layers do not. So the
+    /// layers are opened, and named by their descriptor numbers relative to `/proc/self/fd`.
+    fn mount(&self, target: &Path) -> Result<OwnedFd, RuntimeError> {
+        let lower = open_layers(&self.lower)?;
+        let writable = open_layers(self.writable.iter().flat_map(|(upper, work)| [upper, work]))?;
+        let mut options = format!("lowerdir={},{}", numbers(&lower), self.options);
+        if let [upper, work] = writable.as_slice() {
+            options += &format!(
+                ",upperdir={},workdir={}",
+                upper.as_raw_fd(),
+                work.as_raw_fd()
+            );
         }
-        mount_overlay(&self.root, &options, MsFlags::empty())
+        mount_overlay(target, &options, self.flags)
+    }
+
+    /// A detached overlay in which the owners are those of a user namespace.
+    pub(super) fn shifted(&self, remap: Remap<'_>) -> Result<OwnedFd, RuntimeError> {
+        // The upper and the work directory must be in one mount.
+        let parent = self.writable.as_ref().and_then(|(upper, _)| upper.parent());
+        let directories: Vec<&Path> = self
+            .lower
+            .iter()
+            .map(PathBuf::as_path)
+            .chain(parent)
+            .collect();
+        (remap.users).shifted_overlay(remap.scratch, &directories, |paths, target| {
+            let (lower, parent) = paths.split_at(self.lower.len());
+            let below = |path: &Path| Some(parent.first()?.join(path.file_name()?));
+            let writable = self.writable.as_ref();
+            let shifted = Self {
+                lower: lower.to_vec(),
+                writable: writable.and_then(|(upper, work)| below(upper).zip(below(work))),
+                ..*self
+            };
+            shifted.mount(target)
+        })
     }
 }
 

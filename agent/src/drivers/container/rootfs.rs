@@ -16,9 +16,11 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, symlinkat, unlinkat};
 use super::device::DeviceKind;
 use super::kernel::{self, MountChange, MountScope};
 use super::oci::{LinuxDevice, Mount};
+use super::overlay::Layers;
 use super::rootdir::{RootDir, kind};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::spec::BINDABLE_PROC_FILES;
+use super::user_namespace::{IdMap, UserNamespace};
 
 mod options;
 mod shared_shm;
@@ -32,18 +34,35 @@ pub(super) const LINK: &str = "symlink";
 /// The cgroup directories that the container sees on v1: names below the mount target, and paths on the host.
 pub(super) type CgroupV1Mounts = Vec<(String, PathBuf)>;
 
+/// The user namespace of a container, and a directory that may be covered for a moment.
+#[derive(Clone, Copy)]
+pub(super) struct Remap<'a> {
+    pub(super) users: &'a UserNamespace,
+    pub(super) scratch: &'a Path,
+}
+
 /// Performs all mounts of the configuration, in its order.
 pub(super) fn mount_all(
     root: &RootDir,
     mounts: &[Mount],
     cgroups: Option<&CgroupV1Mounts>,
+    remap: Option<Remap<'_>>,
 ) -> Result<(), RuntimeError> {
     for entry in mounts {
-        let options = MountOptions::parse(&entry.options);
+        let mut options = MountOptions::parse(&entry.options);
+        if let Some(remap) = remap {
+            let data = options
+                .data
+                .iter()
+                .map(|option| remap.users.ids.host_option(option));
+            options.data = data.collect();
+        }
+        let shift = remap.filter(|_| options.idmap);
         let target = entry.destination.as_path();
         match entry.kind.as_deref().unwrap_or("none") {
-            _ if options.bind => bind(root, entry, &options)?,
-            "bind" => bind(root, entry, &options)?,
+            _ if options.bind => bind(root, entry, &options, shift)?,
+            "bind" => bind(root, entry, &options, shift)?,
+            "overlay" if let Some(remap) = shift => shifted_overlay(root, target, &options, remap)?,
             "cgroup" => match cgroups {
                 Some(v1_mounts) => cgroup_v1(root, target, v1_mounts, &options)?,
                 None => file_system(root, entry, "cgroup2", &options)?,
@@ -135,7 +154,34 @@ fn file_system(
     }
 }
 
-fn bind(root: &RootDir, entry: &Mount, options: &MountOptions) -> Result<(), RuntimeError> {
+/// Mounts an image, or the files of another stage of a build, with the owners that the container expects.
+fn shifted_overlay(
+    root: &RootDir,
+    target: &Path,
+    options: &MountOptions,
+    remap: Remap<'_>,
+) -> Result<(), RuntimeError> {
+    let action = "mount overlay on";
+    let directory =
+        (root.make_directory(target, Mode::from_bits_truncate(0o755))).context(action, target)?;
+    refuse_system_target(root, target, &directory, None)?;
+    let (upper, work) = (options.paths("upperdir"), options.paths("workdir"));
+    let writable = upper.first().zip(work.first());
+    let layers = Layers {
+        lower: options.paths("lowerdir"),
+        writable: writable.map(|(upper, work)| (upper.clone(), work.clone())),
+        options: "index=off",
+        flags: options.flags,
+    };
+    kernel::attach_mount(layers.shifted(remap)?, &directory).context(action, target)
+}
+
+fn bind(
+    root: &RootDir,
+    entry: &Mount,
+    options: &MountOptions,
+    shift: Option<Remap<'_>>,
+) -> Result<(), RuntimeError> {
     let target = entry.destination.as_path();
     let Some(source) = &entry.source else {
         return Err(RuntimeError::new(
@@ -175,31 +221,32 @@ fn bind(root: &RootDir, entry: &Mount, options: &MountOptions) -> Result<(), Run
         return Err(mismatch(source, target, "a file", "a directory"));
     }
     refuse_system_target(root, target, &target_fd, Some(&source_fd))?;
-    bind_source(&source_fd, &target_fd, options).context("bind mount on", target)
+    let clone =
+        kernel::clone_mount(&source_fd, options.scope()).context("bind mount on", target)?;
+    match shift.map(|remap| remap.users.shift(&clone)) {
+        // NFS cannot, nor tmpfs before Linux 6.3: their files belong to `nobody` then, as in Docker.
+        None | Some(Ok(()) | Err(Errno::EINVAL)) => {}
+        Some(Err(errno)) => return Err(errno).context("shift the owners of", source),
+    }
+    attach_clone(&clone, &target_fd, options).context("bind mount on", target)
 }
 
 /// Mounts a clone of the mount at `source` on `target`. The options are set before it is attached.
 fn bind_source(source: &OwnedFd, target: &OwnedFd, options: &MountOptions) -> nix::Result<()> {
-    let scope = if options.recursive {
-        MountScope::Recursive
-    } else {
-        MountScope::Single
-    };
-    attach_clone(&kernel::clone_mount(source, scope)?, target, options)
+    attach_clone(
+        &kernel::clone_mount(source, options.scope())?,
+        target,
+        options,
+    )
 }
 
 /// Sets the options of a detached mount, and attaches it to `target`.
 fn attach_clone(clone: &OwnedFd, target: &OwnedFd, options: &MountOptions) -> nix::Result<()> {
-    let scope = if options.recursive {
-        MountScope::Recursive
-    } else {
-        MountScope::Single
-    };
     let propagation = options.propagation.unwrap_or(MsFlags::MS_PRIVATE);
     let propagation_scope = if propagation.contains(MsFlags::MS_REC) {
         MountScope::Recursive
     } else {
-        scope
+        options.scope()
     };
     kernel::change_mount(
         clone,
@@ -330,7 +377,10 @@ pub(super) fn make_devices(
     root: &RootDir,
     devices: &[LinuxDevice],
     mounts: &[Mount],
+    ids: Option<IdMap>,
 ) -> Result<(), RuntimeError> {
+    let uid = |uid| ids.map_or(uid, |ids| ids.host_uid(uid));
+    let gid = |gid| ids.map_or(gid, |ids| ids.host_gid(gid));
     let is_bound = mounts.iter().any(|mount| {
         mount.destination == Path::new("/dev")
             && (mount.kind.as_deref() == Some("bind") || MountOptions::parse(&mount.options).bind)
@@ -350,8 +400,8 @@ pub(super) fn make_devices(
             kind,
             device: makedev(major, minor),
             mode: 0o666,
-            uid: 0,
-            gid: 0,
+            uid: uid(0),
+            gid: gid(0),
         };
         node.make(root, Path::new(path))?;
     }
@@ -364,8 +414,8 @@ pub(super) fn make_devices(
             kind,
             device: makedev(device.major.into(), device.minor.into()),
             mode: device.file_mode.unwrap_or(0o666) & 0o7777,
-            uid: device.uid,
-            gid: device.gid,
+            uid: uid(device.uid),
+            gid: gid(device.gid),
         };
         node.make(root, &device.path)?;
     }

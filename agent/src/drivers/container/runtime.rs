@@ -19,7 +19,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, socketpair};
 use nix::sys::stat::{Mode, SFlag, fchmod};
-use nix::unistd::{Gid, Pid, Uid, chdir, fchdir, fchown, pivot_root, sethostname, setsid};
+use nix::unistd::{Pid, Uid, chdir, fchdir, fchown, pivot_root, seteuid, sethostname, setsid};
 
 use super::cgroup::{Cgroup, CgroupEntry};
 use super::confine::Confinement;
@@ -29,8 +29,9 @@ use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
 use super::rootdir::{self, RootDir};
-use super::rootfs;
+use super::rootfs::{self, Remap};
 use super::runtime_error::{ErrorContext, RuntimeError};
+use super::user_namespace::{IdMap, OpenNamespace, UserNamespace};
 use super::{hook, init, sysctl};
 
 /// The container's ends of its standard streams.
@@ -65,9 +66,12 @@ pub(super) struct Launch<'a> {
 struct Namespaces {
     clone: CloneFlags,
     cgroup: bool,
-    join: Vec<(OwnedFd, CloneFlags)>,
-    /// Joined by the parent, because setns(2) with a pid namespace affects only new children.
-    pid: Option<OwnedFd>,
+    join: Vec<OpenNamespace>,
+    has_own_uts: bool,
+    /// Joined by the parent for the fork. setns(2) with a pid namespace affects only new children, and the node connects a
+    /// container's network as soon as it has the pid.
+    inherited: Vec<OpenNamespace>,
+    user: Option<UserNamespace>,
 }
 
 /// Reads the program from an OCI configuration.
@@ -84,11 +88,11 @@ impl Launch<'_> {
         let namespaces = Namespaces::read(self.spec)?;
         let entry = self.cgroup.entry()?;
         let (ours, theirs) = progress_pair()?;
-        let forked = fork_in_pid_namespace(
-            namespaces.clone.bits() as u64,
-            &entry,
-            namespaces.pid.as_ref(),
-        )?;
+        let inherited = namespaces
+            .inherited
+            .iter()
+            .map(|(namespace, kind)| (namespace, *kind));
+        let forked = fork_in_namespaces(namespaces.clone.bits() as u64, &entry, inherited)?;
         match forked {
             Forked::Parent { pid, pidfd } => Ok(Spawned {
                 pid,
@@ -123,12 +127,15 @@ impl Launch<'_> {
         // After the hooks, which are programs of the host and must not get the container's profile.
         self.confinement.set_apparmor_on_exec()?;
         let terminal = self.connect(streams, &root, progress)?;
-        self.finish_root(&root)?;
+        self.finish_root(&root, namespaces.user.as_ref())?;
         drop(root);
         wait_at_gate(progress, warnings)?;
         if let Some(terminal) = terminal {
             kernel::set_controlling_terminal(&terminal)
                 .context("set the controlling terminal", "")?;
+        }
+        if let Some(user) = &namespaces.user {
+            user.enter()?;
         }
         exec_program(self.confinement, self.program, self.init)
     }
@@ -137,13 +144,25 @@ impl Launch<'_> {
         let linux = &self.spec.linux;
         let propagation = rootfs::root_propagation(linux.rootfs_propagation.as_deref());
         set_propagation(propagation, &self.overlay.root)?;
-        if namespaces.clone.contains(CloneFlags::CLONE_NEWUTS) {
+        if namespaces.has_own_uts {
             self.set_host_name()?;
         }
-        let root = RootDir::new(self.overlay.mount()?);
+        let remap = namespaces.user.as_ref().map(|users| Remap {
+            users,
+            scratch: self.bundle,
+        });
+        if let Some(remap) = remap {
+            remap.users.act_as_root()?;
+        }
+        let root = RootDir::new(self.overlay.mount(remap)?);
         let mounts = &self.spec.mounts;
-        rootfs::mount_all(&root, mounts, self.cgroup.v1_mounts().as_ref())?;
-        rootfs::make_devices(&root, &linux.devices, mounts)?;
+        rootfs::mount_all(&root, mounts, self.cgroup.v1_mounts().as_ref(), remap)?;
+        rootfs::make_devices(
+            &root,
+            &linux.devices,
+            mounts,
+            remap.map(|remap| remap.users.ids),
+        )?;
         Ok(root)
     }
 
@@ -179,9 +198,22 @@ impl Launch<'_> {
     }
 
     /// The last setup steps. Afterwards no file of the host can be reached.
-    fn finish_root(&self, root: &RootDir) -> Result<(), RuntimeError> {
+    fn finish_root(
+        &self,
+        root: &RootDir,
+        user: Option<&UserNamespace>,
+    ) -> Result<(), RuntimeError> {
         let linux = &self.spec.linux;
-        sysctl::set_all(&linux.sysctl, self.spec)?;
+        let set_sysctls = || sysctl::set_all(&linux.sysctl, self.spec);
+        match (set_sysctls(), user) {
+            // Newer kernels let only the root of its user namespace change an IPC namespace.
+            (Err(_), Some(user)) => {
+                seteuid(Uid::from_raw(user.ids.host_uid(0)))
+                    .context("become root of the container", "")?;
+                set_sysctls()?;
+            }
+            (result, _) => result?,
+        }
         let directory = Path::new(&self.program.cwd);
         root.make_directory(directory, Mode::from_bits_truncate(0o755))
             .map_err(|errno| working_dir_error(directory, errno))?;
@@ -213,8 +245,12 @@ impl Namespaces {
             clone: CloneFlags::empty(),
             cgroup: false,
             join: Vec::new(),
-            pid: None,
+            has_own_uts: false,
+            inherited: Vec::new(),
+            user: None,
         };
+        let ids = IdMap::of(&spec.linux);
+        let mut joined = Vec::new();
         for namespace in &spec.linux.namespaces {
             let flag = match namespace.kind {
                 LinuxNamespaceType::Mount => CloneFlags::CLONE_NEWNS,
@@ -223,6 +259,7 @@ impl Namespaces {
                 LinuxNamespaceType::Ipc => CloneFlags::CLONE_NEWIPC,
                 LinuxNamespaceType::Pid => CloneFlags::CLONE_NEWPID,
                 LinuxNamespaceType::Network => CloneFlags::CLONE_NEWNET,
+                LinuxNamespaceType::User if namespace.path.is_none() && ids.is_some() => continue,
                 other @ (LinuxNamespaceType::User | LinuxNamespaceType::Time) => {
                     let reason = format!("{other} namespaces are not supported");
                     return Err(RuntimeError::new("create container", "", reason));
@@ -235,19 +272,24 @@ impl Namespaces {
                 Some(path) => {
                     let opened = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty())
                         .context("join namespace", path)?;
-                    if flag == CloneFlags::CLONE_NEWPID {
-                        namespaces.pid = Some(opened);
-                    } else {
-                        namespaces.join.push((opened, flag));
-                    }
+                    joined.push((opened, flag));
                 }
             }
         }
-        if namespaces.clone.contains(CloneFlags::CLONE_NEWNS) {
-            return Ok(namespaces);
+        if !namespaces.clone.contains(CloneFlags::CLONE_NEWNS) {
+            let reason = "the container must have its own mount namespace";
+            return Err(RuntimeError::new("create container", "", reason));
         }
-        let reason = "the container must have its own mount namespace";
-        Err(RuntimeError::new("create container", "", reason))
+        namespaces.has_own_uts = namespaces.clone.contains(CloneFlags::CLONE_NEWUTS);
+        if let Some(ids) = ids {
+            let (user, owned) = UserNamespace::create(ids, &mut namespaces.clone, &joined)?;
+            namespaces.user = Some(user);
+            joined.extend(owned);
+        }
+        (namespaces.inherited, namespaces.join) = (joined.into_iter()).partition(|(_, kind)| {
+            kind.intersects(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNET)
+        });
+        Ok(namespaces)
     }
 
     fn enter(&self) -> Result<(), RuntimeError> {
@@ -272,25 +314,31 @@ pub(super) fn progress_pair() -> Result<(OwnedFd, OwnedFd), RuntimeError> {
     .context("create socket", "")
 }
 
-/// Forks a child into the pid namespace `pid`, if one is given.
-///
-/// setns(2) with a pid namespace affects only later children, so the shim returns to its own right after the fork.
-pub(super) fn fork_in_pid_namespace(
+/// Forks a child into existing pid and network namespaces. The shim returns to its own right after the fork.
+pub(super) fn fork_in_namespaces<'a>(
     flags: u64,
     entry: &CgroupEntry,
-    pid: Option<&OwnedFd>,
+    namespaces: impl IntoIterator<Item = (&'a OwnedFd, CloneFlags)>,
 ) -> Result<Forked, RuntimeError> {
-    let clone_into = entry.clone_into().map(AsFd::as_fd);
-    let Some(joined) = pid else {
-        return kernel::fork_into(flags, clone_into).context("create namespaces", "");
+    let mut own = Vec::new();
+    let join_and_fork = || {
+        for (namespace, kind) in namespaces {
+            let (path, step) = match kind {
+                CloneFlags::CLONE_NEWPID => ("/proc/self/ns/pid", "join pid namespace"),
+                _ => ("/proc/self/ns/net", "join namespace"),
+            };
+            let opened = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty());
+            own.push((opened.context("open", path)?, kind));
+            setns(namespace, kind).context(step, "")?;
+        }
+        let clone_into = entry.clone_into().map(AsFd::as_fd);
+        kernel::fork_into(flags, clone_into).context("create namespaces", "")
     };
-    let path = "/proc/self/ns/pid";
-    let own =
-        open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).context("open", path)?;
-    setns(joined, CloneFlags::CLONE_NEWPID).context("join pid namespace", "")?;
-    let forked = kernel::fork_into(flags, clone_into).context("create namespaces", "");
+    let forked = join_and_fork();
     if !matches!(forked, Ok(Forked::Child)) {
-        setns(&own, CloneFlags::CLONE_NEWPID).context("return to pid namespace", path)?;
+        for (namespace, kind) in &own {
+            setns(namespace, *kind).context("return to the shim's namespace", "")?;
+        }
     }
     forked
 }
@@ -352,10 +400,7 @@ pub(super) fn install_streams(
     streams: [&OwnedFd; 3],
     confinement: &Confinement,
 ) -> Result<(), RuntimeError> {
-    let (uid, gid) = (
-        Uid::from_raw(confinement.uid),
-        Gid::from_raw(confinement.gid),
-    );
+    let (uid, gid) = confinement.user_on_host();
     for (number, stream) in (0..).zip(streams) {
         kernel::dup_to(stream, number).context("install stream", "")?;
         if rootdir::kind(stream) == Ok(SFlag::S_IFIFO) {
@@ -364,7 +409,7 @@ pub(super) fn install_streams(
         }
         let is_null = nix::sys::stat::fstat(stream)
             .is_ok_and(|stat| stat.st_rdev == nix::sys::stat::makedev(1, 3));
-        if !is_null && confinement.uid != 0 {
+        if !is_null && !uid.is_root() {
             // May fail for a file on a read-only mount of the host, which then keeps its owner.
             let _ = fchown(stream, Some(uid), Some(gid));
         }

@@ -127,7 +127,7 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
     let bundle: BundleRecord =
         record::read(directory, record::BUNDLE).ok_or_else(|| missing(record::BUNDLE))?;
     let process = &spec.process;
-    let confinement = Confinement::read(process, spec.linux.seccomp.as_ref())?;
+    let confinement = Confinement::read(process, &spec.linux)?;
     let program = runtime::program_from(process);
     let size = process.console_size.map(|size| (size.height, size.width));
 

@@ -14,6 +14,7 @@ mod command;
 pub(crate) mod confinement;
 mod defaults;
 mod mounts;
+mod remap;
 mod resources;
 
 use std::path::PathBuf;
@@ -30,6 +31,7 @@ use super::user::ResolvedUser;
 pub(crate) use command::normalize_path;
 pub use defaults::{effective_healthcheck, effective_user, parse_signal, stop_grace, stop_signal};
 pub(super) use mounts::BINDABLE_PROC_FILES;
+pub use remap::remap_users;
 pub use resources::{changeable_limits, kernel_dependent_resources, own_open_files};
 
 /// The image's settings for its containers.
@@ -217,6 +219,10 @@ pub enum SpecError {
     Device(#[from] DeviceError),
     #[error(transparent)]
     Seccomp(#[from] SeccompError),
+    #[error(
+        "{setting} cannot be used in a user namespace (`userns-remap`): add `userns_mode: host`, or `--userns host`"
+    )]
+    Remapped { setting: &'static str },
     #[error("`{text}` is not a signal")]
     Signal { text: String },
 }
@@ -318,6 +324,7 @@ fn linux(
         resources: resources::resources(input, warnings)?,
         cgroups_path: Some(input.cgroup_path.clone()),
         rootfs_propagation: mounts::rootfs_propagation(&input.mounts),
+        ..Linux::default()
     })
 }
 

@@ -169,7 +169,8 @@ impl Servers {
             self.dns.stop(&container).await;
         }
         let served = self.dns.serve(&container, pid, view).await;
-        served.map_err(|error| crate::system::error_chain::ErrorChain(&error).to_string())
+        // The node's process says what has failed; this is the reason.
+        served.map_err(|super::DnsError::Listen { source, .. }| source.to_string())
     }
 
     /// Stops the servers of containers that have ended. Their sockets would keep the namespaces alive.

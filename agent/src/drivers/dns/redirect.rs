@@ -7,12 +7,14 @@
 //! no DNS server could run in a container. nftables rewrites the port of each packet without
 //! connection tracking, so a container that does not use conntrack does not pay for it.
 //!
+//! Newer kernels refuse to rewrite packets in a network of a user namespace. There, NAT does the same.
+//!
 //! A table is deleted only if there is one: after a deletion, closing the socket waits some 10 ms until the kernel has freed it.
 
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::system::nfnetlink::{exchange, open, transact};
+use crate::system::nfnetlink::{BatchMessage, exchange, open, transact};
 use crate::system::nft_batch::{Field, Hook, Rule, SUBSYSTEM, Table};
 
 const TABLE: Table = Table {
@@ -34,12 +36,26 @@ const PROTOCOLS: [(i32, u32); 2] = [(libc::IPPROTO_UDP, 6), (libc::IPPROTO_TCP, 
 /// Redirects `address:from` to `address:to` in the network namespace of the calling thread. Replaces the
 /// redirect of an earlier call.
 pub(super) fn redirect_port(address: Ipv4Addr, from: u16, to: u16) -> io::Result<()> {
+    match load(rewriting(address, from, to)) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
+            load(translating(address, from, to))
+        }
+        result => result,
+    }
+}
+
+fn load(chains: Vec<BatchMessage>) -> io::Result<()> {
     let socket = open()?;
-    let mut messages = match exchange(&socket, &TABLE.query()) {
+    let table = match exchange(&socket, &TABLE.query()) {
         Ok(()) => vec![TABLE.delete(), TABLE.add()],
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => vec![TABLE.add()],
         Err(error) => return Err(error),
     };
+    transact(&socket, SUBSYSTEM, &[table, chains].concat())
+}
+
+fn rewriting(address: Ipv4Addr, from: u16, to: u16) -> Vec<BatchMessage> {
+    let mut messages = Vec::new();
     let mut add_rewrite = |chain, number, (address_field, port_field), from: u16, to: u16| {
         let hook = Hook {
             kind: "filter",
@@ -60,5 +76,22 @@ pub(super) fn redirect_port(address: Ipv4Addr, from: u16, to: u16) -> io::Result
     add_rewrite("query", libc::NF_INET_LOCAL_OUT, destination, from, to);
     let source = (SOURCE_ADDRESS, SOURCE_PORT);
     add_rewrite("response", libc::NF_INET_LOCAL_IN, source, to, from);
-    transact(&socket, SUBSYSTEM, &messages)
+    messages
+}
+
+/// Connection tracking changes the responses back.
+fn translating(address: Ipv4Addr, from: u16, to: u16) -> Vec<BatchMessage> {
+    let hook = Hook {
+        kind: "nat",
+        number: libc::NF_INET_LOCAL_OUT,
+        priority: libc::NF_IP_PRI_NAT_DST,
+    };
+    let rules = PROTOCOLS.map(|(protocol, _)| {
+        let rule = Rule::default()
+            .destination_is(address.into())
+            .protocol_is(protocol)
+            .field_is(DESTINATION_PORT, &from.to_be_bytes());
+        TABLE.append("query", rule.dnat_port(to))
+    });
+    [&[TABLE.add_chain("query", Some(hook))], &rules[..]].concat()
 }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use scheduler::model::id::ContainerId;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{LinuxHost, has_namespaces};
 use crate::drivers::container::{Phase, spec};
@@ -67,6 +67,7 @@ impl LinuxHost {
         let started_at = Instant::now();
         let mut quiet_since = None;
         while started_at.elapsed() < limit {
+            let read_at = Instant::now();
             let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
             let Ok(sockets) = sockets else { return };
             if !sockets.is_server {
@@ -74,10 +75,11 @@ impl LinuxHost {
             }
             if sockets.has_clients {
                 quiet_since = None;
-            } else if quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET_TIME {
+            } else if read_at - *quiet_since.get_or_insert(read_at) >= QUIET_TIME {
                 return;
             }
-            sleep(POLL_INTERVAL).await;
+            // Reading takes milliseconds, which do not add to the interval.
+            sleep_until(read_at + POLL_INTERVAL).await;
         }
     }
 }

@@ -122,6 +122,11 @@ impl LinuxHost {
         let built = spec::build(&input)?;
         let socket_notice = drivers.api_sockets.notice(&spec.mounts);
         let mut spec_of_bundle = built.spec;
+        spec::remap_users(
+            &mut spec_of_bundle,
+            spec,
+            drivers.defaults.user_remap.as_ref(),
+        )?;
         spec_of_bundle.hooks = vendor_hooks(&vendor.hooks);
         let bundle = Bundle {
             spec: spec_of_bundle,

@@ -74,6 +74,7 @@ impl Resolver<'_> {
             pid: self.namespace(node, "pid"),
             uts: self.namespace(node, "uts"),
             cgroup: self.namespace(node, "cgroup"),
+            userns: self.namespace(node, "userns_mode"),
             cgroup_parent: text(node, "cgroup_parent"),
             oom_score_adj: self.oom_score(node),
             oom_kill_disable: flag(node, "oom_kill_disable"),

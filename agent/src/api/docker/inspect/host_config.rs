@@ -122,6 +122,7 @@ pub(in crate::api::docker) fn host_config_of(spec: &ContainerSpec) -> HostConfig
         readonly_rootfs: spec.read_only,
         security_opt: non_empty(&security_options(spec)),
         uts_mode: namespace(&spec.uts, ""),
+        userns_mode: namespace(&spec.userns, ""),
         shm_size: spec.shm_size.unwrap_or(64 << 20),
         sysctls: spec.sysctls.clone(),
         runtime: OWN_RUNTIME.to_owned(),

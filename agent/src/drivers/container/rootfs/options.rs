@@ -1,6 +1,10 @@
 //! Parses the mount options of an OCI configuration.
 
+use std::path::PathBuf;
+
 use nix::mount::MsFlags;
+
+use crate::drivers::container::kernel::MountScope;
 
 /// The parsed options of a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +19,8 @@ pub(super) struct MountOptions {
     /// Applies `attributes` to the mounts below the source as well (`rro`).
     pub(super) recursive_attributes: bool,
     pub(super) propagation: Option<MsFlags>,
+    /// Shifts the owners of the files by the map of the container's user namespace (`idmap`).
+    pub(super) idmap: bool,
     /// Options for the file system itself, e.g. `size=64m`.
     pub(super) data: Vec<String>,
 }
@@ -34,6 +40,7 @@ impl MountOptions {
             attributes: 0,
             recursive_attributes: false,
             propagation: None,
+            idmap: false,
             data: Vec::new(),
         };
         for word in words {
@@ -42,10 +49,40 @@ impl MountOptions {
         options
     }
 
+    /// The mounts of the source that a bind mount takes along.
+    pub(super) fn scope(&self) -> MountScope {
+        if self.recursive {
+            MountScope::Recursive
+        } else {
+            MountScope::Single
+        }
+    }
+
+    /// The directories in an option of overlayfs: colons part them, and a backslash escapes the next character.
+    pub(super) fn paths(&self, name: &str) -> Vec<PathBuf> {
+        let mut data = self.data.iter();
+        let Some(value) = data.find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
+        else {
+            return Vec::new();
+        };
+        let (mut paths, mut path) = (Vec::new(), String::new());
+        let mut characters = value.chars();
+        while let Some(character) = characters.next() {
+            match character {
+                ':' => paths.push(std::mem::take(&mut path).into()),
+                '\\' => path.extend(characters.next()),
+                character => path.push(character),
+            }
+        }
+        paths.push(path.into());
+        paths
+    }
+
     fn add(&mut self, word: &str) {
         match word {
             "bind" => self.bind = true,
             "rbind" => (self.bind, self.recursive) = (true, true),
+            "idmap" => self.idmap = true,
             "ro" => self.set(MsFlags::MS_RDONLY, RDONLY),
             "rw" => self.clear(MsFlags::MS_RDONLY, RDONLY),
             "rro" => {
