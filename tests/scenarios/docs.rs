@@ -18,7 +18,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 35] = [
+const RUN_ELSEWHERE: [(&str, &str); 39] = [
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
     (
@@ -66,8 +66,15 @@ const RUN_ELSEWHERE: [(&str, &str); 35] = [
     ("wharfie migrate docker", "tests/scenarios/backup.rs"),
     ("examples/cluster/run.sh", "tests/scenarios/examples.rs"),
     ("cargo test", "tests/run.sh"),
-    ("wharfie ui token", "tests/scenarios/ui.rs"),
+    ("wharfie token", "tests/scenarios/ui.rs"),
     ("wharfie ui", "tests/scenarios/ui.rs"),
+    ("wharfie dashboard", "tests/scenarios/ui.rs"),
+    (
+        "wharfie cluster update --encrypt-networks",
+        "tests/scenarios/encryption.rs",
+    ),
+    ("wharfie cluster lock", "tests/scenarios/lock.rs"),
+    ("wharfie cluster unlock", "tests/scenarios/lock.rs"),
     ("ssh -t -L", BY_HAND),
 ];
 
