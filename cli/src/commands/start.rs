@@ -44,7 +44,7 @@ impl Args {
         }
         .run(context, |stack, services| {
             match converge::reached(stack, services, target) {
-                Convergence::Reached if is_sidecar_following(stack, services) => {
+                Convergence::Reached if is_neighbour_starting(stack, services) => {
                     Convergence::Pending
                 }
                 convergence => convergence,
@@ -54,11 +54,18 @@ impl Args {
     }
 }
 
-/// True if a service is being restarted because of those that were started, as one that shares their namespace is.
-fn is_sidecar_following(stack: &StackStatus, started: &[String]) -> bool {
+/// True if a service is still starting because of those that were named: a dependency of one, or a dependent that shares
+/// its namespace.
+fn is_neighbour_starting(stack: &StackStatus, named: &[String]) -> bool {
+    let dependencies: Vec<_> = (stack.services.iter())
+        .filter(|service| named.contains(&service.name))
+        .flat_map(|service| &service.depends_on)
+        .collect();
     stack.services.iter().any(|service| {
-        service.phase == ServicePhase::Progressing
-            && service.depends_on.iter().any(|name| started.contains(name))
+        let is_neighbour = dependencies.contains(&&service.name)
+            || service.depends_on.iter().any(|name| named.contains(name));
+        is_neighbour
+            && service.phase == ServicePhase::Progressing
             && converge::reached(stack, std::slice::from_ref(&service.name), Goal::Started)
                 == Convergence::Pending
     })
