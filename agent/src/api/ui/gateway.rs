@@ -73,6 +73,9 @@ const TICKET_PATH: &str = "/ui/ticket";
 /// The header with the half of a session that the page has.
 const PAGE_HEADER: &str = "wharfie-page";
 
+/// A connection, and the address of its client.
+type Accepted = (Box<dyn Connection>, IpAddr);
+
 /// A connection to the API's socket, on this host or on another.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
@@ -180,7 +183,7 @@ impl Gateway {
 
     async fn accept_all<'a>(
         self: Arc<Self>,
-        accept: &(dyn Fn() -> BoxFuture<'a, io::Result<(Box<dyn Connection>, IpAddr)>> + Sync),
+        accept: &(dyn Fn() -> BoxFuture<'a, io::Result<Accepted>> + Sync),
         shutdown: CancellationToken,
     ) {
         let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
