@@ -51,7 +51,9 @@ fn the_help_lists_every_command() {
       wait        Block until containers of the specified services stop, and print their exit codes
       why         Explain why a service is not running and which nodes could run it
       events      Receive real time events from containers
-      ui          Open the web view, or manage the tokens for its login
+      dashboard   Show a live view of services, containers, nodes, rollouts and logs in the terminal
+      ui          Open the web view
+      token       Manage tokens for the web view and for read-only access
       export      Export a service container's filesystem as a tar archive
       commit      Create a new image from a service container's changes
       image       Manage images
