@@ -118,7 +118,7 @@ pub struct ContainerStatus {
     /// Created by `run`, not by `up`.
     pub one_off: bool,
     pub restarts: u32,
-    /// Reason of the last restart: the end of the previous run. `None` if it only follows the owner of its namespace.
+    /// Reason of the last restart: the end of the previous run. `None` if that run did not end by itself or as unhealthy.
     #[serde(default)]
     pub restarted_after: Option<String>,
     /// Time of the next attempt, while it waits for that.

@@ -64,7 +64,12 @@ fn managers_with_full_disks_make_way_and_are_back_when_there_is_room() {
     cluster.fill_disk(leader);
     // On a busy machine, another one may be elected before the disk is full.
     let is_full = || (cluster.host(leader).agent_log()).contains("the disk is full");
-    let is_followed = || is_full() && cluster.leader_seen_by(third).is_some_and(|it| it != leader);
+    let is_followed = || {
+        is_full()
+            && cluster
+                .leader_seen_by(third)
+                .is_some_and(|new| new != leader)
+    };
     let numbers = written..written + 60;
     let written = write_until(
         &cluster,

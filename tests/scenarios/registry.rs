@@ -235,7 +235,7 @@ fn a_service_follows_its_image() {
     });
     host.wharfie("-p shop rollout history")
         .says("new image 127.0.0.1:5000/app:1");
-    // What a user has stopped stays stopped.
+    // A container that a user has stopped stays stopped.
     host.wharfie("-p shop stop -t0").succeeds();
     registry.push(&host, "app", "1", "third");
     std::thread::sleep(std::time::Duration::from_secs(3));

@@ -1,4 +1,4 @@
-//! The progress of builds: a table on a terminal, and elsewhere the `#N` lines that other programs read.
+//! The progress of builds: a table on a terminal, JSON on request, and elsewhere the `#N` lines that other programs read.
 //!
 //!     #4 [2/3] RUN make
 //!     #4 0.312 cc -o app main.c

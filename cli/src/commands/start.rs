@@ -54,8 +54,8 @@ impl Args {
     }
 }
 
-/// True if a service is still starting because of those that were named: a dependency of one, or a dependent that shares
-/// its namespace.
+/// True if a direct dependency or dependent of the named services is still starting. `start` starts the dependencies,
+/// and a sidecar restarts to join the new namespace of its owner.
 fn is_neighbour_starting(stack: &StackStatus, named: &[String]) -> bool {
     let dependencies: Vec<_> = (stack.services.iter())
         .filter(|service| named.contains(&service.name))

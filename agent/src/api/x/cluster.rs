@@ -56,7 +56,7 @@ pub struct TokensRequest {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LockRequest {
-    /// Whether managers need the unlock key after a reboot.
+    /// True if managers need the unlock key after a reboot.
     pub autolock: Option<bool>,
     /// Replaces the unlock key, if there is one.
     pub rotate: bool,

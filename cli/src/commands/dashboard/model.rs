@@ -1,4 +1,4 @@
-//! What the dashboard knows and what the user has selected, and how each event changes that. Pure.
+//! The state of the dashboard, with the user's selection, and its change by each event. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
 
