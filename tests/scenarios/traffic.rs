@@ -172,7 +172,7 @@ fn ask_by_udp(address: &str, keeps_port: bool, is_over: &AtomicBool) -> (usize, 
     (asked, lost)
 }
 
-/// A datagram that is on its way in the moment in which its container leaves may be lost: one for each client and update.
+/// An answer is lost only in the microseconds in which its flow's conntrack entry is exchanged.
 #[test]
 fn an_update_costs_no_request_over_ipv6_and_no_answer_over_udp() {
     let host = Host::new();

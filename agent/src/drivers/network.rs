@@ -59,7 +59,6 @@ pub use traffic::ContainerTraffic;
 use crate::system::namespace::NetworkNamespace;
 use crate::system::{nfnetlink, nft_batch, tasks};
 use balance::Balanced;
-use conntrack::{Flow, FlowKind};
 use error::kernel;
 use firewall::{Firewall, SourceAddress};
 use forwarding::ForwardingGuard;
@@ -516,11 +515,11 @@ impl Networks {
             if !messages.is_empty() {
                 nfnetlink::transact(&socket, nft_batch::SUBSYSTEM, &messages)?;
             }
-            for (kind, targets) in [(FlowKind::Udp, stale.udp), (FlowKind::All, stale.all)] {
-                if !targets.is_empty() {
-                    let is_stale = |flow: &Flow| targets.contains(&flow.reply_source.ip());
-                    conntrack::delete_flows(kind, is_stale);
-                }
+            if !stale.udp.is_empty() {
+                conntrack::drain_udp_flows(|flow| stale.udp.contains(&flow.reply_source.ip()));
+            }
+            if !stale.all.is_empty() {
+                conntrack::delete_flows(|flow| stale.all.contains(&flow.reply_source.ip()));
             }
             Ok(socket)
         };

@@ -1,4 +1,4 @@
-//! Deletes conntrack entries that would keep redirecting a flow to an outdated destination.
+//! Deletes or drains conntrack entries that would keep redirecting a flow to an outdated destination.
 //!
 //! The kernel chooses a flow's destination with its first packet and keeps it as long as the flow goes on. A
 //! UDP client that sends without a pause would reach a dead container for ever, or no container if it began
@@ -14,6 +14,8 @@ use nix::sys::socket::{MsgFlags, recv, send};
 
 use crate::system::nfnetlink::{attribute, find, nested, open, request, split_message};
 
+mod draining;
+
 const SUBSYSTEM_CONNTRACK: u16 = 1 << 8;
 const MESSAGE_NEW: u16 = SUBSYSTEM_CONNTRACK;
 const MESSAGE_GET: u16 = SUBSYSTEM_CONNTRACK | 1;
@@ -24,12 +26,15 @@ const TUPLE_REPLY: u16 = 2;
 const PROTOCOL_INFO: u16 = 4;
 const PROTOCOL_INFO_TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
+const TIMEOUT: u16 = 7;
+const MARK: u16 = 8;
 const ID: u16 = 12;
 const FILTER: u16 = 25;
 const FILTER_ORIGINAL_FLAGS: u16 = 1;
 const FILTER_PROTOCOL: u32 = 1 << 3;
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
+const TUPLE_ZONE: u16 = 3;
 const IP_V4_SOURCE: u16 = 1;
 const IP_V4_TARGET: u16 = 2;
 const IP_V6_SOURCE: u16 = 3;
@@ -47,18 +52,21 @@ const BUFFER_LEN: usize = 32 * 1024;
 
 /// The flows to search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FlowKind {
+enum FlowKind {
     All,
     Udp,
 }
 
-/// A conntrack entry.
+/// The addresses of a conntrack entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flow {
+    source: SocketAddr,
     /// The destination of the client's packets, before redirection.
     pub(super) destination: SocketAddr,
     /// The source of the answers: the container that was chosen.
     pub(super) reply_source: SocketAddr,
+    /// The client's address as the container sees it.
+    reply_destination: SocketAddr,
 }
 
 /// Deletes stale entries in the namespace of the calling thread. Errors are only logged: the entries expire
@@ -66,13 +74,13 @@ pub(super) struct Flow {
 ///
 /// May take 10 ms and more, as the kernel walks through its whole table. Returns at once when the namespace has
 /// no entries.
-pub(super) fn delete_flows(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool) {
-    if is_empty() {
-        return;
-    }
-    if let Err(error) = delete_all(kind, is_stale) {
-        tracing::debug!(%error, "cannot forget flows");
-    }
+pub(super) fn delete_flows(is_stale: impl Fn(&Flow) -> bool) {
+    change_stale(FlowKind::All, is_stale, Entry::delete_request);
+}
+
+/// Like [`delete_flows`], for UDP flows whose container may still answer: see [`draining`].
+pub(super) fn drain_udp_flows(is_stale: impl Fn(&Flow) -> bool) {
+    change_stale(FlowKind::Udp, is_stale, draining::requests);
 }
 
 /// Deletes the entry that a UDP client's packets match, whichever side has sent the first packet. An error is only
@@ -121,38 +129,50 @@ fn is_empty() -> bool {
     count.is_ok_and(|count| count.trim() == "0")
 }
 
-fn delete_all(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
-    let socket = open()?;
-    let mut stale = Vec::new();
-    for family in [libc::AF_INET, libc::AF_INET6] {
-        let query = dump_request(kind, family as u8);
-        send(socket.as_raw_fd(), &query, MsgFlags::empty())?;
-        stale.extend(read_dump(&socket, &is_stale)?);
+/// Sends `requests` for each stale entry.
+fn change_stale(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool, requests: fn(&Entry) -> Vec<u8>) {
+    if is_empty() {
+        return;
     }
-    for StaleEntry {
-        family,
-        original,
-        id,
-    } in stale
-    {
-        let mut attributes = Vec::new();
-        nested(&mut attributes, TUPLE_ORIGINAL, &original);
-        attribute(&mut attributes, ID, &id);
-        let request = request(MESSAGE_DELETE, 0, family, 0, &attributes);
-        send(socket.as_raw_fd(), &request, MsgFlags::empty())?;
+    let changed = open().and_then(|socket| {
+        let mut stale = Vec::new();
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            let query = dump_request(kind, family as u8);
+            send(socket.as_raw_fd(), &query, MsgFlags::empty())?;
+            stale.extend(read_dump(&socket, &is_stale)?);
+        }
+        for requests in stale.iter().map(requests).filter(|bytes| !bytes.is_empty()) {
+            send(socket.as_raw_fd(), &requests, MsgFlags::empty())?;
+        }
+        Ok(())
+    });
+    if let Err(error) = changed {
+        tracing::debug!(%error, "cannot forget flows");
     }
-    Ok(())
 }
 
-/// The fields by which the kernel finds an entry again.
-struct StaleEntry {
+/// A conntrack entry from a dump.
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
     family: u8,
+    flow: Flow,
+    /// The raw tuple, by which the kernel finds the entry again.
     original: Vec<u8>,
     /// A client may have used the same port for a new connection since the dump, which must not be deleted.
     id: Vec<u8>,
+    mark: Option<Vec<u8>>,
 }
 
-fn read_dump(socket: &OwnedFd, is_stale: impl Fn(&Flow) -> bool) -> io::Result<Vec<StaleEntry>> {
+impl Entry {
+    fn delete_request(&self) -> Vec<u8> {
+        let mut attributes = Vec::new();
+        nested(&mut attributes, TUPLE_ORIGINAL, &self.original);
+        attribute(&mut attributes, ID, &self.id);
+        request(MESSAGE_DELETE, 0, self.family, 0, &attributes)
+    }
+}
+
+fn read_dump(socket: &OwnedFd, is_stale: impl Fn(&Flow) -> bool) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut buffer = vec![0; BUFFER_LEN];
     loop {
@@ -166,13 +186,7 @@ fn read_dump(socket: &OwnedFd, is_stale: impl Fn(&Flow) -> bool) -> io::Result<V
                 libc::NLMSG_DONE => return Ok(entries),
                 libc::NLMSG_ERROR => return Err(netlink_error(body)),
                 _ if kind == MESSAGE_NEW => {
-                    let family = body.first().copied().unwrap_or_default();
-                    let stale = read(body).filter(|(flow, ..)| is_stale(flow));
-                    entries.extend(stale.map(|(_, original, id)| StaleEntry {
-                        family,
-                        original: original.to_vec(),
-                        id: id.to_vec(),
-                    }));
+                    entries.extend(read(body).filter(|entry| is_stale(&entry.flow)));
                 }
                 _ => {}
             }
@@ -201,9 +215,9 @@ fn dump_request(kind: FlowKind, family: u8) -> Vec<u8> {
     request(MESSAGE_GET, libc::NLM_F_DUMP, family, 0, &attributes)
 }
 
-/// Parses an entry into the flow, the raw original tuple and the identifier. `None` for protocols without ports, and for
+/// Parses an entry. `None` for protocols without ports, and for
 /// closed connections: a busy client has thousands, and the kernel replaces them when the client uses a port again.
-fn read(body: &[u8]) -> Option<(Flow, &[u8], &[u8])> {
+fn read(body: &[u8]) -> Option<Entry> {
     // Family, version, resource.
     let attributes = body.get(4..)?;
     let original = find(attributes, TUPLE_ORIGINAL)?;
@@ -213,11 +227,20 @@ fn read(body: &[u8]) -> Option<(Flow, &[u8], &[u8])> {
     if state.is_some_and(|state| *state >= TCP_TIME_WAIT) {
         return None;
     }
-    let flow = Flow {
-        destination: endpoint(original, (IP_V4_TARGET, IP_V6_TARGET), PROTOCOL_TARGET)?,
-        reply_source: endpoint(reply, (IP_V4_SOURCE, IP_V6_SOURCE), PROTOCOL_SOURCE)?,
-    };
-    Some((flow, original, find(attributes, ID)?))
+    let source = |tuple| endpoint(tuple, (IP_V4_SOURCE, IP_V6_SOURCE), PROTOCOL_SOURCE);
+    let target = |tuple| endpoint(tuple, (IP_V4_TARGET, IP_V6_TARGET), PROTOCOL_TARGET);
+    Some(Entry {
+        family: *body.first()?,
+        flow: Flow {
+            source: source(original)?,
+            destination: target(original)?,
+            reply_source: source(reply)?,
+            reply_destination: target(reply)?,
+        },
+        original: original.to_vec(),
+        id: find(attributes, ID)?.to_vec(),
+        mark: find(attributes, MARK).map(<[u8]>::to_vec),
+    })
 }
 
 fn endpoint(tuple: &[u8], (four, six): (u16, u16), port: u16) -> Option<SocketAddr> {
@@ -233,8 +256,6 @@ fn endpoint(tuple: &[u8], (four, six): (u16, u16), port: u16) -> Option<SocketAd
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-
-    const TIMEOUT: u16 = 7;
 
     /// Adds an entry for a UDP flow that `source` has begun.
     pub(in crate::drivers::network) fn insert_udp_flow(source: SocketAddr, target: SocketAddr) {
@@ -264,11 +285,19 @@ pub(super) mod tests {
             &udp_tuple((container, 53).into(), (client, 4000).into()),
         );
         attribute(&mut entry, ID, &[1, 2, 3, 4]);
-        let flow = Flow {
-            destination: (host, 8053).into(),
-            reply_source: (container, 53).into(),
+        let expected = Entry {
+            family: 2,
+            flow: Flow {
+                source: (client, 4000).into(),
+                destination: (host, 8053).into(),
+                reply_source: (container, 53).into(),
+                reply_destination: (client, 4000).into(),
+            },
+            original,
+            id: vec![1, 2, 3, 4],
+            mark: None,
         };
-        assert_eq!(read(&entry), Some((flow, &original[..], &[1, 2, 3, 4][..])));
+        assert_eq!(read(&entry), Some(expected));
         let with_state = |state: u8| {
             let (mut tcp, mut info, mut entry) = (Vec::new(), Vec::new(), entry.clone());
             attribute(&mut tcp, TCP_STATE, &[state]);

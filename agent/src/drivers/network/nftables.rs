@@ -145,21 +145,21 @@ impl Writer {
         }
     }
 
-    /// Loads the changes. Afterwards it deletes the conntrack entries of UDP flows whose published port leads
+    /// Loads the changes. Afterwards it drains the conntrack entries of UDP flows whose published port leads
     /// elsewhere now, so that their next packet is redirected by the new rules.
     async fn apply(&mut self, wanted: &Firewall) -> Result<(), NftError> {
         let before = self.applied.clone().unwrap_or_default();
         self.load(wanted).await?;
         let moved = wanted.moved_udp_ports(&before);
         if !moved.is_empty() {
-            let delete_stale = move || {
+            let drain_stale = move || {
                 let is_own_address = own_addresses();
                 let is_stale =
                     |flow: &Flow| is_own_address(flow.destination.ip()) && moved.is_stale(flow);
-                conntrack::delete_flows(conntrack::FlowKind::Udp, is_stale);
+                conntrack::drain_udp_flows(is_stale);
             };
             // If it fails, the entries expire when the flows are idle.
-            let _ = tasks::spawn_blocking(delete_stale).await;
+            let _ = tasks::spawn_blocking(drain_stale).await;
         }
         Ok(())
     }

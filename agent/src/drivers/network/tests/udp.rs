@@ -185,3 +185,55 @@ fn flows_without_a_pause_follow_the_port_to_each_new_container() {
         }
     });
 }
+
+#[test]
+fn a_container_that_gets_no_more_datagrams_still_delivers_its_answers() {
+    on_a_host(|| async {
+        let (networks, _directory) = driver().await;
+        let world = ipv6::world();
+        let net = ipv6::dual(1);
+        networks.ensure(&net).await.unwrap();
+        let open = |port: u16| {
+            move || {
+                let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port))?;
+                socket.set_read_timeout(Some(TEST_TIMEOUT / 4))?;
+                Ok(socket)
+            }
+        };
+        let receive = |socket: &UdpSocket| {
+            let mut buffer = [0; 100];
+            let (length, from) = socket.recv_from(&mut buffer).unwrap();
+            (buffer[..length].to_vec(), from)
+        };
+        let lead_to = async |last: u8| {
+            let shared = IngressPort {
+                service: "names".to_owned(),
+                network: net.id.clone(),
+                host_ip: None,
+                port: 5353,
+                protocol: Protocol::Udp,
+                target: 80,
+                backends: interface(&net, last).addresses().collect(),
+            };
+            networks.publish_ingress(&[shared]).await.unwrap();
+        };
+        let old = connected(&networks, &net, 2, &[]).await;
+        let new = connected(&networks, &net, 3, &[]).await;
+        let old_server = old.process.run(open(80)).await.unwrap();
+        let new_server = new.process.run(open(80)).await.unwrap();
+        for published in ["[::ffff:192.0.2.1]:5353", "[2001:db8::1]:5353"] {
+            lead_to(2).await;
+            let client = world.run(open(0)).await.unwrap();
+            client.connect(published).unwrap();
+            client.send(b"first").unwrap();
+            let (first, seen_by_old) = receive(&old_server);
+            lead_to(3).await;
+            client.send(b"second").unwrap();
+            let (second, seen_by_new) = receive(&new_server);
+            old_server.send_to(&first, seen_by_old).unwrap();
+            assert_eq!(receive(&client).0, b"first");
+            new_server.send_to(&second, seen_by_new).unwrap();
+            assert_eq!(receive(&client).0, b"second");
+        }
+    });
+}

@@ -1,0 +1,83 @@
+//! Moves a UDP flow to another container, and still delivers the answers that the old one owes.
+//!
+//! A conntrack entry translates both directions, so deleting it loses each answer that is on its way. The entry is
+//! replaced by a copy whose original direction is in another conntrack zone. No packet is in that zone: the client's next
+//! datagram finds no entry and follows the new rules, while the old container's answers find the copy.
+//!
+//!     client ──► host:5353 ── new entry ──► new container
+//!     client ◄── host:5353 ◄── the copy ─── old container
+//!
+//! Both requests travel in one system call, which leaves some microseconds without an entry. A kernel without
+//! `CONFIG_NF_CONNTRACK_ZONES` refuses the copy, and the flow moves all the same.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::{
+    Entry, Flow, MARK, MESSAGE_NEW, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY, TUPLE_ZONE, udp_tuple,
+};
+use crate::system::nfnetlink::{attribute, find, nested, request};
+
+/// Any number that other programs are unlikely to use: "wh" in ASCII.
+const ZONE: u16 = 0x7768;
+
+/// The lifetime of a copy, like the default of `drain_timeout`. Answers do not prolong it.
+const LIFETIME_SECONDS: u32 = 5;
+
+const STATUS: u16 = 3;
+const NAT_SOURCE: u16 = 6;
+const NAT_DESTINATION: u16 = 13;
+const NAT_V4_ADDRESS: u16 = 1;
+const NAT_PROTOCOL: u16 = 3;
+const NAT_V6_ADDRESS: u16 = 4;
+const NAT_PORT: u16 = 1;
+
+/// `IPS_SEEN_REPLY | IPS_CONFIRMED | IPS_FIXED_TIMEOUT` (`nf_conntrack_common.h`).
+const COPY_STATUS: u32 = 1 << 1 | 1 << 3 | 1 << 10;
+
+/// The requests that drain a stale entry; none if it is a copy already.
+pub(super) fn requests(entry: &Entry) -> Vec<u8> {
+    if find(&entry.original, TUPLE_ZONE) == Some(&ZONE.to_be_bytes()) {
+        return Vec::new();
+    }
+    let mut requests = entry.delete_request();
+    let is_redirected = entry.flow.destination != entry.flow.reply_source;
+    if is_redirected {
+        requests.extend(copy_request(entry));
+    }
+    requests
+}
+
+/// The kernel wants the tuples before translation, and the translations beside them.
+fn copy_request(entry: &Entry) -> Vec<u8> {
+    let Flow {
+        source,
+        destination,
+        reply_source,
+        reply_destination,
+    } = entry.flow;
+    let mut original = udp_tuple(source, destination);
+    attribute(&mut original, TUPLE_ZONE, &ZONE.to_be_bytes());
+    let mut copy = Vec::new();
+    nested(&mut copy, TUPLE_ORIGINAL, &original);
+    nested(&mut copy, TUPLE_REPLY, &udp_tuple(destination, source));
+    nested(&mut copy, NAT_DESTINATION, &translation(reply_source));
+    nested(&mut copy, NAT_SOURCE, &translation(reply_destination));
+    attribute(&mut copy, STATUS, &COPY_STATUS.to_be_bytes());
+    attribute(&mut copy, TIMEOUT, &LIFETIME_SECONDS.to_be_bytes());
+    if let Some(mark) = &entry.mark {
+        attribute(&mut copy, MARK, mark);
+    }
+    let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL;
+    request(MESSAGE_NEW, flags, entry.family, 0, &copy)
+}
+
+fn translation(to: SocketAddr) -> Vec<u8> {
+    let (mut translation, mut protocol) = (Vec::new(), Vec::new());
+    match to.ip() {
+        IpAddr::V4(address) => attribute(&mut translation, NAT_V4_ADDRESS, &address.octets()),
+        IpAddr::V6(address) => attribute(&mut translation, NAT_V6_ADDRESS, &address.octets()),
+    }
+    attribute(&mut protocol, NAT_PORT, &to.port().to_be_bytes());
+    nested(&mut translation, NAT_PROTOCOL, &protocol);
+    translation
+}
