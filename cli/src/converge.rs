@@ -6,6 +6,7 @@ mod wait;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use scheduler::dependency::DependencyGraph;
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, Fault, HealthStatus, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
@@ -201,6 +202,36 @@ pub(crate) fn reached(stack: &StackStatus, services: &[String], goal: Goal) -> C
     } else {
         Convergence::Pending
     }
+}
+
+/// Like [`reached`], and waits for the dependents that start again with these services: those with `restart: true`, and
+/// sidecars that join a new namespace. A dependent that fails does not fail the command.
+pub(crate) fn reached_with_dependents(
+    stack: &StackStatus,
+    services: &[String],
+    goal: Goal,
+) -> Convergence {
+    let is_starting = |service: &ServiceStatus| {
+        let name = std::slice::from_ref(&service.name);
+        reached(stack, name, Goal::Started) == Convergence::Pending
+            && (with_dependencies(stack, name).iter()).any(|name| services.contains(name))
+    };
+    match reached(stack, services, goal) {
+        Convergence::Reached if stack.services.iter().any(is_starting) => Convergence::Pending,
+        convergence => convergence,
+    }
+}
+
+/// The services with their direct and indirect dependencies.
+pub(crate) fn with_dependencies(stack: &StackStatus, services: &[String]) -> Vec<String> {
+    let edges = (stack.services.iter()).map(|service| {
+        (
+            &*service.name,
+            service.depends_on.iter().map(String::as_str),
+        )
+    });
+    let names = services.iter().map(String::as_str);
+    Vec::from_iter(DependencyGraph::of_edges(edges).with_dependencies(names))
 }
 
 /// The goal of `rollback`: the services, or all without a name, are settled, at whatever version.

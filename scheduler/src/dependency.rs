@@ -42,17 +42,22 @@ impl fmt::Display for Cycle {
 impl<'a> DependencyGraph<'a> {
     /// Leaves out dependencies on services that are not among `specs`.
     pub fn new(specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Self {
-        let specs: BTreeMap<&str, &ServiceSpec> = specs
-            .into_iter()
-            .map(|spec| (spec.name.as_str(), spec))
-            .collect();
+        let specs = specs.into_iter();
+        Self::of_edges(specs.map(|spec| (spec.name.as_str(), dependencies_of(spec))))
+    }
+
+    /// Like [`Self::new`], from the name of each service and the names of its dependencies.
+    pub fn of_edges(
+        services: impl Iterator<Item = (&'a str, impl IntoIterator<Item = &'a str>)>,
+    ) -> Self {
+        let services: BTreeMap<&str, _> = services.collect();
         let mut graph = DiGraph::new();
-        let nodes: BTreeMap<&str, NodeIndex> = specs
+        let nodes: BTreeMap<&str, NodeIndex> = services
             .keys()
             .map(|name| (*name, graph.add_node(*name)))
             .collect();
-        for (name, spec) in &specs {
-            for dependency in dependencies_of(spec) {
+        for (name, dependencies) in services {
+            for dependency in dependencies {
                 if let Some(dependency) = nodes.get(dependency) {
                     graph.add_edge(nodes[name], *dependency, ());
                 }

@@ -1,11 +1,10 @@
 //! `restart`: stops containers and starts them again without changes.
 
 use agent::api::x::ServicesRequest;
-use scheduler::status::{ServiceStatus, StackStatus};
 
 use super::CommandResult;
 use crate::converge;
-use crate::converge::{Convergence, Goal};
+use crate::converge::Goal;
 use crate::deploy::ServiceAction;
 use crate::progress::Intent;
 use crate::project::{Context, OrphanSelection};
@@ -40,31 +39,8 @@ impl Args {
             timeout: None,
         }
         .run(context, |stack, services| {
-            match converge::reached(stack, services, Goal::Started) {
-                Convergence::Reached if are_dependents_restarting(stack, services) => {
-                    Convergence::Pending
-                }
-                convergence => convergence,
-            }
+            converge::reached_with_dependents(stack, services, Goal::Started)
         })
         .await
     }
-}
-
-/// True if services that depend on the restarted ones, also indirectly, are not up yet: those with `restart: true`
-/// are restarted with them.
-fn are_dependents_restarting(stack: &StackStatus, services: &[String]) -> bool {
-    let mut dependents: Vec<String> = Vec::new();
-    loop {
-        let is_new = |service: &&ServiceStatus| {
-            let is_known = |name: &String| services.contains(name) || dependents.contains(name);
-            !is_known(&service.name) && service.depends_on.iter().any(is_known)
-        };
-        let Some(found) = stack.services.iter().find(is_new) else {
-            break;
-        };
-        dependents.push(found.name.clone());
-    }
-    !dependents.is_empty()
-        && converge::reached(stack, &dependents, Goal::Started) == Convergence::Pending
 }

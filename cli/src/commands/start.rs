@@ -1,7 +1,6 @@
 //! `start`: starts existing containers.
 
 use agent::api::x::ServicesRequest;
-use scheduler::status::{ServicePhase, StackStatus};
 
 use super::CommandResult;
 use crate::converge;
@@ -43,30 +42,12 @@ impl Args {
             timeout: self.wait_timeout.filter(|_| self.wait),
         }
         .run(context, |stack, services| {
-            match converge::reached(stack, services, target) {
-                Convergence::Reached if is_neighbour_starting(stack, services) => {
-                    Convergence::Pending
-                }
+            let started = converge::with_dependencies(stack, services);
+            match converge::reached(stack, &started, Goal::Started) {
+                Convergence::Reached => converge::reached_with_dependents(stack, services, target),
                 convergence => convergence,
             }
         })
         .await
     }
-}
-
-/// True if a direct dependency or dependent of the named services is still starting. `start` starts the dependencies,
-/// and a sidecar restarts to join the new namespace of its owner.
-fn is_neighbour_starting(stack: &StackStatus, named: &[String]) -> bool {
-    let dependencies: Vec<_> = (stack.services.iter())
-        .filter(|service| named.contains(&service.name))
-        .flat_map(|service| &service.depends_on)
-        .collect();
-    stack.services.iter().any(|service| {
-        let is_neighbour = dependencies.contains(&&service.name)
-            || service.depends_on.iter().any(|name| named.contains(name));
-        is_neighbour
-            && service.phase == ServicePhase::Progressing
-            && converge::reached(stack, std::slice::from_ref(&service.name), Goal::Started)
-                == Convergence::Pending
-    })
 }

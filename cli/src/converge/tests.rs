@@ -151,3 +151,29 @@ fn up_waits_for_a_node_that_restarts() {
     stack.services[0].containers[0].waits_for_node = Some(waits);
     assert_eq!(unplaced_timeout(&stack), DOWN_NODE_TIMEOUT);
 }
+
+#[test]
+fn a_command_waits_for_the_dependents_that_start_again() {
+    let check = |shorthand: &str, expected: Convergence| {
+        let mut stack = parse_stack(shorthand);
+        for service in &mut stack.services {
+            service.depends_on = match service.name.as_str() {
+                "api" => vec!["db".to_owned()],
+                "web" => vec!["api".to_owned()],
+                _ => Vec::new(),
+            };
+        }
+        let reached = reached_with_dependents(&stack, &["db".to_owned()], Goal::Started);
+        assert_eq!(reached, expected, "{shorthand}");
+    };
+    let others = "db:running api:running";
+    check(
+        &format!("{others} web:pending/waiting"),
+        Convergence::Pending,
+    );
+    check(&format!("{others} web:failed/failed"), Convergence::Reached);
+    check(
+        &format!("{others} mail:pending/waiting"),
+        Convergence::Reached,
+    );
+}
