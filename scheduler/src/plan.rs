@@ -14,11 +14,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::difference::{Difference, differences};
+use crate::assignment::build::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeDescription, NodeStatus, Role};
-use crate::model::service::{AnonymousVolumes, Service, UpdateOrder};
+use crate::model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
 use crate::model::time::Timestamp;
@@ -469,6 +470,7 @@ fn compare_service(
         .map(|(_, task)| placement(after, task))
         .collect();
     let differences = new.map_or_else(Vec::new, |new| differences(&old.spec, &new.spec));
+    let unapplied = unapplied(before, old, after);
     let (before, after) = (slots(&old_containers), slots(&new_containers));
     let survives = |slot: u32| {
         let mut old = old_containers.iter();
@@ -507,12 +509,34 @@ fn compare_service(
         schedule: new.and_then(|new| schedule(new)),
         one_shot,
         containers_replaced,
-        differences,
+        differences: if differences.is_empty() && action != Action::Keep {
+            unapplied
+        } else {
+            differences
+        },
         replacement: None,
         restart: None,
         placements: changed,
         warnings: new.map_or_else(Vec::new, |new| left_volumes(old, new)),
     }
+}
+
+/// The differences that an unfinished update has not brought to all containers yet, if these are replaced now.
+fn unapplied(before: &State, service: &Service, after: &State) -> Vec<Difference> {
+    let is_replaced = |task: &&Arc<Task>| {
+        let mut runs = after.container_tasks(&task.container);
+        task.version != service.version && runs.all(|run| run.desired > DesiredState::Running)
+    };
+    let outdated = before.service_tasks(&service.id).find(is_replaced);
+    let Some(spec) = outdated.and_then(|task| spec_of(before, task)) else {
+        return Vec::new();
+    };
+    // Only the container's part: the number of replicas, for example, has changed at once.
+    let former = ServiceSpec {
+        container: spec.container.clone(),
+        ..(*service.spec).clone()
+    };
+    differences(&former, &service.spec)
 }
 
 fn runs_once(state: &State, service: &Service) -> bool {

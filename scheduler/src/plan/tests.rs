@@ -134,6 +134,13 @@ fn counts_only_the_containers_that_canaries_have_left_over() {
     world.settle();
     let next = plan(&world, &text("v2"));
     assert_eq!(replaced(&next), (Action::Replace, 3, None));
+    // The definition is deployed already, but three containers do not have it.
+    let image = Difference {
+        attribute: "image".into(),
+        before: Some("v1".into()),
+        after: Some("v2".into()),
+    };
+    assert_eq!(next.services[0].differences, [image]);
 }
 
 #[test]
