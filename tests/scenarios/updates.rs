@@ -501,6 +501,7 @@ fn an_update_that_is_stopped_half_way_is_no_success() {
             .says("it was stopped before its update had completed")
             .says("wharfie rollback web");
     });
+    host.wharfie("-p app rollout status").says("stopped");
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
@@ -521,5 +522,23 @@ fn a_plan_warns_before_data_is_lost_and_a_prune_keeps_the_way_back() {
     host.wharfie("-p app rollback").succeeds();
     host.exec("app", "web", "grep 1 /app/version").succeeds();
     host.wharfie("-p app down -v -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn the_history_names_the_service_whose_failure_has_held_others_back() {
+    let host = Host::new();
+    let text = |version: u32, command: &str| {
+        format!(
+            "services:
+  api: {{image: busybox:1.35, init: true, command: sleep 100000{version}, depends_on: [db]}}
+  db: {{image: busybox:1.35, init: true, command: '{command}'}}
+"
+        )
+    };
+    (host.compose("app", &text(1, "sleep 1000000"), "up -d")).succeeds();
+    (host.compose("app", &text(2, "false"), "up -d")).fails_with(1);
+    (host.wharfie("-p app rollout history").succeeds()).says("failed: db: ");
+    (host.wharfie("-p app down -t0").succeeds()).never_says("Started");
     host.leaves_nothing();
 }

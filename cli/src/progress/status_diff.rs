@@ -342,6 +342,7 @@ impl StatusDiff {
                 (TaskState::Ready, None) => report("Created", EventStatus::Done, ""),
                 (_, None) => report("Creating", EventStatus::Working, ""),
             },
+            DesiredState::Running if matches!(self.intent, Intent::Stop | Intent::Kill) => None,
             DesiredState::Running => self.starting(stack, service, now, before),
         }
     }

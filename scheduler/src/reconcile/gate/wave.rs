@@ -57,7 +57,7 @@ pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
         (earlier_waves(state, service).into_iter()).filter(|(dependency, _)| dependency.required);
     required.find_map(|(_, other)| {
         let outcome = match other.rollout.phase {
-            RolloutPhase::Paused | RolloutPhase::RollbackPaused => "is paused",
+            RolloutPhase::Paused | RolloutPhase::RollbackPaused => "was paused",
             RolloutPhase::RolledBack => "was rolled back",
             RolloutPhase::Deploying
             | RolloutPhase::Updating

@@ -789,7 +789,7 @@ fn the_history_has_four_tasks_a_slot_and_goes_with_the_slot() {
 
 #[test]
 fn a_failed_wave_holds_back_the_next_ones() {
-    for (policy, reason) in [("", "is paused"), ("or-else rollback", "was rolled back")] {
+    for (policy, reason) in [("", "was paused"), ("or-else rollback", "was rolled back")] {
         let text = |db: &str, web: &str| {
             format!("db {db} {policy}\napi v1 needs db:started\nweb {web} needs api:started")
         };
@@ -880,6 +880,6 @@ fn no_new_version_starts_after_a_failed_migration() {
     );
     assert_eq!(
         shown(&fleet),
-        "1:v1 | paused: the update of dependency migrate is paused"
+        "1:v1 | paused: the update of dependency migrate was paused"
     );
 }
