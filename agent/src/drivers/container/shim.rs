@@ -4,7 +4,7 @@
 //!       ▲                             │ at the exit: exit.json, cgroup removed
 //!       └─ socket, also of a new one ─┘
 //!
-//! It has one thread, its own session and cgroup ([`super::cgroup::shims`]), an empty environment, and no inherited
+//! It has one thread, its own session and cgroup ([`super::cgroup::shims`]), nothing of the agent's environment, and no inherited
 //! descriptors. It survives the agent, and exits after its container. Its event loop ([`server`]) waits for signals, for
 //! the container's output, and for requests of agents.
 

@@ -27,6 +27,10 @@ pub(super) const NAME: &str = "wharfie-spawner";
 /// The second argument. A shim writes its own arguments over both: there must be room for them.
 const DESCRIPTION: &str = "starts a shim for each container";
 
+/// glibc keeps freed memory in a cache for each thread, which scatters over the heap and stops a shim from giving pages back.
+/// Source: the GNU C Library manual, "Memory Allocation Tunables".
+const NO_MALLOC_CACHE: &str = "glibc.malloc.tcache_count=0";
+
 /// The agent's view of the spawner.
 pub(super) struct Spawner {
     program: OwnedFd,
@@ -70,6 +74,7 @@ impl Spawner {
             .arg0(NAME)
             .arg(DESCRIPTION)
             .env_clear()
+            .env("GLIBC_TUNABLES", NO_MALLOC_CACHE)
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
