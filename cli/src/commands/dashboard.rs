@@ -67,6 +67,7 @@ async fn show(terminal: &mut DefaultTerminal, client: &Client, mut model: Model)
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
+    let mut quit = signal(SignalKind::quit())?;
     // Dropping the set ends its streams.
     let mut logs = JoinSet::new();
     let mut events = Vec::new();
@@ -78,6 +79,7 @@ async fn show(terminal: &mut DefaultTerminal, client: &Client, mut model: Model)
             _ = terminate.recv() => return Ok(()),
             _ = interrupt.recv() => return Ok(()),
             _ = hangup.recv() => return Ok(()),
+            _ = quit.recv() => return Ok(()),
         }
         for event in events.drain(..) {
             match model.update(event) {
