@@ -31,6 +31,8 @@ pub(crate) struct Host {
     agent: Option<Child>,
     /// What the node is started with beside what all are.
     pub(crate) options: Vec<String>,
+    /// The program of the node's next start. Commands are always those of [`binary`].
+    pub(crate) program: String,
     directory: tempfile::TempDir,
 }
 
@@ -105,6 +107,7 @@ impl Host {
             anchor: anchor(),
             agent: None,
             options: Vec::new(),
+            program: binary().to_owned(),
             directory: tempfile::tempdir().expect("a temporary directory"),
         }
     }
@@ -240,7 +243,7 @@ impl Host {
                 &format!("--target={}", self.anchor.id()),
                 "--wd=.",
             ])
-            .args([binary(), "agent", "--data-root"])
+            .args([&self.program, "agent", "--data-root"])
             .arg(self.path("data"))
             .arg("--exec-root")
             .arg(self.path("run"))

@@ -18,6 +18,7 @@ mod engine;
 mod images;
 mod logs;
 mod memory;
+mod metrics;
 mod peers;
 mod table;
 
@@ -56,6 +57,7 @@ enum Group {
     Images,
     Logs,
     Memory,
+    Metrics,
     Build,
     BuildCopy,
 }
@@ -74,6 +76,7 @@ fn main() {
             Group::Images => images::measure,
             Group::Logs => logs::measure,
             Group::Memory => memory::measure,
+            Group::Metrics => metrics::measure,
             Group::Build => build::measure,
             Group::BuildCopy => build::measure_copies,
         };

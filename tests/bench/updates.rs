@@ -6,6 +6,7 @@
 //! | `host` | four containers on one host: update, 4 to 2, 2 to 4, restart |
 //! | `cluster` | eight containers on three managers and two workers: the same, and a node is drained |
 //! | `node` | the node's process is killed and started; clients use a published port, the ingress and the service's name |
+//! | `upgrade` | with `PREVIOUS=path`: a cluster of that release gets this one node by node, and goes back; an update follows each node |
 //! | `waves` | ten containers, two at a time, `monitor: 1s`, without clients: a change takes five seconds, and the rest |
 //!
 //! Clients ask with 4 ms between two requests, half of them on kept connections. A request is lost if it has no whole answer. Those that
@@ -29,7 +30,7 @@ use std::time::{Duration, Instant};
 use dockerd::Dockerd;
 use support::cluster::{Cluster, secs};
 use support::load::{GRACEFUL_SERVER, Load, LoadResult};
-use support::{Host, eventually, image};
+use support::{Host, binary, eventually, image};
 
 const CLIENTS: usize = 8;
 /// The last connections may break a little after a change.
@@ -42,7 +43,7 @@ fn main() {
         changes: variable("CHANGES", "4").parse().expect("a number"),
         requests: variable("REQUESTS", "1").parse().expect("a number"),
     };
-    let only = variable("ONLY", "compared,host,cluster,node,waves");
+    let only = variable("ONLY", "compared,host,cluster,node,upgrade,waves");
     let wanted = |name: &str| only.split(',').any(|wanted| wanted == name);
     println!(
         "{:<34} {:>9} {:>6} {:>6} {:>8} {:>11} {:>12} {:>9}",
@@ -59,6 +60,11 @@ fn main() {
     }
     if wanted("node") {
         node_restarts(&plan);
+    }
+    if let Ok(previous) = std::env::var("PREVIOUS")
+        && wanted("upgrade")
+    {
+        upgrade(&plan, &previous);
     }
     if wanted("waves") {
         waves(&plan);
@@ -310,6 +316,39 @@ fn node_restarts(plan: &Plan) {
     let lost = host.logs("app", "client").matches("lost").count();
     println!("{:<34} {:>9} {lost:>6}", "the same, by name", "");
     host.wharfie("-p app down -t0").succeeds();
+}
+
+/// Each mix of the two releases serves, and rolls out a version.
+fn upgrade(plan: &Plan, previous: &str) {
+    let mut cluster = Cluster::of_program(previous, 3, 2);
+    let count = cluster.count();
+    for index in 0..count {
+        cluster.host(index).import("python", "python", &[]);
+    }
+    let settings = format!("{HEALTHCHECK}    deploy: {{replicas: 4}}\n");
+    let up = |cluster: &Cluster, version: usize| {
+        let file = service(version, &settings);
+        (cluster.host(0).compose("app", &file, "up -d --wait")).succeeds();
+    };
+    up(&cluster, 0);
+    let mut load = Load::new();
+    for index in 0..count {
+        let address = format!("{}:8080", cluster.address(index));
+        load.ask(cluster.switch(), &address, 2);
+    }
+    let plan = Plan {
+        changes: 2 * count,
+        ..*plan
+    };
+    plan.measure("5 nodes are upgraded, and back", load, |change| {
+        let host = cluster.host_mut(change % count);
+        host.program = if change < count { binary() } else { previous }.to_owned();
+        host.kill_agent();
+        host.start_agent();
+        cluster.wait_until_ready();
+        up(&cluster, change + 1);
+    });
+    cluster.host(0).wharfie("-p app down -t0").succeeds();
 }
 
 fn waves(plan: &Plan) {

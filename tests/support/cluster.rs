@@ -124,6 +124,17 @@ impl Cluster {
         cluster
     }
 
+    /// The same as [`Self::of`], and all nodes run another release.
+    pub(crate) fn of_program(program: &str, managers: usize, workers: usize) -> Self {
+        let mut cluster = Self::hosts(managers + workers);
+        for host in &mut cluster.hosts {
+            program.clone_into(&mut host.program);
+            host.start_agent();
+        }
+        cluster.found(managers);
+        cluster
+    }
+
     /// The same as [`Self::of`], and no host has an image.
     pub(crate) fn without_images(managers: usize, workers: usize) -> Self {
         let cluster = Self::nodes(managers + workers);
