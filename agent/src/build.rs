@@ -243,6 +243,9 @@ impl Builder {
         events: mpsc::UnboundedSender<BuildEvent>,
     ) -> Result<Built, BuildError> {
         let names = parse_names(&request.tags)?;
+        if let Some(problem) = crate::drivers::container::unavailable_cpuset(&request.limits) {
+            return Err(BuildError::Other(problem));
+        }
         let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
         let reporter = Reporter::new(events);
         let _kept = self.images.keep_layers().await;

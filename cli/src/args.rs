@@ -47,7 +47,7 @@ pub(crate) struct Global {
         value_parser = clap::builder::FalseyValueParser::new()
     )]
     pub(crate) compatibility: bool,
-    /// With `up`, `create` and `publish`: shows what would change. Other commands refuse it
+    /// With `up`, `create`, `build` and `publish`: shows what would change. Other commands refuse it
     #[arg(long, global = true, hide = true)]
     pub(crate) dry_run: bool,
     /// Set type of progress output
@@ -91,7 +91,11 @@ pub(crate) enum ProgressMode {
     Plain,
     // A JSON object for each event
     Json,
+    // For builds BuildKit's own JSON, and like `json` elsewhere
+    #[value(name = "rawjson", hide = true)]
+    RawJson,
     // No progress
+    #[value(alias = "none")]
     Quiet,
 }
 

@@ -72,7 +72,11 @@ fn main() -> ExitCode {
 fn run(global: args::Global, command: Command) -> CommandResult {
     let has_dry_run = matches!(
         command,
-        Command::Up(_) | Command::Create(_) | Command::Publish(_) | Command::Migrate(_)
+        Command::Up(_)
+            | Command::Create(_)
+            | Command::Build(_)
+            | Command::Publish(_)
+            | Command::Migrate(_)
     );
     if global.dry_run && !has_dry_run {
         return Err(Unsupported::DryRun.error());

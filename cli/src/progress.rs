@@ -62,7 +62,7 @@ impl Progress {
             }
             ProgressMode::Tty => Self::Tty(Board::new(title, color)),
             ProgressMode::Auto | ProgressMode::Plain => Self::plain(),
-            ProgressMode::Json => Self::Json,
+            ProgressMode::Json | ProgressMode::RawJson => Self::Json,
             ProgressMode::Quiet => Self::Quiet,
         }
     }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use crate::registry::Registry;
-use crate::support::{Host, Ran};
+use crate::support::{Host, Ran, eventually};
 
 const NAME: &str = "127.0.0.1:5000/shop/app:1";
 
@@ -248,5 +248,98 @@ fn a_step_gets_no_more_memory_than_its_limit() {
         build(&host, limit).fails_with(1).says("137");
     }
     (build(&host, "--resource disk=1g").fails_with(1)).says("unknown resource \"disk\"");
+    (build(&host, "--resource cpuset-cpus=9999").fails_with(1)).says("not available");
+    let file = "services: {web: {build: .}}";
+    (host.compose("app", file, "build --dry-run").succeeds()).says("would build app-web");
+    host.wharfie("image ls").succeeds().never_says("app-web");
+    host.compose("app", file, "build -m 16m")
+        .fails_with(1)
+        .says("137");
     build(&host, "--resource memory=256m").succeeds();
+}
+
+#[test]
+fn one_platform_of_several_is_pushed_or_saved() {
+    let host = Host::new();
+    let _registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
+    write(&host, "FROM scratch\nCOPY file /\n");
+    build(
+        &host,
+        &format!("--platform linux/amd64,linux/arm64 -t {NAME}"),
+    )
+    .succeeds();
+    (host.wharfie(&format!("image push --platform linux/s390x {NAME}")))
+        .fails_with(1)
+        .says("linux/s390x");
+    (host.wharfie(&format!("image push --platform linux/arm64 {NAME}"))).succeeds();
+    let manifest = fetch(&host, "manifests/1");
+    let config = manifest["config"]["digest"].as_str().unwrap();
+    assert_eq!(
+        fetch(&host, &format!("blobs/{config}"))["architecture"],
+        "arm64"
+    );
+
+    let archive = host.path("arm.tar").display().to_string();
+    (host.wharfie(&format!(
+        "image save --platform linux/arm64 -o {archive} {NAME}"
+    )))
+    .succeeds();
+    host.wharfie(&format!("image rm {NAME}")).succeeds();
+    host.wharfie(&format!("image load -i {archive}")).succeeds();
+    (host.wharfie(&format!("image inspect {NAME}")).succeeds()).says("\"Architecture\": \"arm64\"");
+}
+
+#[test]
+fn a_build_that_also_writes_a_file_pushes_its_own_result() {
+    let host = Host::new();
+    let _registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
+    host.wharfie(&format!("image tag busybox:1.35 {NAME}"))
+        .succeeds();
+    write(&host, "FROM scratch\nCOPY file /\n");
+    let archive = host.path("image.tar").display().to_string();
+    let built = build(
+        &host,
+        &format!("-q -t {NAME} --push -o type=oci,dest={archive}"),
+    )
+    .succeeds();
+    assert_eq!(
+        fetch(&host, "manifests/1")["config"]["digest"],
+        built.stdout.trim()
+    );
+    assert_eq!(build(&host, "-q -o type=cacheonly").succeeds().stdout, "");
+}
+
+#[test]
+fn progress_comes_in_the_json_of_buildkit_on_request() {
+    let host = Host::new();
+    write(&host, "FROM busybox:1.35\nRUN printf text && false\n");
+    let ran = build(&host, "--progress rawjson").fails_with(1);
+    let lines = ran.stderr.lines().filter(|line| line.starts_with('{'));
+    let lines: Vec<Value> = lines
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let [.., output, end] = &lines[..] else {
+        panic!("{}", ran.stderr);
+    };
+    let (log, vertex) = (&output["logs"][0], &end["vertexes"][0]);
+    assert_eq!(log["data"], "dGV4dA==");
+    assert_eq!(log["vertex"], vertex["digest"]);
+    assert_eq!(vertex["name"], "[2/2] RUN printf text && false");
+    assert!(vertex["error"].as_str().unwrap().contains("exit code: 1"));
+}
+
+#[test]
+fn a_step_runs_below_the_chosen_cgroup() {
+    let host = Host::new();
+    write(&host, "FROM busybox:1.35\nRUN exec sleep 98765\n");
+    std::thread::scope(|scope| {
+        let building = scope.spawn(|| build(&host, "--cgroup-parent /wharfie-attributes"));
+        let pid = eventually("the step runs", || {
+            let pid = host.shell("pgrep -xf 'sleep 98765'").stdout;
+            pid.trim().parse::<u32>().map_err(|error| error.to_string())
+        });
+        let cgroups = host.shell(&format!("cat /proc/{pid}/cgroup; kill -9 {pid}"));
+        building.join().unwrap().fails_with(1);
+        cgroups.says("/wharfie-attributes/");
+    });
 }

@@ -298,7 +298,8 @@ fn a_published_project_runs_elsewhere_and_layers_are_taken_from_other_repositori
         .succeeds();
     tag("127.0.0.1:5000/other/busybox:1");
     host.wharfie("image push 127.0.0.1:5000/other/busybox:1")
-        .succeeds();
+        .succeeds()
+        .says("Mounted from base/busybox");
     // The registry logs each request: the layer was sent once.
     let layers =
         "find REGISTRY/docker/registry/v2/repositories/other -path '*_layers*' -name link | wc -l";

@@ -47,6 +47,8 @@ pub struct BuildRequest {
     pub ulimits: BTreeMap<String, Ulimit>,
     /// Memory and processor time of each step.
     pub limits: Resources,
+    /// The cgroup or systemd slice that the steps run in.
+    pub cgroup_parent: Option<String>,
     /// `none` or `host` for all steps.
     pub network: Option<String>,
     /// `network.host`, `security.insecure`

@@ -80,7 +80,8 @@ pub(super) async fn run(
         (None, NetworkKind::Host) => Namespace::Host,
         (None, _) => Namespace::Private,
     };
-    let built = configure(sandbox, step, &mounts, request, (network, gateway))?;
+    let cgroup = sandbox.cgroup(request.cgroup_parent.as_deref()).await;
+    let built = configure(sandbox, step, &mounts, request, (network, gateway), cgroup)?;
     sandbox.prepare(built).await?;
     let exit = sandbox.exit();
     let containers = &sandboxes.containers;
@@ -155,6 +156,7 @@ fn configure(
     mounts: &Mounts,
     request: &BuildRequest,
     (network, gateway): (Namespace, Option<IpAddr>),
+    cgroup_path: PathBuf,
 ) -> Result<BuiltSpec, BuildError> {
     let failed = |error: &dyn std::error::Error| BuildError::Other(ErrorChain(error).to_string());
     let container = ContainerSpec {
@@ -213,7 +215,7 @@ fn configure(
         },
         host_capabilities: CapabilitySet::of_this_process().map_err(|error| failed(&error))?,
         host_open_files: spec::own_open_files().map_err(|error| failed(&error))?,
-        cgroup_path: sandbox.cgroup(),
+        cgroup_path,
         terminal_size: None,
     };
     let mut built = spec::build(&input).map_err(|error| failed(&error))?;

@@ -22,7 +22,7 @@ use super::step_network::StepNetwork;
 use crate::drivers::container::files::Root;
 use crate::drivers::container::spec::BuiltSpec;
 use crate::drivers::container::{
-    Bundle, ContainerError, Containers, Exit, ExitEvent, LogOptions, Stdin,
+    Bundle, ContainerError, Containers, Exit, ExitEvent, LogOptions, Stdin, cgroup_parent,
 };
 use crate::drivers::dns::NameServers;
 use crate::drivers::network::Networks;
@@ -208,8 +208,12 @@ impl Sandbox {
     }
 
     /// The cgroup, relative to the root of each hierarchy.
-    pub(super) fn cgroup(&self) -> PathBuf {
-        Path::new(CGROUP_PARENT).join(self.id.as_str())
+    pub(super) async fn cgroup(&self, chosen_parent: Option<&str>) -> PathBuf {
+        let parent = match chosen_parent {
+            Some(chosen) => cgroup_parent::resolve(chosen).await,
+            None => CGROUP_PARENT.into(),
+        };
+        parent.join(self.id.as_str())
     }
 }
 

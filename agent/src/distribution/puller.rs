@@ -339,6 +339,7 @@ fn pull_status(image: String, events: Vec<ProgressEvent>) -> PullStatus {
             LayerState::Preparing
             | LayerState::Pushing { .. }
             | LayerState::OnRegistry
+            | LayerState::Mounted { .. }
             | LayerState::Pushed => (String::new(), None),
         };
         if let Some((current, total)) = bytes {

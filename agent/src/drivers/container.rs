@@ -10,6 +10,7 @@
 
 pub mod apparmor;
 pub mod capability;
+pub mod cgroup_parent;
 pub mod device;
 pub mod health;
 pub mod log;

@@ -58,7 +58,7 @@ mod registry;
 mod store;
 mod usage;
 
-pub use archive::ArchiveError;
+pub use archive::{ArchiveError, SaveOptions};
 pub(crate) use build_cache::{CacheForm, CachePlace, ImportedCache};
 pub(crate) use built::{CachedStep, CachedSteps, LayerRecords};
 pub use config::{ExecutionParameters, ImageConfig};

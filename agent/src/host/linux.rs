@@ -24,7 +24,6 @@ mod prepare;
 mod probe;
 mod run;
 mod share;
-mod slice;
 
 pub use api_socket::ApiSockets;
 pub(crate) use api_socket::is_docker_socket;

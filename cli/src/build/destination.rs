@@ -34,7 +34,41 @@ enum Kind {
 pub(crate) struct Destination {
     kind: Kind,
     /// `name=…`: what `--tag` says as well.
-    pub(crate) name: Option<String>,
+    name: Option<String>,
+}
+
+/// The names of a build's result.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Names {
+    /// In the node's store.
+    pub(crate) stored: Vec<String>,
+    pub(crate) pushed: Vec<String>,
+}
+
+impl Names {
+    /// `tags` count for all outputs, `name=` for its own. `pushes_all` is `--push`.
+    pub(crate) fn of(
+        tags: &[String],
+        pushes_all: bool,
+        outputs: &[Destination],
+    ) -> Result<Self, CliError> {
+        let is_pushed =
+            |output: &Destination| output.is_pushed() || pushes_all && output.is_stored();
+        let names = |is_meant: &dyn Fn(&Destination) -> bool| {
+            let meant = outputs.iter().filter(|output| is_meant(output));
+            let own = meant.filter_map(|output| output.name.as_ref());
+            Vec::from_iter(tags.iter().chain(own).cloned())
+        };
+        let mut pushed = Vec::new();
+        if pushes_all || outputs.iter().any(is_pushed) {
+            pushed = names(&is_pushed);
+            if pushed.is_empty() {
+                return Err(CliError::new("tag is needed when pushing to registry"));
+            }
+        }
+        let stored = names(&Destination::is_stored);
+        Ok(Self { stored, pushed })
+    }
 }
 
 impl Destination {
@@ -94,16 +128,20 @@ impl Destination {
         matches!(self.kind, Kind::Image { .. })
     }
 
-    pub(crate) fn is_pushed(&self) -> bool {
+    pub(crate) fn is_archive(&self) -> bool {
+        matches!(self.kind, Kind::Archive(_))
+    }
+
+    fn is_pushed(&self) -> bool {
         self.kind == Kind::Image { is_pushed: true }
     }
 
-    /// Writes the result. `names` are those that the image gets in an archive.
+    /// Writes the result. In an archive the image has `tags`, and the output's own name.
     pub(crate) async fn write(
         &self,
         client: &Client,
         built: &Built,
-        names: &[String],
+        tags: &[String],
     ) -> Result<(), CliError> {
         match &self.kind {
             Kind::Image { .. } | Kind::Nothing => Ok(()),
@@ -131,7 +169,10 @@ impl Destination {
             Kind::Archive(file) => {
                 refuse_terminal(file.as_ref())?;
                 let ids = built.images.iter().map(|id| ("id", id.as_str()));
-                let names = names.iter().map(|name| ("name", name.as_str()));
+                let names = tags
+                    .iter()
+                    .chain(&self.name)
+                    .map(|name| ("name", name.as_str()));
                 let query: Vec<_> = ids.chain(names).collect();
                 download(client, &url("/x/images/archive", &query), file.as_deref()).await
             }
@@ -185,6 +226,20 @@ fn refuse_terminal(file: Option<&PathBuf>) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_of_an_output_counts_for_that_output_only() {
+        let outputs = [
+            "type=oci,dest=f,name=file",
+            "type=docker,name=here",
+            "type=registry,name=far",
+        ];
+        let outputs = outputs.map(|text| Destination::parse(text).unwrap());
+        let names = Names::of(&["all".to_owned()], false, &outputs).unwrap();
+        assert_eq!(names.stored, ["all", "here", "far"]);
+        assert_eq!(names.pushed, ["all", "far"]);
+        assert!(Names::of(&[], true, &outputs[..1]).is_err());
+    }
 
     #[test]
     fn outputs_are_parsed_as_in_buildx() {

@@ -4,12 +4,15 @@
 //!     #4 0.312 cc -o app main.c
 //!     #4 DONE 0.4s
 
+mod raw_json;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use agent::build::BuildEvent;
 
+use self::raw_json::RawJsonProgress;
 use crate::args::ProgressMode;
 use crate::output;
 use crate::progress::{EventStatus, Progress, ProgressEvent};
@@ -20,6 +23,7 @@ pub(crate) struct BuildProgress(RefCell<Mode>);
 enum Mode {
     Board(Progress, BTreeMap<StepKey, String>),
     Plain(PlainProgress),
+    RawJson(RawJsonProgress),
     Quiet,
 }
 
@@ -47,6 +51,7 @@ impl BuildProgress {
         let is_terminal = output::stderr_is_terminal();
         Self(RefCell::new(match mode {
             ProgressMode::Quiet => Mode::Quiet,
+            ProgressMode::RawJson => Mode::RawJson(RawJsonProgress::default()),
             ProgressMode::Tty | ProgressMode::Json => Mode::Board(board, BTreeMap::new()),
             ProgressMode::Auto if is_terminal => Mode::Board(board, BTreeMap::new()),
             ProgressMode::Auto | ProgressMode::Plain => Mode::Plain(PlainProgress::default()),
@@ -60,6 +65,11 @@ impl BuildProgress {
                 .show(name, event, Instant::now())
                 .iter()
                 .for_each(output::note),
+            Mode::RawJson(raw) => {
+                if let Some(status) = raw.status(name, event, jiff::Timestamp::now()) {
+                    output::note(status.to_string());
+                }
+            }
             Mode::Board(board, titles) => {
                 if let Some(event) = board_event(name, event, titles) {
                     board.show(event);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use agent::build::{BuildRequest, TemporaryContext};
 use futures::future::try_join_all;
 use scheduler::compose::{Project, ServiceBuild};
-use scheduler::model::container::PullPolicy;
+use scheduler::model::container::{PullPolicy, Resources};
 
 use super::progress::BuildProgress;
 use super::{Built, SentContexts, build, fetch_context, service_request};
@@ -17,11 +17,12 @@ use crate::deploy;
 use crate::error::CliError;
 use crate::project::Context;
 
-/// Builds all of them.
+/// Builds all of them, with `limits` for each step.
 pub(crate) async fn build_services(
     context: &Context,
     client: &Client,
     builds: &BTreeMap<String, ServiceBuild>,
+    limits: &Resources,
     progress: &BuildProgress,
 ) -> Result<BTreeMap<String, Built>, CliError> {
     let mut requests = BTreeMap::new();
@@ -29,7 +30,8 @@ pub(crate) async fn build_services(
     for (service, build) in builds {
         let failed = |error: CliError| error.context(format!("cannot build service {service}"));
         let prepared = fetched_request(context, build).await;
-        let (request, files) = prepared.map_err(failed)?;
+        let (mut request, files) = prepared.map_err(failed)?;
+        request.limits = limits.clone();
         fetched.extend(files);
         requests.insert(service.as_str(), request);
     }
@@ -190,7 +192,11 @@ pub(crate) async fn build_for(
         context.global.progress
     };
     let progress = BuildProgress::new(mode, context.progress("Building"));
-    deploy::cancellable(build_services(context, client, &wanted, &progress)).await?;
+    let unlimited = Resources::default();
+    deploy::cancellable(build_services(
+        context, client, &wanted, &unlimited, &progress,
+    ))
+    .await?;
     for service in wanted.keys() {
         if let Some(service) = project.stack.services.get_mut(service) {
             Arc::make_mut(&mut service.container).pull_policy = PullPolicy::Missing;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
+use agent::build::set_limit;
 use scheduler::compose::ServiceBuild;
+use scheduler::model::container::Resources;
 
 use super::{CommandResult, push};
 use crate::args::ProgressMode;
@@ -41,8 +43,8 @@ pub(crate) struct Args {
     /// Print equivalent bake file
     #[arg(long)]
     print: bool,
-    /// Has no effect, as with BuildKit
-    #[arg(short, long, hide = true, value_name = "BYTES")]
+    /// Set memory limit for the build containers
+    #[arg(short, long, value_name = "BYTES")]
     memory: Option<String>,
     /// Push service images
     #[arg(long)]
@@ -87,8 +89,9 @@ impl Args {
             .builds
             .values_mut()
             .for_each(|build| self.apply_to(build));
-        if self.memory.is_some() {
-            output::note("warning: --memory has no effect on builds, as with BuildKit");
+        let mut limits = Resources::default();
+        if let Some(memory) = &self.memory {
+            set_limit(&mut limits, "memory", memory).map_err(CliError::new)?;
         }
         if self.print {
             output::line(format!("{:#}", bake::file(&project.builds, self.push)));
@@ -97,6 +100,16 @@ impl Args {
         if self.check {
             return check(&project.builds, context).await;
         }
+        if context.global.dry_run {
+            for build in project.builds.values() {
+                fetched_request(context, build).await?;
+                output::line(format!("would build {}", build.image));
+            }
+            for image in self.pushed(&project.builds) {
+                output::line(format!("would push {image}"));
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
         let client = context.node().await?;
         let mode = if self.quiet {
             ProgressMode::Quiet
@@ -104,7 +117,7 @@ impl Args {
             self.progress.unwrap_or(context.global.progress)
         };
         let progress = BuildProgress::new(mode, context.progress("Building"));
-        let building = build_services(context, &client, &project.builds, &progress);
+        let building = build_services(context, &client, &project.builds, &limits, &progress);
         let built: BTreeMap<_, _> = deploy::cancellable(building).await?;
         if !self.quiet {
             for (service, _) in built {
@@ -115,11 +128,7 @@ impl Args {
                 output::note(format!(" {}  Built", image.unwrap_or(&service)));
             }
         }
-        let named = project
-            .builds
-            .values()
-            .filter(|build| self.push && build.is_named);
-        for image in named.flat_map(|build| std::iter::once(&build.image).chain(&build.tags)) {
+        for image in self.pushed(&project.builds) {
             deploy::cancellable(push::push(&client, image, self.quiet)).await?;
         }
         Ok(ExitCode::SUCCESS)
@@ -127,6 +136,13 @@ impl Args {
 }
 
 impl Args {
+    /// The names that `--push` pushes.
+    fn pushed<'a>(&self, builds: &'a BTreeMap<String, ServiceBuild>) -> Vec<&'a String> {
+        let named = builds.values().filter(|build| self.push && build.is_named);
+        let names = named.flat_map(|build| std::iter::once(&build.image).chain(&build.tags));
+        names.collect()
+    }
+
     /// The options win over the file.
     fn apply_to(&self, build: &mut ServiceBuild) {
         apply_arguments(&mut build.args, &self.build_arg);

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use agent::drivers::image::Platform;
 use anyhow::Context as _;
 use clap::Subcommand;
 use http_body_util::BodyExt as _;
@@ -88,6 +89,9 @@ enum Command {
         /// Push all tags of an image to the repository
         #[arg(short, long)]
         all_tags: bool,
+        /// Only the image for this platform, of a name that stands for several
+        #[arg(long, value_name = "OS/ARCH", value_parser = parse_platform)]
+        platform: Option<String>,
         /// Suppress verbose output
         #[arg(short, long)]
         quiet: bool,
@@ -100,6 +104,9 @@ enum Command {
         /// Write to a file, instead of STDOUT
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
+        /// Only the image for this platform, of a name that stands for several
+        #[arg(long, value_name = "OS/ARCH", value_parser = parse_platform)]
+        platform: Option<String>,
         #[arg(required = true)]
         images: Vec<String>,
     },
@@ -176,26 +183,30 @@ impl Args {
             }
             Command::Push {
                 all_tags,
+                platform,
                 quiet,
                 image,
             } => {
                 let client = context.client().await?;
-                if all_tags {
-                    deploy::cancellable(push::push_all(&client, &image, quiet)).await?;
-                } else {
-                    deploy::cancellable(push::push(&client, &image, quiet)).await?;
-                }
+                let pushing =
+                    push::push_chosen(&client, &image, all_tags, platform.as_deref(), quiet);
+                deploy::cancellable(pushing).await?;
             }
             Command::Send(args) => return args.run(context).await,
-            Command::Save { output, images } => {
+            Command::Save {
+                output,
+                platform,
+                images,
+            } => {
                 if output.is_none() && output::stdout_is_terminal() {
                     return Err(
                         CliError::new("refusing to write a tar archive to a terminal")
                             .hint("Name a file with -o, or redirect the output."),
                     );
                 }
-                let names: Vec<_> = images.iter().map(|name| ("names", name.as_str())).collect();
-                let path = url("/images/get", &names);
+                let names = images.iter().map(|name| ("names", name.as_str()));
+                let platform = platform.as_deref().map(|platform| ("platform", platform));
+                let path = url("/images/get", &Vec::from_iter(names.chain(platform)));
                 download(&context.client().await?, &path, output.as_deref()).await?;
             }
             Command::History(args) => return args.run(context).await,
@@ -213,6 +224,14 @@ impl Args {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// `linux/arm64` as the JSON that the Engine API takes.
+fn parse_platform(text: &str) -> Result<String, String> {
+    let platform = text
+        .parse::<Platform>()
+        .map_err(|error| error.to_string())?;
+    serde_json::to_string(&platform).map_err(|error| error.to_string())
 }
 
 /// Writes the body of a response to a file or to standard output.

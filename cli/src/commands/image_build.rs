@@ -43,7 +43,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME=CONTEXT")]
     build_context: Vec<String>,
     /// Set type of progress output
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, env = "BUILDKIT_PROGRESS", hide_env = true)]
     progress: Option<ProgressMode>,
     /// Add annotation to the image
     #[arg(long, value_name = "[manifest,index:]KEY=VALUE")]
@@ -93,6 +93,9 @@ pub(crate) struct Args {
     /// Resource limits for build containers (format: "memory=2g", "cpu-quota=50000")
     #[arg(long, value_name = "NAME=VALUE")]
     resource: Vec<String>,
+    /// Set the parent cgroup for the "RUN" instructions during build
+    #[arg(long, value_name = "CGROUP")]
+    cgroup_parent: Option<String>,
     #[command(flatten)]
     limits: Limits,
     /// Suppress the build output and print image ID on success
@@ -132,7 +135,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_name = "OUTPUT")]
     output: Vec<String>,
     #[command(flatten)]
-    _accepted: Accepted,
+    accepted: Accepted,
     /// The directory with the files to build from; a URL of a git repository or an archive; `-` for STDIN
     path: PathBuf,
 }
@@ -179,7 +182,7 @@ impl Limits {
     }
 }
 
-/// Options of Docker that ask for what is always done.
+/// Options of Docker that ask for what is always done, or that BuildKit ignores as well.
 #[derive(Debug, clap::Args)]
 struct Accepted {
     /// Nothing is left of a build
@@ -197,6 +200,29 @@ struct Accepted {
     /// The node is the only builder
     #[arg(long, hide = true, value_parser = ["default"])]
     builder: Option<String>,
+    /// Has no effect, as with BuildKit
+    #[arg(long, hide = true)]
+    squash: bool,
+    /// Has no effect, as with BuildKit
+    #[arg(long, hide = true)]
+    isolation: Option<String>,
+    /// Has no effect, as with BuildKit
+    #[arg(long, hide = true)]
+    security_opt: Vec<String>,
+}
+
+impl Accepted {
+    fn warn(&self) {
+        for (name, is_set) in [
+            ("squash", self.squash),
+            ("isolation", self.isolation.is_some()),
+            ("security-opt", !self.security_opt.is_empty()),
+        ] {
+            if is_set {
+                output::note(format!("warning: --{name} has no effect, as with BuildKit"));
+            }
+        }
+    }
 }
 
 impl Args {
@@ -212,19 +238,14 @@ impl Args {
         }
         let outputs = self.output.iter().map(|text| Destination::parse(text));
         let outputs: Vec<Destination> = outputs.collect::<Result<_, _>>().map_err(CliError::new)?;
-        let is_pushed = self.push || outputs.iter().any(Destination::is_pushed);
-        let goes_elsewhere = !outputs.is_empty() && !outputs.iter().any(Destination::is_stored);
+        let names = destination::Names::of(&self.tag, self.push, &outputs)?;
+        let goes_elsewhere =
+            !self.push && !outputs.is_empty() && !outputs.iter().any(Destination::is_stored);
         let mut request = request;
-        let mut names = self.tag.clone();
-        names.extend(outputs.iter().filter_map(|output| output.name.clone()));
-        request.tags = if goes_elsewhere {
-            Vec::new()
-        } else {
-            names.clone()
-        };
-        if is_pushed && names.is_empty() {
-            return Err(CliError::new("tag is needed when pushing to registry"));
+        if !goes_elsewhere {
+            request.tags = names.stored;
         }
+        self.accepted.warn();
         let client = context.node().await?;
         let mode = if self.quiet {
             ProgressMode::Quiet
@@ -243,10 +264,10 @@ impl Args {
         let built = deploy::cancellable(building).await?;
         progress.finish();
         for output in &outputs {
-            deploy::cancellable(output.write(&client, &built, &names)).await?;
+            deploy::cancellable(output.write(&client, &built, &self.tag)).await?;
         }
         let mut pushed = None;
-        for tag in names.iter().filter(|_| is_pushed) {
+        for tag in &names.pushed {
             pushed = deploy::cancellable(push::push(&client, tag, self.quiet)).await?;
         }
         if goes_elsewhere {
@@ -260,7 +281,8 @@ impl Args {
                 CliError::new(format!("cannot write {}: {error}", file.display()))
             })?;
         }
-        if self.quiet {
+        // As in buildx: an id is printed for an image, not for files.
+        if self.quiet && (!goes_elsewhere || outputs.iter().any(Destination::is_archive)) {
             output::line(&built.id);
         }
         Ok(ExitCode::SUCCESS)
@@ -329,6 +351,7 @@ impl Args {
             target: self.target.clone(),
             platforms: self.platform.clone(),
             network: self.network.clone(),
+            cgroup_parent: self.cgroup_parent.clone(),
             allowed: self.allow.clone(),
             no_cache: self.no_cache,
             no_cache_filter: self.no_cache_filter.clone(),

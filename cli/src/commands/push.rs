@@ -70,35 +70,41 @@ pub(super) async fn push(
     quiet: bool,
 ) -> Result<Option<ManifestDescriptor>, CliError> {
     let (repository, tag) = repository_and_tag(image);
-    push_tags(client, &repository, Some(&tag), quiet).await
+    push_tags(client, &repository, &[("tag", &tag)], quiet).await
 }
 
-/// Pushes all tags of a repository.
-pub(super) async fn push_all(
+/// `image push`: one name, or all tags of a repository. `platform` is JSON for the Engine API.
+pub(super) async fn push_chosen(
     client: &Client,
-    repository: &str,
+    image: &str,
+    all_tags: bool,
+    platform: Option<&str>,
     quiet: bool,
 ) -> Result<(), CliError> {
-    let last_part = repository.rsplit('/').next().unwrap_or_default();
-    if last_part.contains([':', '@']) {
+    let last_part = image.rsplit('/').next().unwrap_or_default();
+    if all_tags && last_part.contains([':', '@']) {
         return Err(CliError::new("tag can't be used with --all-tags/-a"));
     }
-    push_tags(client, repository, None, quiet).await.map(drop)
+    let (repository, tag) = repository_and_tag(image);
+    let mut query = Vec::from_iter(platform.map(|platform| ("platform", platform)));
+    query.extend((!all_tags).then_some(("tag", tag.as_str())));
+    push_tags(client, &repository, &query, quiet)
+        .await
+        .map(drop)
 }
 
-/// Prints a line for each change of a layer. Without a tag, all are pushed.
+/// Prints a line for each change of a layer. Without a `tag` in the query, all are pushed.
 async fn push_tags(
     client: &Client,
     repository: &str,
-    tag: Option<&str>,
+    query: &[(&str, &str)],
     quiet: bool,
 ) -> Result<Option<ManifestDescriptor>, CliError> {
     let name: Vec<String> = repository.split('/').map(escape).collect();
     let path = format!("/images/{}/push", name.join("/"));
-    let tag: Vec<_> = tag.map(|tag| ("tag", tag)).into_iter().collect();
     let headers = [("X-Registry-Auth", credentials::for_image(repository))];
     let mut lines = client
-        .post_lines::<ProgressLine>(&url(&path, &tag), &headers, None)
+        .post_lines::<ProgressLine>(&url(&path, query), &headers, None)
         .await?;
     let mut pushed = None;
     while let Some(line) = lines.next().await? {

@@ -243,6 +243,9 @@ pub(super) async fn build_request(
         shm_size: text("shm-size").and_then(|size| size.parse().ok()),
         ulimits: text("ulimit").map_or_else(BTreeMap::new, |list| ulimits(list)),
         limits: requested_limits(|name| text(name).cloned()).map_err(Status::invalid)?,
+        cgroup_parent: text("cgroup-parent")
+            .filter(|name| !name.is_empty())
+            .cloned(),
         network: text("force-network-mode").cloned(),
         allowed: solve.entitlements.clone(),
         no_cache: no_cache.is_some() && stages.is_empty(),

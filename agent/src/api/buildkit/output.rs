@@ -198,7 +198,10 @@ async fn push(
         .cloned()
         .unwrap_or_default();
     let progress = Progress::new();
-    context.images.push(&reference, login, &progress).await
+    context
+        .images
+        .push(&reference, None, login, &progress)
+        .await
 }
 
 /// Removes images that were not asked for in the store. The build cache keeps their layers.

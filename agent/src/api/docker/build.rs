@@ -283,6 +283,7 @@ fn build_request(
             .and_then(|size| size.parse().ok())
             .filter(|size| *size > 0),
         ulimits: ulimits(text("ulimits").as_deref())?,
+        cgroup_parent: text("cgroupparent").filter(|name| !name.is_empty()),
         limits: crate::build::requested_limits(text).map_err(bad_request)?,
         hosts: hosts.collect(),
         cache_from: cache_from.into_iter().map(CacheStore::Registry).collect(),

@@ -26,7 +26,7 @@ use crate::api::version;
 use crate::drivers::image::config::History;
 use crate::drivers::image::{
     ContainerUse, Credentials, Image, ImageError, ImageId, Images, ImportOptions, Platform,
-    Progress, ProgressEvent, PullOptions, Reference, Removal, Removed,
+    Progress, ProgressEvent, PullOptions, Reference, Removal, Removed, SaveOptions,
 };
 use crate::system::body::{Body, CHUNK_BYTES};
 use crate::system::clock::wall_time;
@@ -182,20 +182,30 @@ pub(in crate::api) async fn inspect(
 
 /// Finds an image, which must have the platforms that the request names: the store has one platform for each name.
 fn resolve(context: &Context, request: &ApiRequest, name: &str) -> Result<Arc<Image>, EngineError> {
-    let image = context.images.resolve(name)?;
-    let platforms = request
-        .params
-        .all("platform")
-        .chain(request.params.all("platforms"));
-    for text in platforms.filter(|text| !text.is_empty()) {
-        let wanted: Platform = serde_json::from_str(text)
-            .map_err(|error| bad_request(format!("invalid platform: {error}")))?;
-        check_platform(
-            &image,
-            &Platform::new(&wanted.os, &wanted.architecture, wanted.variant.as_deref()),
-        )?;
+    let platform = platform(request)?;
+    let image = context.images.resolve_for(name, platform.as_ref())?;
+    if let Some(platform) = &platform {
+        check_platform(&image, platform)?;
     }
     Ok(image)
+}
+
+/// The platform that a request asks for, as JSON of the OCI image specification.
+fn platform(request: &ApiRequest) -> Result<Option<Platform>, EngineError> {
+    let texts = (request.params.all("platform")).chain(request.params.all("platforms"));
+    let text = match Vec::from_iter(texts.filter(|text| !text.is_empty()))[..] {
+        [] => return Ok(None),
+        [text] => text,
+        _ => return Err(bad_request("name one platform, or none for all of them")),
+    };
+    let wanted: Platform = serde_json::from_str(text)
+        .map_err(|error| bad_request(format!("invalid platform: {error}")))?;
+    let variant = wanted.variant.as_deref();
+    Ok(Some(Platform::new(
+        &wanted.os,
+        &wanted.architecture,
+        variant,
+    )))
 }
 
 /// The container that an image was committed from, in the image's config.
@@ -471,9 +481,13 @@ pub(in crate::api) fn save<'a>(
     for name in &names {
         ids.insert(resolve(&context, request, name)?.id.to_string());
     }
+    let options = SaveOptions {
+        platform: platform(request)?,
+        ..SaveOptions::default()
+    };
     let (reader, writer) = tokio::io::duplex(SAVE_BUFFER_BYTES);
     tasks::spawn(async move {
-        if let Err(error) = context.images.save(&names, BTreeSet::new(), writer).await {
+        if let Err(error) = context.images.save(&names, options, writer).await {
             tracing::warn!(error = %ErrorChain(&error), "cannot complete an archive of images");
             return;
         }
@@ -520,11 +534,17 @@ pub(in crate::api) async fn push(
         Some(header) => Credentials::from_header(header).map_err(ImageError::from)?,
         None => Credentials::Anonymous,
     };
+    let platform = platform(request)?;
     let push = move |progress: Progress| async move {
         for reference in references {
             context
                 .images
-                .push(&reference, credentials.clone(), &progress)
+                .push(
+                    &reference,
+                    platform.as_ref(),
+                    credentials.clone(),
+                    &progress,
+                )
                 .await?;
             context
                 .events

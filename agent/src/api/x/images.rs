@@ -11,7 +11,7 @@ use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::build::pack_files;
-use crate::drivers::image::{Digest, Image, ImageError, Reference};
+use crate::drivers::image::{Digest, Image, ImageError, Reference, SaveOptions};
 use crate::system::body::{Body, CHUNK_BYTES};
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
@@ -67,10 +67,13 @@ pub(super) fn known_layers(context: &Context, request: &ApiRequest) -> ApiResult
 pub(super) fn transfer(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
     let image = request.params.get("image").unwrap_or_default().to_owned();
     context.images.resolve(&image)?;
-    let known = digests(request, "known")?.collect();
+    let options = SaveOptions {
+        known: digests(request, "known")?.collect(),
+        platform: None,
+    };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     tasks::spawn(async move {
-        report(context.images.save(&[image], known, writer).await);
+        report(context.images.save(&[image], options, writer).await);
     });
     Ok(archive(reader))
 }

@@ -37,6 +37,8 @@ mod platforms;
 mod save;
 mod spool;
 
+pub use save::SaveOptions;
+
 use platforms::ArchivedIndex;
 use spool::{SpooledFile, Use};
 
@@ -244,15 +246,14 @@ impl Images {
 
     /// Writes images to an archive that is both an OCI layout and readable by every `docker load`.
     ///
-    /// An image that is selected by name has that name in the archive; one selected by id has none. The layers in `known`
-    /// are left out: only a store that has them can load the archive. See [`Self::known_layers`].
+    /// An image that is selected by name has that name in the archive; one selected by id has none.
     pub async fn save(
         &self,
         references: &[String],
-        known: BTreeSet<Digest>,
+        options: SaveOptions,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), ImageError> {
-        save::save(self, references, known, SyncIoBridge::new(writer)).await
+        save::save(self, references, options, SyncIoBridge::new(writer)).await
     }
 
     /// Writes an image, or those of several platforms as one, under names that this store need not know.

@@ -77,6 +77,10 @@ pub enum LayerState {
     },
     /// The repository has the layer already.
     OnRegistry,
+    /// The registry has taken the layer from another repository.
+    Mounted {
+        repository: String,
+    },
     Pushed,
 }
 
@@ -242,6 +246,7 @@ fn layer_json(id: &str, state: &LayerState) -> Value {
         LayerState::Preparing => plain("Preparing"),
         LayerState::Pushing { current, total } => bar("Pushing", current, total),
         LayerState::OnRegistry => plain("Layer already exists"),
+        LayerState::Mounted { ref repository } => plain(&format!("Mounted from {repository}")),
         LayerState::Pushed => plain("Pushed"),
     }
 }

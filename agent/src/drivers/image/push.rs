@@ -20,10 +20,11 @@ use super::index::image_manifest;
 use super::manifest::{Descriptor, MAX_MANIFEST_BYTES, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
 use super::metadata::IndexRecord;
 use super::pull::CancelOnDrop;
-use super::registry::Registry;
+use super::registry::{Registry, Upload};
 use super::store::{ContentStore, StoreError, failed};
 use super::{
-    Credentials, Digest, Image, ImageError, Images, LayerState, Progress, ProgressEvent, Reference,
+    Credentials, Digest, Image, ImageError, Images, LayerState, Platform, Progress, ProgressEvent,
+    Reference,
 };
 use crate::system::tasks::blocking;
 
@@ -60,7 +61,7 @@ impl<'a> PushedBlob<'a> {
 }
 
 impl Images {
-    /// Pushes an image under one of its names.
+    /// Pushes an image under one of its names: all that the name stands for, or only the image for `platform`.
     ///
     /// # Errors
     ///
@@ -68,10 +69,11 @@ impl Images {
     pub async fn push(
         &self,
         reference: &Reference,
+        platform: Option<&Platform>,
         credentials: Credentials,
         progress: &Progress,
     ) -> Result<Pushed, ImageError> {
-        let image = self.resolve(&reference.to_string())?;
+        let image = self.resolve_for(&reference.to_string(), platform)?;
         let _no_gc = self.gc_lock.read().await;
         let repository = reference.repository();
         progress.status(
@@ -86,6 +88,7 @@ impl Images {
             self.retry_backoff,
         )?;
         let index = self.view().metadata.indexes.get(reference).cloned();
+        let index = index.filter(|_| platform.is_none());
         let index = index.and_then(|index| Some((index.manifest?, index)));
         let body = match index {
             None => self.push_image(&registry, &image, progress).await?,
@@ -210,7 +213,7 @@ impl Images {
         }
         let total = blob.size;
         let sent = |current| report(LayerState::Pushing { current, total });
-        registry
+        let upload = registry
             .upload(
                 blob,
                 &self.store.blob_path(&blob.digest),
@@ -218,7 +221,10 @@ impl Images {
                 &sent,
             )
             .await?;
-        report(LayerState::Pushed);
+        report(match (upload, mount_from) {
+            (Upload::Mounted, Some(repository)) => LayerState::Mounted { repository },
+            _ => LayerState::Pushed,
+        });
         Ok(())
     }
 

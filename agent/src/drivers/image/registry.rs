@@ -36,6 +36,8 @@ mod hosts;
 mod throughput;
 mod upload;
 
+pub(super) use upload::Upload;
+
 pub(crate) use download::DownloadEvent;
 pub use hosts::RegistryHosts;
 pub(crate) use throughput::ThroughputGuard;

@@ -181,8 +181,10 @@ async fn saved_archives_can_be_loaded() {
         "ghcr.io/me/app:2".to_owned(),
         one.id.to_string(),
     ];
-    let none_known = BTreeSet::new();
-    from.images.save(&names, none_known, writer).await.unwrap();
+    from.images
+        .save(&names, SaveOptions::default(), writer)
+        .await
+        .unwrap();
     let saved = std::fs::read(&file).unwrap();
 
     for archive in [
@@ -246,7 +248,11 @@ async fn an_archive_brings_all_platforms_and_attestations_of_a_name() {
         let file = from.scratch.path().join("saved.tar");
         let writer = tokio::fs::File::create(&file).await.unwrap();
         let name = ["app:1".to_owned()];
-        from.images.save(&name, known, writer).await.unwrap();
+        let options = SaveOptions {
+            known,
+            platform: None,
+        };
+        from.images.save(&name, options, writer).await.unwrap();
         let archive = std::io::Cursor::new(std::fs::read(&file).unwrap());
         let loaded = to.images.load(archive, &Progress::new()).await.unwrap();
         assert_eq!(loaded.len(), 1);
@@ -356,7 +362,10 @@ async fn saved(fixture: &Fixture, names: &[&str]) -> BTreeMap<String, Vec<u8>> {
     let (writer, mut reader) = tokio::io::duplex(1 << 16);
     let mut archive = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut reader, &mut archive);
-    let (saved, read) = tokio::join!(fixture.images.save(&names, BTreeSet::new(), writer), read);
+    let (saved, read) = tokio::join!(
+        fixture.images.save(&names, SaveOptions::default(), writer),
+        read
+    );
     saved.unwrap();
     read.unwrap();
     let mut files = BTreeMap::new();

@@ -10,10 +10,11 @@ use scheduler::model::container::{
 use scheduler::model::id::ContainerId;
 use scheduler::model::stack::current_name;
 
-use super::{LinuxHost, bind_copy, hosts, logging, slice};
+use super::{LinuxHost, bind_copy, hosts, logging};
 use crate::distribution::puller::ImageRequest;
 use crate::drivers::cdi::{CdiMount, CdiRegistry, ContainerEdits, DeviceNode};
 use crate::drivers::container::capability::CapabilitySet;
+use crate::drivers::container::cgroup_parent;
 use crate::drivers::container::oci::{Hook, Hooks};
 use crate::drivers::container::spec;
 use crate::drivers::container::spec::{
@@ -662,13 +663,7 @@ fn disks(spec: &ContainerSpec) -> Result<Vec<DiskLimit>, OpError> {
 
 async fn cgroup(parent: &Path, chosen: Option<&str>, id: &ContainerId) -> PathBuf {
     let parent = match chosen {
-        Some(chosen) => match slice::path(chosen) {
-            Some(path) => {
-                slice::start(chosen).await;
-                path
-            }
-            None => Path::new("/").join(chosen.trim_start_matches('/')),
-        },
+        Some(chosen) => cgroup_parent::resolve(chosen).await,
         None => parent.to_owned(),
     };
     parent.join(id.as_str())

@@ -16,9 +16,18 @@ use tar::{Builder, EntryType, Header};
 use super::super::decompress::{Format, decompress};
 use super::super::manifest::{Descriptor, OCI_INDEX, OCI_MANIFEST};
 use super::super::store::{ContentStore, failed};
-use super::super::{Digest, Image, ImageError, Images, MetadataView, Reference};
+use super::super::{Digest, Image, ImageError, Images, MetadataView, Platform, Reference};
 use super::{ArchiveError, index_entry, oci_manifest};
 use crate::system::tasks::blocking;
+
+/// The parts of images that an archive leaves out; none by default.
+#[derive(Debug, Default)]
+pub struct SaveOptions {
+    /// Layers that the reader has: only such a store can load the archive. See [`Images::known_layers`].
+    pub known: BTreeSet<Digest>,
+    /// Of a name for several platforms, only the image for this one.
+    pub platform: Option<Platform>,
+}
 
 /// The content of one archive.
 #[derive(Default)]
@@ -46,11 +55,11 @@ struct Blob {
 pub(super) async fn save(
     images: &Images,
     references: &[String],
-    known: BTreeSet<Digest>,
+    SaveOptions { known, platform }: SaveOptions,
     writer: impl Write + Send + 'static,
 ) -> Result<(), ImageError> {
     let _no_gc = images.gc_lock.read().await;
-    let selected = select(images, references)?;
+    let selected = select(images, references, platform.as_ref())?;
     let (store, view) = (images.store.clone(), images.view());
     blocking(move || {
         let mut contents = Contents {
@@ -61,7 +70,8 @@ pub(super) async fn save(
             let mut indexes = names
                 .iter()
                 .filter_map(|name| view.metadata.indexes.get(name));
-            match indexes.find_map(|index| index.manifest) {
+            let index = indexes.find_map(|index| index.manifest);
+            match index.filter(|_| platform.is_none()) {
                 Some(index) => contents.add_index(&store, &index, &id, &names)?,
                 None => contents.add(&store, &view, &id, &names)?,
             }
@@ -116,15 +126,17 @@ pub(super) async fn save_as(
 fn select(
     images: &Images,
     references: &[String],
+    platform: Option<&Platform>,
 ) -> Result<Vec<(Digest, Vec<Reference>)>, ImageError> {
     let view = images.view();
     let mut selected: Vec<(Digest, Vec<Reference>)> = Vec::new();
     for reference in references {
         let resolved = view.metadata.resolve(reference)?;
         let name = resolved.name.filter(|name| name.tag().is_some());
-        match selected.iter_mut().find(|(id, _)| *id == resolved.id) {
+        let id = images.resolve_for(reference, platform)?.id;
+        match selected.iter_mut().find(|(known, _)| *known == id) {
             Some((_, names)) => names.extend(name),
-            None => selected.push((resolved.id, name.into_iter().collect())),
+            None => selected.push((id, name.into_iter().collect())),
         }
     }
     Ok(selected)

@@ -22,6 +22,14 @@ use crate::drivers::image::store::failed;
 /// A piece that a slow connection (1 Mbit/s) sends within the time limit for a response.
 const PIECE_BYTES: u64 = 3 << 20;
 
+/// The way in which a blob has reached a repository.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Upload {
+    Sent,
+    /// The registry has taken it from another repository.
+    Mounted,
+}
+
 impl Registry {
     /// True if the repository has the blob.
     pub(crate) async fn has_blob(&self, digest: Digest) -> Result<bool, RegistryError> {
@@ -38,7 +46,7 @@ impl Registry {
         path: &Path,
         mount_from: Option<&str>,
         sent: &(dyn Fn(u64) + Send + Sync),
-    ) -> Result<(), RegistryError> {
+    ) -> Result<Upload, RegistryError> {
         let read = |error| RegistryError::Store(failed("read", path, error));
         let mut file = tokio::fs::File::open(path).await.map_err(read)?;
         let start = self.url("blobs/uploads/")?;
@@ -57,7 +65,7 @@ impl Registry {
             None => None,
         };
         let begun = match mounted {
-            Some(answer) if answer.status() == StatusCode::CREATED => return Ok(()),
+            Some(answer) if answer.status() == StatusCode::CREATED => return Ok(Upload::Mounted),
             // An upload like any other.
             Some(answer) => answer,
             None => self.require(self.persist(&start, begin).await?).await?,
@@ -82,9 +90,8 @@ impl Registry {
             .query_pairs_mut()
             .append_pair("digest", &blob.digest.to_string());
         let end = |client: &Client, url| client.put(url).header(CONTENT_LENGTH, 0);
-        self.require(self.persist(&session, end).await?)
-            .await
-            .map(drop)
+        self.require(self.persist(&session, end).await?).await?;
+        Ok(Upload::Sent)
     }
 
     /// Returns where and with which byte the upload goes on.

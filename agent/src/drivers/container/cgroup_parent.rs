@@ -1,13 +1,23 @@
-//! `cgroup_parent: batch.slice`: places containers in a systemd slice, with the limits of its unit.
+//! `cgroup_parent`: the cgroup below which a container gets its own.
 //!
-//! The name contains the path: `a-b.slice` lies within `a.slice` (systemd.slice(5)).
+//! `batch.slice` is a systemd slice, with the limits of its unit. The name contains the path: `a-b.slice` lies within `a.slice`
+//! (systemd.slice(5)). Any other name is a path.
 
 use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
+/// The path of a chosen parent, relative to the root of each hierarchy. Starts a slice.
+pub async fn resolve(chosen: &str) -> PathBuf {
+    let Some(slice) = slice_path(chosen) else {
+        return Path::new("/").join(chosen.trim_start_matches('/'));
+    };
+    start_slice(chosen).await;
+    slice
+}
+
 /// The cgroup path of a slice; `None` if the name is not one of a slice.
-pub(super) fn path(name: &str) -> Option<PathBuf> {
+fn slice_path(name: &str) -> Option<PathBuf> {
     let parts = name.strip_suffix(".slice")?;
     if name.contains('/') || parts.split('-').any(str::is_empty) {
         return None;
@@ -18,7 +28,7 @@ pub(super) fn path(name: &str) -> Option<PathBuf> {
 }
 
 /// Starts the slice with systemd. Otherwise its cgroup would exist without the limits of the unit.
-pub(super) async fn start(name: &str) {
+async fn start_slice(name: &str) {
     if !Path::new("/run/systemd/system").exists() {
         return;
     }
@@ -49,7 +59,7 @@ mod tests {
     #[test]
     fn a_slice_lies_within_its_parent_slices() {
         let check = |name: &str, expected: Option<&str>| {
-            assert_eq!(path(name), expected.map(PathBuf::from), "{name}");
+            assert_eq!(slice_path(name), expected.map(PathBuf::from), "{name}");
         };
         check("batch.slice", Some("/batch.slice"));
         check("a-b-c.slice", Some("/a.slice/a-b.slice/a-b-c.slice"));
