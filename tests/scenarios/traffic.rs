@@ -172,7 +172,7 @@ fn ask_by_udp(address: &str, keeps_port: bool, is_over: &AtomicBool) -> (usize, 
     (asked, lost)
 }
 
-/// An answer is lost only in the microseconds in which its flow's conntrack entry is exchanged.
+/// An answer is lost only in the moment in which its flow's conntrack entry is exchanged.
 #[test]
 fn an_update_costs_no_request_over_ipv6_and_no_answer_over_udp() {
     let host = Host::new();

@@ -23,6 +23,7 @@ const MESSAGE_DELETE: u16 = SUBSYSTEM_CONNTRACK | 2;
 
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const PROTOCOL_INFO: u16 = 4;
 const PROTOCOL_INFO_TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
@@ -34,7 +35,6 @@ const FILTER_ORIGINAL_FLAGS: u16 = 1;
 const FILTER_PROTOCOL: u32 = 1 << 3;
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
-const TUPLE_ZONE: u16 = 3;
 const IP_V4_SOURCE: u16 = 1;
 const IP_V4_TARGET: u16 = 2;
 const IP_V6_SOURCE: u16 = 3;
@@ -60,13 +60,13 @@ enum FlowKind {
 /// The addresses of a conntrack entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flow {
-    source: SocketAddr,
+    pub(super) source: SocketAddr,
     /// The destination of the client's packets, before redirection.
     pub(super) destination: SocketAddr,
     /// The source of the answers: the container that was chosen.
     pub(super) reply_source: SocketAddr,
     /// The client's address as the container sees it.
-    reply_destination: SocketAddr,
+    pub(super) reply_destination: SocketAddr,
 }
 
 /// Deletes stale entries in the namespace of the calling thread. Errors are only logged: the entries expire
@@ -161,6 +161,8 @@ struct Entry {
     /// A client may have used the same port for a new connection since the dump, which must not be deleted.
     id: Vec<u8>,
     mark: Option<Vec<u8>>,
+    /// `IPS_*` of `nf_conntrack_common.h`.
+    status: u32,
 }
 
 impl Entry {
@@ -227,6 +229,7 @@ fn read(body: &[u8]) -> Option<Entry> {
     if state.is_some_and(|state| *state >= TCP_TIME_WAIT) {
         return None;
     }
+    let status = find(attributes, STATUS).and_then(<[u8]>::first_chunk);
     let source = |tuple| endpoint(tuple, (IP_V4_SOURCE, IP_V6_SOURCE), PROTOCOL_SOURCE);
     let target = |tuple| endpoint(tuple, (IP_V4_TARGET, IP_V6_TARGET), PROTOCOL_TARGET);
     Some(Entry {
@@ -240,6 +243,7 @@ fn read(body: &[u8]) -> Option<Entry> {
         original: original.to_vec(),
         id: find(attributes, ID)?.to_vec(),
         mark: find(attributes, MARK).map(<[u8]>::to_vec),
+        status: status.copied().map_or(0, u32::from_be_bytes),
     })
 }
 
@@ -296,6 +300,7 @@ pub(super) mod tests {
             original,
             id: vec![1, 2, 3, 4],
             mark: None,
+            status: 0,
         };
         assert_eq!(read(&entry), Some(expected));
         let with_state = |state: u8| {

@@ -57,6 +57,8 @@ pub(super) struct Firewall {
     source_address: SourceAddress,
     /// Published UDP ports and their containers. When these change, conntrack entries must be deleted.
     udp_ports: BTreeMap<SocketAddr, BTreeSet<SocketAddr>>,
+    /// The addresses of all containers that published ports could lead to.
+    containers: BTreeSet<IpAddr>,
 }
 
 impl Firewall {
@@ -230,6 +232,7 @@ impl Firewall {
 
     fn add_container(&mut self, container: &ContainerRecord) {
         for interface in &container.interfaces {
+            self.containers.extend(interface.network_addresses());
             // Validated when the interface was created; an invalid address means that the record was tampered
             // with.
             if let Some(mac) = parse_mac(&interface.mac) {
@@ -305,7 +308,12 @@ impl Firewall {
             let targets = self.udp_ports.get(port).cloned();
             (*port, targets.unwrap_or_default())
         });
-        MovedPorts(with_targets.collect())
+        // Without UDP ports, a stop need not pay for a search through all flows.
+        let gone = before.containers.difference(&self.containers).copied();
+        MovedPorts {
+            ports: with_targets.collect(),
+            gone: gone.filter(|_| !before.udp_ports.is_empty()).collect(),
+        }
     }
 
     /// The text that replaces all tables, whatever they contain.
@@ -389,27 +397,39 @@ impl Firewall {
     }
 }
 
-/// Published UDP ports whose containers have changed, with the current containers. `0.0.0.0` and `::` stand for
-/// every address of the host.
+/// The changes after which UDP flows lead to the wrong container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MovedPorts(BTreeMap<SocketAddr, BTreeSet<SocketAddr>>);
+pub(super) struct MovedPorts {
+    /// Published ports whose containers have changed, with the current containers. `0.0.0.0` and `::` stand for every address
+    /// of the host.
+    ports: BTreeMap<SocketAddr, BTreeSet<SocketAddr>>,
+    /// The addresses of containers that have ended.
+    gone: BTreeSet<IpAddr>,
+}
 
 impl MovedPorts {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.ports.is_empty() && self.gone.is_empty()
     }
 
-    /// True if a flow to the host is redirected to a container that no longer has the port, or to none, because
-    /// it began before the port was published.
-    pub(super) fn is_stale(&self, flow: &Flow) -> bool {
-        let any: IpAddr = match flow.destination {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    /// True if a client's datagrams to the host go to a container that no longer has the port, or to none, because they
+    /// began before the port was published.
+    ///
+    /// A container may have sent the first datagram, such as a late answer. Its client's datagrams count as replies then,
+    /// and pass no rule.
+    pub(super) fn is_stale(&self, flow: &Flow, is_own_address: impl Fn(IpAddr) -> bool) -> bool {
+        let has_moved = |port: SocketAddr, container: SocketAddr| {
+            let any: IpAddr = match port {
+                SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+                SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+            };
+            let targets = (self.ports.get(&port))
+                .or_else(|| self.ports.get(&SocketAddr::new(any, port.port())));
+            is_own_address(port.ip()) && targets.is_some_and(|all| !all.contains(&container))
         };
-        let port = flow.destination.port();
-        let targets =
-            (self.0.get(&flow.destination)).or_else(|| self.0.get(&SocketAddr::new(any, port)));
-        targets.is_some_and(|targets| !targets.contains(&flow.reply_source))
+        has_moved(flow.destination, flow.reply_source)
+            || has_moved(flow.reply_destination, flow.source)
+            || self.gone.contains(&flow.source.ip())
     }
 }
 

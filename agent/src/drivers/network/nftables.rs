@@ -23,7 +23,7 @@ use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::conntrack::{self, Flow};
+use super::conntrack;
 use super::firewall::Firewall;
 use super::table_monitor::TableMonitor;
 use crate::system::nfnetlink::{self, BatchMessage};
@@ -154,9 +154,7 @@ impl Writer {
         if !moved.is_empty() {
             let drain_stale = move || {
                 let is_own_address = own_addresses();
-                let is_stale =
-                    |flow: &Flow| is_own_address(flow.destination.ip()) && moved.is_stale(flow);
-                conntrack::drain_udp_flows(is_stale);
+                conntrack::drain_udp_flows(|flow| moved.is_stale(flow, &is_own_address));
             };
             // If it fails, the entries expire when the flows are idle.
             let _ = tasks::spawn_blocking(drain_stale).await;

@@ -7,23 +7,20 @@
 //!     client ──► host:5353 ── new entry ──► new container
 //!     client ◄── host:5353 ◄── the copy ─── old container
 //!
-//! Both requests travel in one system call, which leaves some microseconds without an entry. A kernel without
+//! Both requests travel in one system call, which leaves a moment without an entry. A kernel without
 //! `CONFIG_NF_CONNTRACK_ZONES` refuses the copy, and the flow moves all the same.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::{
-    Entry, Flow, MARK, MESSAGE_NEW, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY, TUPLE_ZONE, udp_tuple,
+    Entry, Flow, MARK, MESSAGE_NEW, STATUS, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY, udp_tuple,
 };
-use crate::system::nfnetlink::{attribute, find, nested, request};
-
-/// Any number that other programs are unlikely to use: "wh" in ASCII.
-const ZONE: u16 = 0x7768;
+use crate::system::nfnetlink::{attribute, nested, request};
 
 /// The lifetime of a copy, like the default of `drain_timeout`. Answers do not prolong it.
 const LIFETIME_SECONDS: u32 = 5;
 
-const STATUS: u16 = 3;
+const TUPLE_ZONE: u16 = 3;
 const NAT_SOURCE: u16 = 6;
 const NAT_DESTINATION: u16 = 13;
 const NAT_V4_ADDRESS: u16 = 1;
@@ -31,12 +28,14 @@ const NAT_PROTOCOL: u16 = 3;
 const NAT_V6_ADDRESS: u16 = 4;
 const NAT_PORT: u16 = 1;
 
-/// `IPS_SEEN_REPLY | IPS_CONFIRMED | IPS_FIXED_TIMEOUT` (`nf_conntrack_common.h`).
-const COPY_STATUS: u32 = 1 << 1 | 1 << 3 | 1 << 10;
+const SEEN_REPLY: u32 = 1 << 1;
+const CONFIRMED: u32 = 1 << 3;
+/// No packet sets this bit, so that it tells a copy from other entries.
+const FIXED_TIMEOUT: u32 = 1 << 10;
 
 /// The requests that drain a stale entry; none if it is a copy already.
 pub(super) fn requests(entry: &Entry) -> Vec<u8> {
-    if find(&entry.original, TUPLE_ZONE) == Some(&ZONE.to_be_bytes()) {
+    if entry.status & FIXED_TIMEOUT != 0 {
         return Vec::new();
     }
     let mut requests = entry.delete_request();
@@ -56,19 +55,27 @@ fn copy_request(entry: &Entry) -> Vec<u8> {
         reply_destination,
     } = entry.flow;
     let mut original = udp_tuple(source, destination);
-    attribute(&mut original, TUPLE_ZONE, &ZONE.to_be_bytes());
+    attribute(&mut original, TUPLE_ZONE, &zone(entry).to_be_bytes());
     let mut copy = Vec::new();
     nested(&mut copy, TUPLE_ORIGINAL, &original);
     nested(&mut copy, TUPLE_REPLY, &udp_tuple(destination, source));
     nested(&mut copy, NAT_DESTINATION, &translation(reply_source));
     nested(&mut copy, NAT_SOURCE, &translation(reply_destination));
-    attribute(&mut copy, STATUS, &COPY_STATUS.to_be_bytes());
+    let status = SEEN_REPLY | CONFIRMED | FIXED_TIMEOUT;
+    attribute(&mut copy, STATUS, &status.to_be_bytes());
     attribute(&mut copy, TIMEOUT, &LIFETIME_SECONDS.to_be_bytes());
     if let Some(mark) = &entry.mark {
         attribute(&mut copy, MARK, mark);
     }
     let flags = libc::NLM_F_CREATE | libc::NLM_F_EXCL;
     request(MESSAGE_NEW, flags, entry.family, 0, &copy)
+}
+
+/// A flow that moves twice in a short time has two copies, which must be in different zones. The id of an entry is a hash.
+fn zone(entry: &Entry) -> u16 {
+    let start = entry.id.first_chunk().copied().unwrap_or_default();
+    // Zone 0 is that of all packets.
+    u16::from_be_bytes(start).max(1)
 }
 
 fn translation(to: SocketAddr) -> Vec<u8> {

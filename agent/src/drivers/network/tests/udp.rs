@@ -217,23 +217,48 @@ fn a_container_that_gets_no_more_datagrams_still_delivers_its_answers() {
             };
             networks.publish_ingress(&[shared]).await.unwrap();
         };
-        let old = connected(&networks, &net, 2, &[]).await;
-        let new = connected(&networks, &net, 3, &[]).await;
-        let old_server = old.process.run(open(80)).await.unwrap();
-        let new_server = new.process.run(open(80)).await.unwrap();
+        let mut containers = Vec::new();
+        for last in 2..5 {
+            let container = connected(&networks, &net, last, &[]).await;
+            let server = container.process.run(open(80)).await.unwrap();
+            containers.push((last, server, container));
+        }
         for published in ["[::ffff:192.0.2.1]:5353", "[2001:db8::1]:5353"] {
-            lead_to(2).await;
             let client = world.run(open(0)).await.unwrap();
             client.connect(published).unwrap();
-            client.send(b"first").unwrap();
-            let (first, seen_by_old) = receive(&old_server);
-            lead_to(3).await;
-            client.send(b"second").unwrap();
-            let (second, seen_by_new) = receive(&new_server);
-            old_server.send_to(&first, seen_by_old).unwrap();
-            assert_eq!(receive(&client).0, b"first");
-            new_server.send_to(&second, seen_by_new).unwrap();
-            assert_eq!(receive(&client).0, b"second");
+            let mut owed = Vec::new();
+            for (last, server, _) in &containers {
+                lead_to(*last).await;
+                client.send(&[*last]).unwrap();
+                owed.push((server, receive(server)));
+            }
+            for (server, (question, asker)) in owed {
+                server.send_to(&question, asker).unwrap();
+                assert_eq!(receive(&client).0, question);
+            }
         }
+    });
+}
+
+#[test]
+fn a_flow_that_a_container_has_begun_follows_the_port_to_the_next_one() {
+    on_a_host(|| async {
+        let (networks, _directory) = driver().await;
+        let world = ipv6::world();
+        let net = network(1);
+        networks.ensure(&net).await.unwrap();
+        let udp = PublishedPort {
+            protocol: Protocol::Udp,
+            ..port(None, 80)
+        };
+        let old = connected(&networks, &net, 2, std::slice::from_ref(&udp)).await;
+        let late_answer = || UdpSocket::bind("0.0.0.0:80")?.send_to(b"", "192.0.2.2:4000");
+        old.process.run(late_answer).await.unwrap();
+        let pause = Duration::from_millis(20);
+        let client = Client::start_at(&world, 4000, "192.0.2.1:80", pause).await;
+        networks.disconnect(&old.id).await.unwrap();
+        let new = connected(&networks, &net, 3, &[udp]).await;
+        let _server = new.serve("new", 80).await;
+        client.receives("new sees 192.0.2.2").await;
     });
 }
