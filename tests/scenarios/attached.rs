@@ -152,3 +152,20 @@ fn lines_stay_whole_however_long_they_are() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn the_success_of_a_migration_does_not_abort_the_test_that_waits_for_it() {
+    let host = Host::new();
+    let file = "services:
+  migrate: {image: busybox:1.35, command: 'true'}
+  other: {image: busybox:1.35, command: 'true'}
+  test:
+    image: busybox:1.35
+    command: sh -c 'sleep 1; exit 7'
+    depends_on: {migrate: {condition: service_completed_successfully}}
+";
+    for words in ["test", "--no-attach other"] {
+        let ran = host.compose("app", file, &format!("up --exit-code-from test {words}"));
+        ran.fails_with(7);
+    }
+}

@@ -285,6 +285,7 @@ impl AttachedSession<'_> {
             .containers()
             // The runs of a schedule come and go.
             .filter(|(service, _)| service.job.is_none())
+            .filter(|(service, container)| self.may_abort(&service.name, container))
             .map(|(_, container)| container)
             .filter(|container| {
                 container.state.is_terminal() && container.desired != DesiredState::Remove
@@ -298,6 +299,15 @@ impl AttachedSession<'_> {
             None
         };
         Some(exit_code(Some(code?)))
+    }
+
+    /// As in Docker Compose, only attached containers end the command. Unlike there, a migration that others wait for does
+    /// not end it by its success.
+    fn may_abort(&self, service: &str, container: &ContainerStatus) -> bool {
+        let is_awaited = self.deployment.dependencies_to_complete.contains(service);
+        self.args.exit_code_from.as_deref() == Some(service)
+            || is_attached(self.args, &self.deployment, service, container)
+                && !(is_awaited && container.exit_code == Some(0))
     }
 
     fn print(&mut self, event: LogEvent) {
@@ -426,6 +436,11 @@ impl AttachedSession<'_> {
                 .containers()
                 .find(|(other, _)| other.name == *service)
                 .and_then(|(_, container)| container.exit_code);
+            if code.is_none() {
+                output::note(format!(
+                    "service {service} has no exit code: it did not run"
+                ));
+            }
             return Ok(ExitCode::from(exit_code(code)));
         }
         if let Some(shutdown) = self.shutdown {
