@@ -77,6 +77,11 @@ fn describe(service: &ServicePlan) -> (char, String) {
             '+',
             format!("create {}{}", containers(after), nodes(service)),
         ),
+        // The way back from an update that has replaced nothing yet.
+        Action::Replace if replaced == 0 && before == after => (
+            '~',
+            format!("keep {}, with this definition already", containers(after)),
+        ),
         Action::Replace => {
             let canaries = service.replacement.as_ref().and_then(|how| how.canaries);
             let first = canaries.filter(|count| (*count as usize) < replaced);
