@@ -293,7 +293,7 @@ fn check_links(state: &State, service: &Service) -> Result<(), CommandError> {
 }
 
 pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, CommandError> {
-    let task = find(draft.state(), id)?;
+    let task = ignore_dependencies(draft, id)?;
     if services::is_up(&task) {
         return Ok(Reply::Done);
     }
@@ -315,6 +315,19 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
         );
     }
     Ok(Reply::Done)
+}
+
+/// Returns the last run of a container, which waits for no dependency from now on: as in Docker, a command about one
+/// container knows nothing of `depends_on`.
+fn ignore_dependencies(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Arc<Task>, CommandError> {
+    let task = find(draft.state(), id)?;
+    if task.status.state < TaskState::Assigned && task.waits_for != WaitsFor::Nothing {
+        draft.set_task(Task {
+            waits_for: WaitsFor::Nothing,
+            ..(*task).clone()
+        });
+    }
+    find(draft.state(), id)
 }
 
 /// Stops a container. If it is stopping already, the new signal and grace period apply.
@@ -351,7 +364,7 @@ pub(super) fn restart(
     id: &ContainerId,
     request: &StopRequest,
 ) -> Result<Reply, CommandError> {
-    let task = find(draft.state(), id)?;
+    let task = ignore_dependencies(draft, id)?;
     let mut request = request.clone();
     if let Some(service) = draft.state().service_of(&task) {
         check_network_owner(draft.state(), service)?;

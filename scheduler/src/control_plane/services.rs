@@ -19,7 +19,7 @@ use crate::model::task::{DesiredState, HealthStatus, StopRequest, Task, TaskStat
 use crate::model::time::Timestamp;
 use crate::reconcile::reap;
 use crate::reconcile::slot;
-use crate::state::{Change, Draft, State};
+use crate::state::{Change, Draft, State, is_on_node};
 
 /// Removes a stack or some of its services. A stack that does not exist is down already.
 pub(super) fn remove_stack(
@@ -542,11 +542,18 @@ pub(super) fn remove_task(
             service.stopped_slots.insert(task.slot);
         });
     }
-    draft.push(Change::Desire(
-        task.id.clone(),
-        DesiredState::Remove,
-        Some(request),
-    ));
+    // A run that waits for dependencies is only withdrawn. The node has the container by the run before it.
+    let on_node = (draft.state().container_tasks(&task.container)).rfind(|run| is_on_node(run));
+    let runs: BTreeSet<_> = (on_node.map(|run| run.id.clone()).into_iter())
+        .chain([task.id.clone()])
+        .collect();
+    for run in runs {
+        draft.push(Change::Desire(
+            run,
+            DesiredState::Remove,
+            Some(request.clone()),
+        ));
+    }
 }
 
 /// Returns services to their previous version. A rollback in progress continues.
