@@ -204,22 +204,35 @@ pub(crate) fn reached(stack: &StackStatus, services: &[String], goal: Goal) -> C
     }
 }
 
-/// Like [`reached`], and waits for the dependents that start again with these services: those with `restart: true`, and
-/// sidecars that join a new namespace. A dependent that fails does not fail the command.
-pub(crate) fn reached_with_dependents(
+/// The goal for the dependents that start again with these services: those with `restart: true`, and sidecars that join a new
+/// namespace. One that has no new run since `before` is no failure of the command.
+pub(crate) fn dependents_started(
+    before: &StackStatus,
     stack: &StackStatus,
     services: &[String],
-    goal: Goal,
 ) -> Convergence {
-    let is_starting = |service: &ServiceStatus| {
-        let name = std::slice::from_ref(&service.name);
-        reached(stack, name, Goal::Started) == Convergence::Pending
-            && (with_dependencies(stack, name).iter()).any(|name| services.contains(name))
+    let known: BTreeSet<_> = (before.services.iter())
+        .flat_map(|service| &service.containers)
+        .map(|container| &container.task)
+        .collect();
+    let is_affected = |service: &&ServiceStatus| {
+        let is_new = |container: &ContainerStatus| !known.contains(&container.task);
+        (service.phase == ServicePhase::Progressing || wanted_containers(service).any(is_new))
+            && is_dependent(stack, &service.name, services)
     };
-    match reached(stack, services, goal) {
-        Convergence::Reached if stack.services.iter().any(is_starting) => Convergence::Pending,
-        convergence => convergence,
+    let affected = stack.services.iter().filter(is_affected);
+    match Vec::from_iter(affected.map(|service| service.name.clone())) {
+        affected if affected.is_empty() => Convergence::Reached,
+        affected => reached(stack, &affected, Goal::Started),
     }
+}
+
+/// True if a service is none of `services`, and depends on one of them, directly or not.
+pub(crate) fn is_dependent(stack: &StackStatus, name: &String, services: &[String]) -> bool {
+    let needed = || with_dependencies(stack, std::slice::from_ref(name));
+    !services.is_empty()
+        && !services.contains(name)
+        && needed().iter().any(|name| services.contains(name))
 }
 
 /// The services with their direct and indirect dependencies.

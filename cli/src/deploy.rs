@@ -96,7 +96,12 @@ impl ServiceAction {
         let accepted = send_request(&client, Method::POST, &path, &self.request).await?;
         let mut status_diff = StatusDiff::new(&before, self.intent);
         if !services.is_empty() {
-            status_diff = status_diff.only(&services);
+            let dependencies = converge::with_dependencies(&before, &services);
+            let names = before.services.iter().map(|service| &service.name);
+            let neighbours = names.filter(|name| {
+                dependencies.contains(name) || converge::is_dependent(&before, name, &services)
+            });
+            status_diff = status_diff.only(&services).and_changes_of(neighbours);
         }
         let mut progress = context.progress(self.title);
         let wait = Wait {
@@ -108,7 +113,12 @@ impl ServiceAction {
             timeout: self.timeout,
         };
         let converging = wait.run(&mut status_diff, &mut progress, |stack| {
-            goal(stack, &services)
+            match goal(stack, &services) {
+                Convergence::Reached if !matches!(self.intent, Intent::Stop | Intent::Kill) => {
+                    converge::dependents_started(&before, stack, &services)
+                }
+                convergence => convergence,
+            }
         });
         let (convergence, status) = interruptible(converging).await?;
         finish(&client, &convergence, &status).await

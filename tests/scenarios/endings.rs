@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::{Host, eventually};
+use crate::support::{Host, binary, eventually};
 
 const SLEEP: &str = "    image: busybox:1.35\n    init: true\n    command: sleep 1000000\n";
 
@@ -335,4 +335,60 @@ fn up_waits_neither_for_an_optional_job_that_failed_nor_for_a_retry_in_an_hour()
     host.wharfie("-p optional down -t 0").succeeds();
     host.wharfie("-p slow down -t 0").succeeds();
     host.leaves_nothing();
+}
+
+#[test]
+fn a_dependent_that_a_restart_leaves_waiting_is_reported_and_obeys_commands() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  job: {{image: busybox:1.35, command: test ! -e /project/fail, volumes: ['.:/project']}}
+  web:
+{SLEEP}    depends_on: {{job: {{condition: service_completed_successfully, restart: true}}}}
+"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    (host.wharfie("-p app restart job").succeeds()).says("app-web-1 Started");
+    fs::write(host.path("app/fail"), "").unwrap();
+    for command in ["restart", "rm -f"] {
+        (host.wharfie("-p app restart job").fails_with(1)).says("web was waiting for it");
+        (host.wharfie(&format!("container {command} app-web-1"))).succeeds();
+    }
+    host.wharfie("container ls -a").never_says("app-web-1");
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn an_up_that_another_command_stops_is_no_success() {
+    let host = Host::new();
+    let file = format!(
+        "services:\n  job:\n{SLEEP}  web:\n{SLEEP}    depends_on: {{job: {{condition: service_completed_successfully}}}}\n"
+    );
+    let path = host.project("app", &file);
+    // The log of `up` shows that it has seen its deployment.
+    let script = format!(
+        "{0} -f {1} up -d 2>{2} & for try in $(seq 600); do grep -q 'job-1 Started' {2} && break; sleep 0.1; done; {0} -p app stop -t0; wait $!",
+        binary(),
+        path.display(),
+        host.path("up.log").display()
+    );
+    host.shell(&script).fails_with(1);
+    let said = fs::read_to_string(host.path("up.log")).unwrap();
+    assert!(said.contains("stopped"), "{said}");
+}
+
+#[test]
+fn a_wait_does_not_take_a_paused_container_for_running() {
+    let host = Host::new();
+    let file = format!("services:\n  db:\n{SLEEP}  web:\n{SLEEP}    depends_on: [db]\n");
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("-p app pause db").succeeds();
+    (host.compose("app", &file, "up -d --wait").fails_with(1)).says("`wharfie unpause db`");
+    host.wharfie("-p app stop -t0").succeeds();
+    (host.wharfie("-p app start web").succeeds()).says("app-db-1 Started");
+    host.wharfie("-p app stop -t0").succeeds();
+    host.wharfie("-p app rm -f db").succeeds();
+    (host.wharfie("-p app start web").fails_with(1))
+        .says("web starts as soon as its dependencies run");
 }

@@ -39,7 +39,7 @@ impl Args {
             timeout: None,
         }
         .run(context, |stack, services| {
-            converge::reached_with_dependents(stack, services, Goal::Started)
+            converge::reached(stack, services, Goal::Started)
         })
         .await
     }

@@ -44,7 +44,7 @@ impl Args {
         .run(context, |stack, services| {
             let started = converge::with_dependencies(stack, services);
             match converge::reached(stack, &started, Goal::Started) {
-                Convergence::Reached => converge::reached_with_dependents(stack, services, target),
+                Convergence::Reached => converge::reached(stack, services, target),
                 convergence => convergence,
             }
         })

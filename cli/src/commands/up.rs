@@ -5,6 +5,7 @@
 //!
 //! `create` is `up --no-start`, and `scale` is `up --detach --no-recreate --scale`.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -204,6 +205,17 @@ struct Deployment {
     revision: u64,
     /// The status before the deployment.
     before: StackStatus,
+}
+
+impl Deployment {
+    /// The services in `scope` that are meant to have containers, except those that end by themselves.
+    fn wanted_services(&self, status: &StackStatus) -> BTreeSet<String> {
+        let wanted = status.services.iter().filter(|service| {
+            let ends = service.job.is_some() || self.to_complete.contains(&service.name);
+            service.wanted > 0 && !ends && self.scope.contains(&service.name)
+        });
+        wanted.map(|service| service.name.clone()).collect()
+    }
 }
 
 impl Args {
@@ -416,7 +428,9 @@ impl Args {
         };
         let mut status_diff = self.status_diff(deployment, intent);
         let mut progress = context.progress(title);
+        let begun = RefCell::new(BTreeSet::new());
         let has_reached = |stack: &StackStatus| {
+            begun.borrow_mut().extend(deployment.wanted_services(stack));
             let convergence = converge::reached(stack, &deployment.scope, goal);
             let is_pending = self.remove_orphans && converge::has_leaving_services(stack)
                 || self.wait && !converge::have_completed(stack, &deployment.to_complete);
@@ -441,6 +455,11 @@ impl Args {
         let (convergence, status): (Convergence, StackStatus) =
             deploy::interruptible(limited).await?;
         deploy::print_new_warnings(&deployment.before, &status);
+        let (begun, left) = (begun.take(), deployment.wanted_services(&status));
+        if let (Convergence::Reached, Some(name)) = (&convergence, begun.difference(&left).next()) {
+            let error = CliError::new(format!("another command has stopped service {name}"));
+            return Err(error.hint("Run `wharfie up` again to start it."));
+        }
         deploy::finish(&deployment.client, &convergence, &status).await
     }
 }

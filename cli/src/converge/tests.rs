@@ -163,15 +163,18 @@ fn a_command_waits_for_the_dependents_that_start_again() {
                 _ => Vec::new(),
             };
         }
-        let reached = reached_with_dependents(&stack, &["db".to_owned()], Goal::Started);
+        let reached = dependents_started(&StackStatus::default(), &stack, &["db".to_owned()]);
         assert_eq!(reached, expected, "{shorthand}");
+        let unchanged = dependents_started(&stack, &stack, &["db".to_owned()]);
+        assert_eq!(unchanged, Convergence::Reached, "{shorthand}");
     };
     let others = "db:running api:running";
+    let failed = Convergence::Failed(vec!["web".to_owned()]);
     check(
         &format!("{others} web:pending/waiting"),
         Convergence::Pending,
     );
-    check(&format!("{others} web:failed/failed"), Convergence::Reached);
+    check(&format!("{others} web:pending/failed"), failed);
     check(
         &format!("{others} mail:pending/waiting"),
         Convergence::Reached,

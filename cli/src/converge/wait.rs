@@ -12,6 +12,7 @@ use scheduler::status::{ServiceStatus, StackStatus};
 use super::baseline::has_long_restart_delay;
 use super::{Convergence, Goal, converge, reached, status};
 use crate::connect::Client;
+use crate::docker::{self, Container};
 use crate::error::CliError;
 use crate::progress::{Progress, StatusDiff};
 
@@ -54,6 +55,23 @@ impl Wait<'_> {
         limited.map_err(|_| CliError::new(format!("application not healthy after {seconds}s")))?
     }
 
+    /// The status of a stack knows a pause only from a health check.
+    async fn check_none_is_paused(&self) -> Result<(), CliError> {
+        let containers = docker::list_containers(self.client, &self.before.name).await?;
+        let is_paused = |container: &&Container| {
+            let is_meant = self.scope.iter().any(|name| name == container.service());
+            container.state == "paused" && (is_meant || self.scope.is_empty())
+        };
+        let Some(paused) = containers.iter().find(is_paused) else {
+            return Ok(());
+        };
+        let (service, name) = (paused.service(), paused.name());
+        let error = CliError::new(format!(
+            "service {service} failed: container {name} is paused"
+        ));
+        Err(error.hint(format!("`wharfie unpause {service}` lets it go on.")))
+    }
+
     async fn confirm(
         &self,
         status_diff: &mut StatusDiff,
@@ -65,10 +83,11 @@ impl Wait<'_> {
         loop {
             let (convergence, first) =
                 converge(client, stack, self.revision, status_diff, progress, goal).await?;
-            if !self.confirms
-                || convergence != Convergence::Reached
-                || !has_new_unchecked_containers(self.scope, self.before, &first)
-            {
+            if !self.confirms || convergence != Convergence::Reached {
+                return Ok((convergence, first));
+            }
+            self.check_none_is_paused().await?;
+            if !has_new_unchecked_containers(self.scope, self.before, &first) {
                 return Ok((convergence, first));
             }
             tokio::time::sleep(CONFIRMATION_DELAY).await;

@@ -153,7 +153,7 @@ pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
         .map(|service| service.name.as_str())
         .collect();
     let way_back = match names.as_slice() {
-        [] => return details_hint(causes),
+        [] => return details_hint(causes, status),
         [name] => format!("`wharfie rollback {name}` reverts it to its previous version."),
         names => format!(
             "`wharfie rollback {}` reverts them to their previous versions.",
@@ -163,11 +163,11 @@ pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
     if causes.iter().all(|cause| failed_rollout(cause).is_some()) {
         return way_back;
     }
-    format!("{} {way_back}", details_hint(causes))
+    format!("{} {way_back}", details_hint(causes, status))
 }
 
 /// The command that tells more about the first cause.
-fn details_hint(causes: &[&ServiceStatus]) -> String {
+fn details_hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
     let Some(service) = causes.first() else {
         return "`wharfie why` explains the state of each service.".to_owned();
     };
@@ -175,11 +175,20 @@ fn details_hint(causes: &[&ServiceStatus]) -> String {
     let has_run = |container: &ContainerStatus| {
         container.start_error.is_none() && container.state != TaskState::Rejected
     };
+    let is_stopped_dependency = |other: &ServiceStatus| {
+        service.depends_on.contains(&other.name) && other.wanted == 0 && other.job.is_none()
+    };
+    let is_held_back = failed_containers(service).next().is_none()
+        && (service.containers.iter()).any(|container| container.state == TaskState::Pending)
+        && status.services.iter().any(is_stopped_dependency);
     match failed_rollout(service) {
         Some(_) => format!("`wharfie why {name}` explains how it failed."),
         None if failed_containers(service).any(ContainerStatus::is_paused) => {
             format!("`wharfie unpause {name}` lets it go on.")
         }
+        None if is_held_back => format!(
+            "{name} starts as soon as its dependencies run: `wharfie up -d {name}` starts them, `wharfie stop {name}` ends its wait."
+        ),
         None if failed_containers(service).next().is_some_and(has_run) => {
             format!("`wharfie logs {name}` shows its full log.")
         }

@@ -44,6 +44,8 @@ pub(crate) struct StatusDiff {
     pulls: Pulls,
     /// The services to report; empty for all.
     services: Vec<String>,
+    /// Further services, of which only the containers that change are reported.
+    neighbours: BTreeSet<String>,
 }
 
 /// `--quiet-pull`
@@ -80,6 +82,7 @@ impl StatusDiff {
             created: created_ids(before).collect(),
             pulls: Pulls::Shown,
             services: Vec::new(),
+            neighbours: BTreeSet::new(),
         }
     }
 
@@ -87,6 +90,13 @@ impl StatusDiff {
     #[must_use]
     pub(crate) fn only(mut self, services: &[String]) -> Self {
         self.services = services.to_vec();
+        self
+    }
+
+    /// Also reports the containers of these services that the command starts or stops along with the named ones.
+    #[must_use]
+    pub(crate) fn and_changes_of<'a>(mut self, services: impl Iterator<Item = &'a String>) -> Self {
+        self.neighbours = services.cloned().collect();
         self
     }
 
@@ -130,6 +140,7 @@ impl StatusDiff {
         events.extend(self.finished_pulls(now));
         for service in &now.services {
             if !self.services.is_empty() && !self.services.contains(&service.name) {
+                events.extend(self.neighbour(now, service));
                 continue;
             }
             match &service.job {
@@ -147,6 +158,18 @@ impl StatusDiff {
         events.extend(self.removed(now));
         events.retain(|event| self.is_new(event));
         events
+    }
+
+    fn neighbour(&self, stack: &StackStatus, service: &ServiceStatus) -> Vec<ProgressEvent> {
+        let has_changed = |now: &&ContainerStatus| {
+            let is_same =
+                |before: &ContainerStatus| before.task == now.task && before.state == now.state;
+            self.neighbours.contains(&service.name)
+                && !self.before.get(&now.name).is_some_and(is_same)
+        };
+        let changed = latest_containers(service).into_iter().filter(has_changed);
+        let events = changed.filter_map(|container| self.container(stack, service, container));
+        events.collect()
     }
 
     fn is_new(&mut self, event: &ProgressEvent) -> bool {
