@@ -169,3 +169,19 @@ fn the_success_of_a_migration_does_not_abort_the_test_that_waits_for_it() {
         ran.fails_with(7);
     }
 }
+
+#[test]
+fn an_attached_up_runs_a_completed_service_again_and_ends_with_it() {
+    let host = Host::new();
+    let file = format!(
+        "{PATIENT}  test:\n    image: busybox:1.35\n    command: sh -c 'echo tested; test ! -e /project/fail'\n    volumes: ['.:/project']\n    depends_on: [good]\n"
+    );
+    for _ in 0..2 {
+        host.compose("app", &file, "up test")
+            .succeeds()
+            .says("tested");
+        assert_eq!(host.inspect("app-good-1")["State"]["Status"], "running");
+    }
+    std::fs::write(host.path("app/fail"), "").unwrap();
+    (host.compose("app", &file, "up --exit-code-from test")).fails_with(1);
+}

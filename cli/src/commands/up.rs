@@ -223,7 +223,7 @@ impl Args {
         if context.global.dry_run {
             return plan::show(&self, context).await;
         }
-        if self.detach || self.wait || self.no_start {
+        if !self.is_attached() {
             let deployment = self.prepare(context).await?.send().await?;
             return self.wait_until_reached(context, &deployment).await;
         }
@@ -253,7 +253,11 @@ impl Args {
                 "{service}: its image is built first, and may be another one then"
             ));
         }
-        let options = self.options(&project);
+        // A plan is that of `up -d`.
+        let options = DeployOptions {
+            rerun: Vec::new(),
+            ..self.options(&project)
+        };
         let request = DeployRequest {
             unbuilt,
             ..self.request(project.stack, options)
@@ -363,6 +367,7 @@ impl Args {
     fn options(&self, project: &Project) -> DeployOptions {
         DeployOptions {
             services: self.services.clone(),
+            rerun: self.rerun(project),
             dependencies: dependencies(self.no_deps),
             recreate: if self.force_recreate || self.renew_anon_volumes {
                 Recreate::Always
@@ -392,6 +397,22 @@ impl Args {
             grace_seconds: self.timeout,
             ..DeployOptions::default()
         }
+    }
+
+    /// An attached `up` is there to watch services run, also those that have completed before. Migrations and jobs run once
+    /// a version, unless the command names them.
+    fn rerun(&self, project: &Project) -> Vec<String> {
+        if !self.is_attached() {
+            return Vec::new();
+        }
+        let all = project.stack.services.keys().cloned().collect();
+        let once = services_to_complete(&project.stack, &project.run_to_completion, &all);
+        let named = self.services.iter().chain(&self.exit_code_from);
+        all.difference(&once).chain(named).cloned().collect()
+    }
+
+    fn is_attached(&self) -> bool {
+        !(self.detach || self.wait || self.no_start)
     }
 
     fn start(&self) -> Start {

@@ -90,7 +90,12 @@ pub(super) fn deploy_because(
         // A changed service may return to the version of containers that have ended.
         for name in &selected {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-                services::rerun_ended(draft, &service, services::RerunScope::Failed);
+                let scope = if options.rerun.contains(name) {
+                    services::RerunScope::Ended
+                } else {
+                    services::RerunScope::Failed
+                };
+                services::rerun_ended(draft, &service, scope);
             }
         }
         for name in &resumed {

@@ -305,9 +305,8 @@ impl AttachedSession<'_> {
     /// not end it by its success.
     fn may_abort(&self, service: &str, container: &ContainerStatus) -> bool {
         let is_awaited = self.deployment.dependencies_to_complete.contains(service);
-        self.args.exit_code_from.as_deref() == Some(service)
-            || is_attached(self.args, &self.deployment, service, container)
-                && !(is_awaited && container.exit_code == Some(0))
+        let is_named = self.args.exit_code_from.as_deref() == Some(service);
+        self.is_watched(service) && (is_named || !is_awaited || container.exit_code != Some(0))
     }
 
     fn print(&mut self, event: LogEvent) {
@@ -387,7 +386,7 @@ impl AttachedSession<'_> {
         self.shutdown.is_none() && matches!(self.start, Convergence::Failed(_))
     }
 
-    /// True if no container runs or will be started, and all logs have been printed.
+    /// True if no attached container runs or will be started, and all logs have been printed.
     fn is_over(&self) -> bool {
         if self.has_failed_to_start() {
             // The running containers keep running without this command.
@@ -396,11 +395,22 @@ impl AttachedSession<'_> {
                 .filter(|(_, container)| container.state.is_terminal())
                 .all(|(_, container)| self.logs.is_drained(&container.id));
         }
-        self.status
-            .services
-            .iter()
+        let (attached, others): (Vec<_>, Vec<_>) = (self.status.services.iter())
             .filter(|service| self.deployment.scope.contains(&service.name))
-            .all(|service| self.has_ended(service))
+            .partition(|service| self.is_watched(&service.name));
+        // As in Docker Compose, the others keep running after the attached ones, unless the command stops them.
+        let awaits_others =
+            attached.is_empty() || self.shutdown.is_some() || self.start == Convergence::Pending;
+        (attached
+            .iter()
+            .chain(others.iter().filter(|_| awaits_others)))
+        .all(|service| self.has_ended(service))
+    }
+
+    /// True if the end of a service's containers may end the command.
+    fn is_watched(&self, service: &str) -> bool {
+        self.args.exit_code_from.as_deref() == Some(service)
+            || is_service_attached(self.args, &self.deployment, service)
     }
 
     fn has_ended(&self, service: &ServiceStatus) -> bool {
@@ -477,6 +487,10 @@ fn is_attached(
     service: &str,
     container: &ContainerStatus,
 ) -> bool {
+    !container.one_off && is_service_attached(args, deployment, service)
+}
+
+fn is_service_attached(args: &Args, deployment: &Deployment, service: &str) -> bool {
     let contains = |names: &[String]| names.iter().any(|name| name == service);
     let is_selected = if args.attach.is_empty() {
         let attaches_by_default = deployment
@@ -490,7 +504,7 @@ fn is_attached(
     } else {
         contains(&args.attach)
     };
-    is_selected && !container.one_off && contains(&deployment.scope) && !contains(&args.no_attach)
+    is_selected && contains(&deployment.scope) && !contains(&args.no_attach)
 }
 
 /// The exit code of a process as the exit code of this command. An unknown one is an error.
