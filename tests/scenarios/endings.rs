@@ -350,9 +350,11 @@ fn a_dependent_that_a_restart_leaves_waiting_is_reported_and_obeys_commands() {
     host.compose("app", &file, "up -d").succeeds();
     (host.wharfie("-p app restart job").succeeds()).says("app-web-1 Started");
     fs::write(host.path("app/fail"), "").unwrap();
-    for command in ["restart", "rm -f"] {
+    for commands in [&["restart"][..], &["kill", "start"], &["rm -f"]] {
         (host.wharfie("-p app restart job").fails_with(1)).says("web was waiting for it");
-        (host.wharfie(&format!("container {command} app-web-1"))).succeeds();
+        for command in commands {
+            (host.wharfie(&format!("container {command} app-web-1"))).succeeds();
+        }
     }
     host.wharfie("container ls -a").never_says("app-web-1");
     host.wharfie("-p app down -t 0").succeeds();
@@ -391,4 +393,21 @@ fn a_wait_does_not_take_a_paused_container_for_running() {
     host.wharfie("-p app rm -f db").succeeds();
     (host.wharfie("-p app start web").fails_with(1))
         .says("web starts as soon as its dependencies run");
+}
+
+#[test]
+fn a_dependent_comes_back_from_a_restart_although_another_dependency_is_gone() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db:
+{SLEEP}  migrate: {{image: busybox:1.35, command: 'true'}}
+  web:
+{SLEEP}    depends_on: {{db: {{condition: service_started, restart: true}}, migrate: {{condition: service_completed_successfully}}}}
+"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("-p app rm -f migrate").succeeds();
+    host.wharfie("-p app restart db").succeeds();
+    assert_eq!(host.inspect("app-web-1")["State"]["Status"], "running");
 }

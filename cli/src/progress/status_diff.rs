@@ -169,7 +169,10 @@ impl StatusDiff {
         };
         let changed = latest_containers(service).into_iter().filter(has_changed);
         let events = changed.filter_map(|container| self.container(stack, service, container));
-        events.collect()
+        // A neighbour may wait for a stopped service for a moment. The command's error names one that stays down.
+        events
+            .filter(|event| event.status != EventStatus::Error)
+            .collect()
     }
 
     fn is_new(&mut self, event: &ProgressEvent) -> bool {

@@ -439,12 +439,22 @@ pub(super) fn restart_dependents(
         let services = dependents_to_restart(draft.state(), stack, &restarted, &done);
         restarted.clear();
         for service in services {
-            restart_service(
-                draft,
-                &service,
-                &StopRequest::default(),
-                WaitsFor::Dependencies,
-            );
+            let is_stopped = |name: &String| {
+                let dependency = draft.state().service_named(stack, name);
+                dependency.is_none_or(|dependency| !dependency.stopped_slots.is_empty())
+            };
+            // It has been running without that dependency, and must not stay down for it now.
+            let mut required = service
+                .spec
+                .depends_on
+                .iter()
+                .filter(|(_, how)| how.required);
+            let waits_for = if required.any(|(name, _)| is_stopped(name)) {
+                WaitsFor::UnfailedDependencies
+            } else {
+                WaitsFor::Dependencies
+            };
+            restart_service(draft, &service, &StopRequest::default(), waits_for);
             restarted.insert(service.spec.name.clone());
         }
         done.extend(restarted.iter().cloned());

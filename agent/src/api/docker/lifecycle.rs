@@ -129,7 +129,9 @@ pub(in crate::api) async fn kill(context: &Context, request: &ApiRequest, id: &s
     })?;
     let name = request.params.get("signal").unwrap_or("KILL");
     let signal = parse_signal(name).map_err(|_| bad_request(format!("Invalid signal: {name}")))?;
-    if !phase(context, &state, &container).await.has_processes() {
+    let phase = phase(context, &state, &container).await;
+    let ends_restarts = phase == Phase::Restarting && signal == nix::libc::SIGKILL;
+    if !phase.has_processes() && !ends_restarts {
         let reason = format!("Container {} is not running", container.id);
         return Err(EngineError::Conflict(cannot_kill(&reason)));
     }
