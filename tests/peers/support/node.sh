@@ -37,10 +37,12 @@ answers() {
 node_start() {
     WHARFIE_IMAGES=$top/target/images WHARFIE_IMPORT=no "$top/examples/images.sh" busybox || exit 1
     echo "registry-mirrors: [\"http://$mirror\"]" >>"$temp/agent.yaml"
-    # With an address for `docker swarm init`.
-    unshare --net --mount --uts --propagation private sh -c 'ip link set lo up; ip link add uplink type veth peer name beyond
+    mkdir -p "$temp/run" "$temp/exec"
+    # With an address for `docker swarm init`, and an exec root in memory, as /run is: a locked manager remembers its key there.
+    unshare --net --mount --uts --propagation private sh -c 'mount -t tmpfs exec "$0/exec"
+        ip link set lo up; ip link add uplink type veth peer name beyond
         ip addr add 192.0.2.1/24 dev uplink; ip link set beyond up; ip link set uplink up; echo $$ >"$0/pid"; exec "$@"' "$temp" \
-        "$wharfie" agent --config-file "$temp/agent.yaml" --data-root "$temp/data" --exec-root "$temp/run" \
+        "$wharfie" agent --config-file "$temp/agent.yaml" --data-root "$temp/data" --exec-root "$temp/exec" \
         --host "unix://$temp/run/wharfie.sock" >"$temp/agent.log" 2>&1 &
     export DOCKER_HOST=unix://$temp/run/wharfie.sock DOCKER_CONFIG=$temp/docker
     answers docker version
