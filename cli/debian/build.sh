@@ -45,7 +45,7 @@ manual() {
     printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$root/usr/bin/wharfie" "$*" >"$work/$name"
     chmod +x "$work/$name"
     help=$("$work/$name" --help)
-    help2man --no-info --version-string="$version" --name="$(echo "$help" | head -n 1)" --output="$man/$name.1" "$work/$name"
+    help2man --no-info --locale=C.UTF-8 --version-string="$version" --name="$(echo "$help" | head -n 1)" --output="$man/$name.1" "$work/$name"
     for command in $(echo "$help" | awk '/^Commands:/ { listed = 1; next } /^$/ { listed = 0 } listed && /^  [a-z]/ { print $1 }'); do
         [ "$command" = help ] || (manual "$@" "$command")
     done

@@ -19,7 +19,7 @@ is "and will after a boot" enabled "$(systemctl is-enabled wharfie)"
 works "the unit is well-formed" systemd-analyze verify /usr/lib/systemd/system/wharfie.service
 works "agent install writes no other unit" wharfie agent install
 refused "there is none" test -e /etc/systemd/system/wharfie.service
-has "there are manual pages" "wharfie container run" "$(zcat /usr/share/man/man1/wharfie-container-run.1.gz)"
+has "there are manual pages" "Create and run a new container" "$(zcat /usr/share/man/man1/wharfie-container-run.1.gz)"
 completed=$(bash -c '. /usr/share/bash-completion/completions/wharfie; COMP_LINE="wharfie rollb" COMP_POINT=13; _wharfie; echo "$COMPREPLY"')
 is "bash completes commands" rollback "$completed"
 
@@ -36,7 +36,8 @@ before=$(pid)
 
 dpkg-deb -R /share/wharfie.deb /tmp/next
 sed -i 's/^Version: .*/&+next/' /tmp/next/DEBIAN/control
-dpkg-deb -b /tmp/next /tmp/next.deb >/dev/null
+# Compressing takes minutes without KVM.
+dpkg-deb -Znone -b /tmp/next /tmp/next.deb >/dev/null
 echo 'log-level: debug' >>/etc/wharfie/agent.yaml
 daemon=$(systemctl show -P MainPID wharfie)
 works "an upgrade installs" dpkg -i /tmp/next.deb
