@@ -281,7 +281,7 @@ impl Args {
                 CliError::new(format!("cannot write {}: {error}", file.display()))
             })?;
         }
-        // As in buildx: an id is printed for an image, not for files.
+        // Only an image in the store or in an archive has an id.
         if self.quiet && (!goes_elsewhere || outputs.iter().any(Destination::is_archive)) {
             output::line(&built.id);
         }

@@ -3,6 +3,8 @@
 //!     converge ─► reached ─► new containers without a health check? ─► a second look ─► still up? ─► done
 //!        ▲                                                                  │ restarted
 //!        └──────────────────────────────────────────────────────────────────┘
+//!
+//! `--wait` also fails if a container is paused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

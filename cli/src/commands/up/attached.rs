@@ -1,4 +1,4 @@
-//! Attached `up`: shows the progress until the containers exist, then their logs until they have ended.
+//! Attached `up`: shows the progress until the containers exist, then their logs until the attached ones have ended.
 //!
 //! The first Ctrl-C (or SIGTERM) stops the stack and waits for it, the second one kills it. The exit code is
 //! 130 either way, unless --exit-code-from or an --abort option sets it.
