@@ -364,10 +364,14 @@ fn has_failed(service: &ServiceStatus, goal: Goal) -> bool {
 
 /// True if another command has stopped the service before its new version was known to be good.
 pub(crate) fn was_stopped_in_update(service: &ServiceStatus) -> bool {
+    service.phase == ServicePhase::Settled && is_stopping_in_update(service)
+}
+
+/// As [`was_stopped_in_update`], but its containers may still run.
+fn is_stopping_in_update(service: &ServiceStatus) -> bool {
     service.can_roll_back
         && service.wanted == 0
         && service.job.is_none()
-        && service.phase == ServicePhase::Settled
         && wanted_containers(service).next().is_some()
 }
 
@@ -429,6 +433,7 @@ fn has_reached(service: &ServiceStatus, goal: Goal) -> bool {
         Goal::Started => match service.phase {
             ServicePhase::Settled => true,
             ServicePhase::Failed => has_run(service) || is_partly_updated(service),
+            ServicePhase::Progressing if is_stopping_in_update(service) => false,
             ServicePhase::Progressing => service.pending_restarts == 0 && is_restarting(service),
             ServicePhase::Waiting | ServicePhase::Removing => false,
         },

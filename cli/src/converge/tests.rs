@@ -180,3 +180,16 @@ fn a_command_waits_for_the_dependents_that_start_again() {
         Convergence::Reached,
     );
 }
+
+#[test]
+fn an_update_that_another_command_stops_has_not_reached_its_goal() {
+    let judge = |shorthand| {
+        let mut stack = parse_stack(shorthand);
+        stack.services[0].wanted = 0;
+        stack.services[0].can_roll_back = true;
+        reached(&stack, &[], Goal::Started)
+    };
+    assert_eq!(judge("web:running/progressing"), Convergence::Pending);
+    let failed = Convergence::Failed(vec!["web".to_owned()]);
+    assert_eq!(judge("web:shutdown"), failed);
+}
