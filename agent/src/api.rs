@@ -41,6 +41,7 @@ pub mod remote;
 mod request;
 mod request_line;
 mod response;
+mod rootless;
 mod route;
 mod server;
 mod socket;

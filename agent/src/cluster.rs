@@ -51,6 +51,7 @@ use self::peer::address_book::AddressBook;
 use self::peer::{Admission, Identities, PeerAddress, PeerService, Peers, Router};
 use self::transition::Transition;
 use crate::system::encryption::NodeKey;
+use crate::system::host_network;
 use crate::system::tasks;
 
 pub use address::watch_host_addresses;
@@ -436,6 +437,9 @@ impl Membership {
     }
 
     fn ensure_standalone(&self) -> Result<(), ClusterError> {
+        if host_network::is_rootless() {
+            return Err(ClusterError::Rootless);
+        }
         match self.identity_tx.borrow().as_ref() {
             Some(identity) => Err(ClusterError::AlreadyMember {
                 cluster: identity.certificate.cluster.clone(),

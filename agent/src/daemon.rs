@@ -15,6 +15,7 @@ pub(crate) mod node_info;
 pub mod preflight;
 mod process;
 mod role;
+pub mod rootless;
 mod stop_containers;
 mod tasks;
 mod user_remap;
@@ -77,6 +78,8 @@ pub enum ExitReason {
 pub enum RunError {
     #[error("{}", preflight::describe(.0))]
     MissingFeatures(Vec<preflight::MissingFeature>),
+    #[error(transparent)]
+    Rootless(#[from] rootless::RootlessError),
     #[error("another node already uses {root}")]
     InUse { root: PathBuf },
     #[error(
@@ -165,6 +168,7 @@ async fn serve(
     config.listen.push(for_containers);
     let _lock = process::lock(&config.data_root)?;
     data_formats::check(&config.data_root)?;
+    rootless::start_uplink().await?;
     let Some(key) = unlock_key(&config, &mut kept_sockets, &shutdown).await? else {
         remove_sockets(&config);
         return Ok(ExitReason::Stopped);

@@ -8,6 +8,7 @@ pub(crate) mod durable;
 pub mod encryption;
 pub(crate) mod error_chain;
 pub(crate) mod formats;
+pub mod host_network;
 pub(crate) mod http_client;
 pub(crate) mod interface_counters;
 pub(crate) mod namespace;

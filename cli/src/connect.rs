@@ -100,7 +100,7 @@ impl ApiError {
             return None;
         };
         if cause.kind() == io::ErrorKind::PermissionDenied {
-            return Some("Run wharfie as root, or join the group that owns the socket.".to_owned());
+            return Some("Run wharfie as root, or join the group that owns the socket. `wharfie agent` starts a rootless node of your own.".to_owned());
         }
         Some(match endpoint {
             Endpoint::Unix(_) => {

@@ -9,7 +9,7 @@
 //! | [`deploy`], [`converge`], [`progress`] | requests a change, waits until it is done, shows its progress |
 //! | [`backup`] | files with backups |
 //! | [`log`], [`exec_session`], [`terminal`] | prints logs, and runs interactive sessions |
-//! | [`settings`] | reads the settings file of this host's node |
+//! | [`settings`] | finds the files of this host's node, and reads its settings |
 //! | [`output`], [`error`] | writes results, messages and errors |
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -59,6 +59,9 @@ fn main() -> ExitCode {
     if agent::drivers::network::wireguard::userspace::is_wireguard() {
         return agent::drivers::network::wireguard::userspace::run();
     }
+    if let Some(code) = agent::daemon::rootless::run_helper() {
+        return code;
+    }
     let Cli { global, command } = Cli::parse_with_dotenv(without_compose(std::env::args_os()));
     let color = project::color(global.ansi, output::stderr_is_terminal());
     let outcome = run(global, command);
@@ -84,10 +87,11 @@ fn run(global: args::Global, command: Command) -> CommandResult {
     if global.compatibility {
         output::note("warning: --compatibility has no effect: containers are named with `-`");
     }
-    let mut builder = match command {
+    let mut builder = match &command {
         // A node handles many requests at once; a command waits for one thing after the other.
-        Command::Agent(_) => {
+        Command::Agent(args) => {
             agent::daemon::allocator::configure_for_daemon();
+            args.enter_namespaces()?;
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             // Directories of an image may be nested two thousand times.
             builder.thread_stack_size(8 << 20);

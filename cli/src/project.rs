@@ -28,7 +28,8 @@ use crate::disk::{self, Disk};
 use crate::error::CliError;
 use crate::output;
 use crate::progress::Progress;
-use crate::{remote, settings};
+use crate::remote;
+use crate::settings::{NodePaths, SOCKET};
 
 /// The context of every command: the global options and the environment.
 pub(crate) struct Context {
@@ -259,11 +260,9 @@ impl Context {
     /// The address of this host's own node. Only that one is started when it is needed, and may be absent; a
     /// node that was named with `-H` or `WHARFIE_HOST` must be running.
     fn own_endpoint(&self) -> Endpoint {
-        let exec_root = self
-            .environment
-            .get("WHARFIE_EXEC_ROOT")
-            .map_or(settings::EXEC_ROOT, String::as_str);
-        Endpoint::Unix(Path::new(exec_root).join("wharfie.sock"))
+        let moved = self.environment.get("WHARFIE_EXEC_ROOT");
+        let exec_root = moved.map_or_else(|| NodePaths::for_commands().exec_root, PathBuf::from);
+        Endpoint::Unix(exec_root.join(SOCKET))
     }
 
     /// Connects to the node, and starts this host's own one if it is not running.
@@ -310,7 +309,7 @@ impl Context {
         let is_moved = ["WHARFIE_DATA_ROOT", "WHARFIE_EXEC_ROOT"]
             .iter()
             .any(|name| self.environment.contains_key(*name));
-        if !is_moved && install::is_installed() {
+        if !is_moved && !NodePaths::for_commands().is_rootless && install::is_installed() {
             install::start()?;
             client.probe().await?;
             return Ok(client);
@@ -328,7 +327,11 @@ impl Context {
     }
 
     fn data_root(&self) -> PathBuf {
-        settings::data_root(self.environment.get("WHARFIE_DATA_ROOT"))
+        let moved = self.environment.get("WHARFIE_DATA_ROOT");
+        moved.map_or_else(
+            || NodePaths::for_commands().configured_data_root(),
+            PathBuf::from,
+        )
     }
 
     /// Loads the project. Services that are named on the command line activate their profiles.

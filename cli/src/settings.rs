@@ -1,26 +1,104 @@
-//! Reads the settings file of this host's node, `/etc/wharfie/agent.yaml`.
+//! Finds the files of this host's node, and reads its settings.
+//!
+//! | | the system's node | a user's rootless node |
+//! |---|---|---|
+//! | settings | `/etc/wharfie/agent.yaml` | `$XDG_CONFIG_HOME/wharfie/agent.yaml` |
+//! | data root | `/var/lib/wharfie` | `$XDG_DATA_HOME/wharfie` |
+//! | exec root | `/run/wharfie` | `$XDG_RUNTIME_DIR/wharfie`, or `run` in the data root |
+//!
+//! Source: XDG Base Directory Specification.
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
+use agent::daemon::rootless;
+use nix::unistd::{Uid, User, geteuid};
 use scheduler::compose::settings::{NodeSettings, read};
 use scheduler::compose::{Color, render_all};
 
 use crate::error::CliError;
 use crate::output;
 
-/// The data root of a node that a command starts, unless `WHARFIE_DATA_ROOT` is set.
-pub(crate) const DATA_ROOT: &str = "/var/lib/wharfie";
+/// The name of the API's socket in the exec root.
+pub(crate) const SOCKET: &str = "wharfie.sock";
 
-/// The directory of a node's sockets, unless `WHARFIE_EXEC_ROOT` is set.
-pub(crate) const EXEC_ROOT: &str = "/run/wharfie";
+/// The default places of a node's files.
+#[derive(Clone, Debug)]
+pub(crate) struct NodePaths {
+    pub(crate) settings: PathBuf,
+    pub(crate) data_root: PathBuf,
+    pub(crate) exec_root: PathBuf,
+    pub(crate) is_rootless: bool,
+}
 
-pub(crate) const FILE: &str = "/etc/wharfie/agent.yaml";
+impl NodePaths {
+    pub(crate) fn system() -> Self {
+        Self {
+            settings: "/etc/wharfie/agent.yaml".into(),
+            data_root: "/var/lib/wharfie".into(),
+            exec_root: "/run/wharfie".into(),
+            is_rootless: false,
+        }
+    }
+
+    fn of_user(user: u32) -> Self {
+        let variable =
+            |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
+        let of_account = || Some(User::from_uid(Uid::from_raw(user)).ok()??.dir);
+        let home = variable("HOME").or_else(of_account).unwrap_or_default();
+        let base = |name, default| {
+            variable(name)
+                .unwrap_or_else(|| home.join(default))
+                .join("wharfie")
+        };
+        let data_root = base("XDG_DATA_HOME", ".local/share");
+        // `su` leaves the variable of another user, and cron sets none.
+        let is_own =
+            |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.uid() == geteuid().as_raw());
+        let mut runtime = variable("XDG_RUNTIME_DIR")
+            .into_iter()
+            .chain([format!("/run/user/{user}").into()]);
+        Self {
+            settings: base("XDG_CONFIG_HOME", ".config").join("agent.yaml"),
+            exec_root: (runtime.find(is_own))
+                .map_or_else(|| data_root.join("run"), |path| path.join("wharfie")),
+            data_root,
+            is_rootless: true,
+        }
+    }
+
+    /// Those of the node that this process would run. They stay the same when it becomes root of a user namespace.
+    pub(crate) fn own() -> &'static Self {
+        static OWN: LazyLock<NodePaths> = LazyLock::new(|| {
+            rootless::user_id().map_or_else(NodePaths::system, NodePaths::of_user)
+        });
+        &OWN
+    }
+
+    /// Those of the node that commands use. A user who never ran a node uses that of the system, if the host has one.
+    pub(crate) fn for_commands() -> Self {
+        let exists =
+            |paths: &Self| paths.data_root.exists() || paths.exec_root.join(SOCKET).exists();
+        let (own, system) = (Self::own(), Self::system());
+        if own.is_rootless && !exists(own) && exists(&system) {
+            system
+        } else {
+            own.clone()
+        }
+    }
+
+    /// The data root of a node that a command starts, which also contains the node's log.
+    pub(crate) fn configured_data_root(&self) -> PathBuf {
+        (peek(&self.settings).data_root).unwrap_or_else(|| self.data_root.clone())
+    }
+}
 
 /// Reads the named file, or the default one if it exists. Prints every mistake in it.
 pub(crate) fn load(named: Option<&Path>) -> Result<NodeSettings, CliError> {
-    let path = named.unwrap_or(Path::new(FILE));
+    let path = named.unwrap_or(&NodePaths::own().settings);
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound && named.is_none() => {
@@ -46,15 +124,8 @@ pub(crate) fn load(named: Option<&Path>) -> Result<NodeSettings, CliError> {
     Ok(settings)
 }
 
-/// The data root of a node that a command starts, which also contains the node's log.
-pub(crate) fn data_root(from_environment: Option<&String>) -> PathBuf {
-    // The node that reads the file reports errors in it.
-    let from_settings = || {
-        let text = fs::read_to_string(FILE).ok()?;
-        read(Path::new(FILE), &text).ok()?.0.data_root
-    };
-    from_environment
-        .map(PathBuf::from)
-        .or_else(from_settings)
-        .unwrap_or_else(|| DATA_ROOT.into())
+/// Reads a file without a word about its mistakes: the node that loads it reports them.
+pub(crate) fn peek(path: &Path) -> NodeSettings {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    read(path, &text).map_or_else(|_| NodeSettings::default(), |(settings, _)| settings)
 }

@@ -185,23 +185,6 @@ fn what_the_host_lacks_is_named_at_once_also_by_an_up_that_starts_the_node() {
 }
 
 #[test]
-fn without_root_an_up_says_so() {
-    let host = Host::bare();
-    let file = host.project("app", &format!("services:\n  web:\n{SLEEP}"));
-    let folder = host.path("");
-    let line = format!(
-        "unset WHARFIE_HOST; chmod -R a+rwX {0}; cd {0}; WHARFIE_DATA_ROOT={0}/data WHARFIE_EXEC_ROOT={0}/run \
-         setpriv --reuid 65534 --clear-groups {1} -f {2} up -d",
-        folder.display(),
-        binary(),
-        file.display()
-    );
-    let ran = host.shell(&line);
-    assert!(ran.code != 0, "{ran}");
-    ran.says("root").never_says("panicked");
-}
-
-#[test]
 fn a_container_that_cannot_be_killed_does_not_keep_down_waiting_for_ever() {
     let host = Host::new();
     let frozen = "/sys/fs/cgroup/freezer";

@@ -18,7 +18,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 39] = [
+const RUN_ELSEWHERE: [(&str, &str); 42] = [
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
     (
@@ -76,6 +76,9 @@ const RUN_ELSEWHERE: [(&str, &str); 39] = [
     ("wharfie cluster lock", "tests/scenarios/lock.rs"),
     ("wharfie cluster unlock", "tests/scenarios/lock.rs"),
     ("ssh -t -L", BY_HAND),
+    ("wharfie agent stop", "tests/scenarios/rootless.rs"),
+    ("systemctl --user enable", "tests/peers/rootless.sh"),
+    ("unshare --map-root-user", "tests/peers/rootless.sh"),
 ];
 
 /// A block of a page between two lines of three backticks.

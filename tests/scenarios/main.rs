@@ -51,6 +51,7 @@ mod registry;
 mod remote;
 mod resolver;
 mod restarts;
+mod rootless;
 mod schedules;
 mod semantics;
 mod settings;

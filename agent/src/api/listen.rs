@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use nix::unistd::Group;
 use tokio::net::{UnixListener, UnixStream};
 
+use crate::system::host_network::is_rootless;
+
 /// Groups whose members may use the socket, if no group is configured: the first one that exists.
 const DEFAULT_GROUPS: [&str; 2] = ["wharfie", "docker"];
 
@@ -40,6 +42,8 @@ pub async fn listen(path: &Path, group: Option<&str>) -> Result<UnixListener, Li
         Some(name) => Some(find(name).ok_or_else(|| ListenError::NoGroup {
             name: name.to_owned(),
         })?),
+        // The numbers of the host's groups mean others in the node's user namespace.
+        None if is_rootless() => None,
         None => DEFAULT_GROUPS.into_iter().find_map(find),
     };
     check_free(path).await?;

@@ -24,6 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 use crate::system::tasks;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -246,7 +247,7 @@ fn unreadable(path: &Path, error: &rustls::pki_types::pem::Error) -> TlsFilesErr
 pub async fn bind(remote: &RemoteAddress) -> io::Result<RemoteListener> {
     let files = remote.files.clone();
     let tls = ServerTls::open(Box::new(move || files.server())).map_err(unusable)?;
-    let listener = TcpListener::bind(&remote.address).await?;
+    let listener = host_network::run(TcpListener::bind(remote.address.clone())).await?;
     Ok(RemoteListener { listener, tls })
 }
 

@@ -34,6 +34,7 @@ use super::remote::{ServerTls, TlsFilesError, server_config};
 use super::response::{self, ApiResult};
 use crate::system::body::Body;
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 
 pub use self::gateway::{Connect, Connection, Gateway};
 use self::gateway::{GatewayConfig, TokenUse};
@@ -210,6 +211,6 @@ async fn open(settings: &UiSettings) -> Result<(TcpListener, Option<ServerTls>),
     let tls = tls
         .transpose()
         .map_err(|error| ErrorChain(&error).to_string())?;
-    let listener = TcpListener::bind(settings.address).await;
+    let listener = host_network::run(TcpListener::bind(settings.address)).await;
     Ok((listener.map_err(|error| error.to_string())?, tls))
 }

@@ -15,6 +15,7 @@ use tokio::process::Command;
 use super::BuildError;
 use crate::drivers::image::http_client;
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 
 const MAX_REDIRECTS: usize = 10;
 const GIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -168,7 +169,8 @@ async fn git(directory: &Path, args: &[&str]) -> Result<String, BuildError> {
         .env_remove("GIT_DIR")
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(GIT_TIMEOUT, command.output()).await;
+    let output = host_network::run(async move { command.output().await });
+    let output = tokio::time::timeout(GIT_TIMEOUT, output).await;
     let output =
         output.map_err(|_| BuildError::Other("git takes longer than 10 minutes".into()))?;
     let output = output.map_err(|error| {

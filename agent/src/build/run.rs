@@ -35,6 +35,7 @@ use crate::drivers::dns;
 use crate::drivers::image::Platform;
 use crate::drivers::secret::SecretFile;
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 
 /// As in BuildKit: some scripts look for it.
 const HOSTNAME: &str = "buildkitsandbox";
@@ -244,14 +245,16 @@ fn etc_mounts(
     for (name, address) in extra {
         let address = match address {
             HostAddress::Address(address) => Some(*address),
-            HostAddress::Gateway => gateway,
+            HostAddress::Gateway => gateway.map(host_network::address_behind),
         };
         if let Some(address) = address {
             hosts += &format!("{address}\t{name}\n");
         }
     }
     let resolv_conf = match network {
-        NetworkKind::Host => fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
+        NetworkKind::Host => {
+            host_network::resolv_conf(fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
+        }
         NetworkKind::Default | NetworkKind::None => dns::resolv_conf(&[], &[]),
     };
     let mount = |name: &str, text: &str| {

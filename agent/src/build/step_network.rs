@@ -17,6 +17,7 @@ use scheduler::model::network::mac_of;
 use tracing::warn;
 
 use super::BuildError;
+use crate::drivers::container::every_group;
 use crate::drivers::dns::{DnsView, NameServers, Upstream};
 use crate::drivers::network::{Endpoint, Networks};
 use crate::system::error_chain::ErrorChain;
@@ -267,7 +268,7 @@ fn failed(error: impl std::error::Error) -> BuildError {
 
 /// The same as in a container's own namespace: any user may ping, and listen on all ports.
 fn set_defaults() -> std::io::Result<()> {
-    std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647")?;
+    std::fs::write("/proc/sys/net/ipv4/ping_group_range", every_group())?;
     std::fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
 }
 

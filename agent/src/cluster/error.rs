@@ -18,6 +18,8 @@ use crate::drivers::volume::VolumeError;
 pub enum ClusterError {
     #[error("this node is already part of cluster {cluster}")]
     AlreadyMember { cluster: String },
+    #[error("a rootless node cannot be part of a cluster: other hosts do not reach its networks")]
+    Rootless,
     #[error("this node is not part of a cluster")]
     NotMember,
     #[error("this host still runs {}", workloads(.stacks, *.containers))]
@@ -80,6 +82,7 @@ impl ClusterError {
             Self::AlreadyMember { .. } => {
                 Some("Leave that cluster first with `wharfie leave` (`--force` for a manager).".into())
             }
+            Self::Rootless => Some("Run the nodes of a cluster as root. `userns-remap` keeps root from their containers.".into()),
             Self::NotMember => Some(
                 "Create a cluster with `wharfie cluster init`, or join one with `wharfie join`."
                     .into(),

@@ -10,6 +10,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::drivers::network;
+use crate::system::host_network::is_rootless;
 use crate::system::routes::{self, HostRoute};
 
 /// A node that creates a network refreshes its own routes at once; this is for networks of other nodes.
@@ -104,8 +105,10 @@ impl OwnDescription {
 
 /// The host's own routes to private addresses, which subnets of new networks must avoid.
 fn host_routes() -> Vec<Ipv4Net> {
-    let is_own =
-        |route: &HostRoute| route.interface.starts_with("wh-") && is_bridge(&route.interface);
+    // `/sys` does not show the namespace of a rootless node.
+    let is_own = |route: &HostRoute| {
+        route.interface.starts_with("wh-") && (is_rootless() || is_bridge(&route.interface))
+    };
     let routes = routes::host_routes().into_iter();
     routes
         .filter(|route| is_private(&route.network) && !is_own(route))

@@ -13,6 +13,7 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 
 use crate::drivers::{container, network};
+use crate::system::host_network;
 
 /// The first kernel with all features that the engine needs: `openat2` came with 5.6, `mount_setattr`, which makes mounts
 /// read-only in one step, with 5.12.
@@ -29,7 +30,6 @@ const CONTROLLERS: [(&str, &str); 4] = [
 /// The features of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostCapabilities {
-    pub is_root: bool,
     /// Major and minor version; `None` if the kernel's release has another format.
     pub kernel: Option<(u32, u32)>,
     pub nft: bool,
@@ -38,6 +38,7 @@ pub struct HostCapabilities {
     pub veth: bool,
     /// The cgroup controllers; `None` if no cgroups are mounted.
     pub controllers: Option<BTreeSet<String>>,
+    pub is_rootless: bool,
 }
 
 /// A missing feature, and a sentence that says how to get it.
@@ -51,26 +52,19 @@ impl HostCapabilities {
     /// Examines this machine. Takes a few milliseconds, and needs root to see everything.
     pub fn probe() -> Self {
         Self {
-            is_root: nix::unistd::geteuid().is_root(),
             kernel: kernel_version(),
             nft: network::has_nft(),
             overlay: has_overlay(),
             bridge: network::supports_interface(network::InterfaceKind::Bridge),
             veth: network::supports_interface(network::InterfaceKind::Veth),
             controllers: container::cgroup_controllers(),
+            is_rootless: host_network::is_rootless(),
         }
     }
 }
 
 /// The missing features without which no container can run.
 pub fn missing_required(host: &HostCapabilities) -> Vec<MissingFeature> {
-    if !host.is_root {
-        // Without root, the other probes fail as well.
-        return vec![MissingFeature {
-            feature: "root: a node makes namespaces, mounts and networks".to_owned(),
-            remedy: "Run it as root, e.g. with sudo.",
-        }];
-    }
     let mut missing = Vec::new();
     if let Some((major, minor)) = host.kernel.filter(|kernel| *kernel < MIN_KERNEL) {
         let (min_major, min_minor) = MIN_KERNEL;
@@ -122,12 +116,17 @@ pub fn missing_optional(host: &HostCapabilities) -> Vec<MissingFeature> {
     let Some(controllers) = &host.controllers else {
         return Vec::new();
     };
+    let remedy = if host.is_rootless {
+        "systemd delegates it on cgroup v2: see docs/rootless.md."
+    } else {
+        "Boot without `cgroup_disable=` for it, or with `cgroup_enable=memory` where that is the default."
+    };
     CONTROLLERS
         .iter()
         .filter(|(name, _)| !controllers.contains(*name))
         .map(|(name, limit)| MissingFeature {
             feature: format!("the cgroup controller `{name}`, for {limit}"),
-            remedy: "Boot without `cgroup_disable=` for it, or with `cgroup_enable=memory` where that is the default.",
+            remedy,
         })
         .collect()
 }

@@ -43,6 +43,7 @@ use crate::node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRes
 use crate::node::reachability::{self, ProbeChannels};
 use crate::node::{self, ManagerLink, NodeChannels, OperationErrors, SessionReport};
 use crate::system::clock::Clock;
+use crate::system::host_network;
 use crate::system::tasks;
 
 /// Reports are sent at most once an iteration of the node loop: the session falls behind only without a connection.
@@ -193,7 +194,8 @@ impl Tasks {
         if let Some((registry, listener)) = config.registry {
             background.spawn(registry.serve(listener, config.shutdown.clone()).boxed());
         }
-        background.spawn(acme::run(manager.clone(), config.acme, config.clock).boxed());
+        let certificates = acme::run(manager.clone(), config.acme, config.clock);
+        background.spawn(host_network::run(certificates));
         background.spawn(wireguard_keys.boxed());
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());

@@ -57,7 +57,7 @@ pub fn user_remap(
 }
 
 /// A range that has the host's root would remap nothing.
-fn find_range(text: &str, owner: &str) -> Option<IdRange> {
+pub(super) fn find_range(text: &str, owner: &str) -> Option<IdRange> {
     text.lines().find_map(|line| {
         let (first, count) = line
             .strip_prefix(owner)?

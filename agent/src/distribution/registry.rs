@@ -52,6 +52,7 @@ use crate::drivers::image::Images;
 use crate::drivers::image::hosted::without_duplicates;
 use crate::system::body::Body;
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 use crate::system::tasks;
 
 /// The oldest connection is closed if all are taken. Engines open up to five for a push.
@@ -123,7 +124,7 @@ impl HostedRegistry {
     ) -> Result<(Arc<Self>, TcpListener), RegistryServerError> {
         check(settings)?;
         let address = settings.listen;
-        let listener = TcpListener::bind(address).await;
+        let listener = host_network::run(TcpListener::bind(address)).await;
         let listener =
             listener.map_err(|source| RegistryServerError::Listen { address, source })?;
         let source = match settings.tls.clone() {

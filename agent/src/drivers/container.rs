@@ -47,11 +47,12 @@ mod spawner;
 mod sysctl;
 mod user_namespace;
 
-pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers};
+pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_limits};
 pub use cgroup_probe::unsupported_limits;
 pub use cpus::{too_many_cpus, unavailable_cpuset};
 pub use driver::Containers;
 pub use session::{AttachInput, AttachOutput, ExecControl, ExecSession};
+pub use sysctl::every_group;
 
 use std::collections::BTreeMap;
 use std::io;

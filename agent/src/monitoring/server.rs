@@ -19,6 +19,7 @@ use tracing::warn;
 
 use super::{Exporter, TextFormat};
 use crate::system::body::Body;
+use crate::system::host_network;
 use crate::system::tasks;
 
 /// The address may belong to an interface that comes later, or to a program that ends.
@@ -40,7 +41,7 @@ pub(super) async fn run(exporter: Arc<Exporter>, settings: MetricsSettings) {
     let allowed: Arc<[IpNet]> = settings.allow.into();
     let mut has_warned = false;
     let listener = loop {
-        match TcpListener::bind(address).await {
+        match host_network::run(TcpListener::bind(address)).await {
             Ok(listener) => break listener,
             Err(error) if !has_warned => {
                 warn!(%address, %error, "cannot serve metrics; trying again");

@@ -21,7 +21,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::tasks;
+use super::{host_network, tasks};
 
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For a new process to answer.
@@ -61,12 +61,13 @@ impl Companion {
             .arg(&self.socket)
             .args(&self.arguments)
             .env_clear()
+            .envs(host_network::environment())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             // The keys of the terminal that started the node are not meant for it.
             .process_group(0);
-        let mut child = command.spawn()?;
+        let mut child = host_network::call(move || command.spawn())?;
         tracing::info!(pid = child.id(), name = self.name, "started a companion");
         tasks::spawn(async move { child.wait().await });
         Ok(())

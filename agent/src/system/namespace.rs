@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
+use std::sync::OnceLock;
 use std::thread;
 
 use nix::sched::{CloneFlags, setns, unshare};
@@ -18,6 +19,22 @@ use tokio::sync::oneshot;
 
 /// The name of the threads that are in another network namespace than the node.
 pub(super) const THREAD_NAME: &str = "netns";
+
+/// True if this process is root of a user namespace only, as those of a rootless node are. The kernel then denies what
+/// concerns the whole machine: device nodes, device filters, `trusted.` attributes (user_namespaces(7)).
+pub(crate) fn in_user_namespace() -> bool {
+    static NESTED: OnceLock<bool> = OnceLock::new();
+    *NESTED.get_or_init(|| {
+        let map = std::fs::read_to_string("/proc/self/uid_map");
+        map.is_ok_and(|map| !map.split_ascii_whitespace().eq(["0", "0", "4294967295"]))
+    })
+}
+
+/// The pids of all processes.
+pub(crate) fn process_ids() -> impl Iterator<Item = u32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
 
 /// A network namespace, kept alive by this value.
 pub(crate) struct NetworkNamespace(File);

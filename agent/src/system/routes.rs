@@ -4,15 +4,22 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
+use super::host_network;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HostRoute {
     pub(crate) interface: String,
     pub(crate) network: Ipv4Net,
 }
 
-/// The current routes; none if they cannot be read.
+/// The current routes, with those of a rootless node's own namespace; none if they cannot be read.
 pub(crate) fn host_routes() -> Vec<HostRoute> {
-    parse(&std::fs::read_to_string("/proc/net/route").unwrap_or_default())
+    let read = |table: &str| parse(&std::fs::read_to_string(table).unwrap_or_default());
+    let mut routes = read(&host_network::table("route"));
+    if host_network::is_rootless() {
+        routes.extend(read("/proc/net/route"));
+    }
+    routes
 }
 
 /// Leaves out the default route. The addresses are hexadecimal, in the byte order of the machine.

@@ -5,7 +5,7 @@
 pub(crate) mod install;
 mod stop;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -13,9 +13,10 @@ use tokio_util::sync::CancellationToken;
 
 use agent::api::remote::RemoteAddress;
 use agent::cluster::acme::AcmeConfig;
-use agent::daemon::{ExitReason, GenericResources, KeptSockets, RunError};
+use agent::daemon::{ExitReason, GenericResources, KeptSockets, RunError, rootless};
 use agent::distribution::image_policy::check_keys;
 use agent::distribution::registry;
+use agent::system::host_network;
 use scheduler::compose::settings::NodeSettings;
 use scheduler::model::http_route::ChallengeKind;
 
@@ -24,7 +25,7 @@ use crate::connect::node::DATA_ROOT_IN_USE;
 use crate::connect::{Endpoint, TLS_PORT, with_port};
 use crate::error::CliError;
 use crate::output;
-use crate::settings::{self, DATA_ROOT, EXEC_ROOT};
+use crate::settings::{self, NodePaths, SOCKET};
 use crate::tls::TlsArgs;
 
 /// Run the daemon in the foreground
@@ -84,6 +85,26 @@ enum Action {
 }
 
 impl Args {
+    /// Without root, enters the namespaces of the user's node. No thread may have been started before.
+    pub(crate) fn enter_namespaces(&self) -> Result<(), CliError> {
+        let needs_them = match &self.action {
+            Some(Action::Stop(stop)) => stop.containers,
+            Some(Action::Install(_) | Action::Uninstall(_)) => false,
+            None => !self.validate,
+        };
+        let paths = NodePaths::own();
+        if !needs_them || !paths.is_rootless {
+            return Ok(());
+        }
+        let settings = settings::peek(self.config_file.as_ref().unwrap_or(&paths.settings));
+        Ok(rootless::enter(&self.exec_root(&settings))?)
+    }
+
+    fn exec_root(&self, settings: &NodeSettings) -> PathBuf {
+        let chosen = self.exec_root.as_ref().or(settings.exec_root.as_ref());
+        chosen.unwrap_or(&NodePaths::own().exec_root).clone()
+    }
+
     pub(crate) async fn run(mut self) -> CommandResult {
         match self.action.take() {
             Some(Action::Install(install)) => return install.run(),
@@ -160,6 +181,9 @@ impl Args {
     }
 
     fn config(self, settings: NodeSettings) -> Result<agent::daemon::DaemonConfig, CliError> {
+        if NodePaths::own().is_rootless {
+            refuse_settings_for_root(&settings)?;
+        }
         let (listen, remote) = self.listen(&settings)?;
         let resources = settings
             .generic_resources
@@ -167,14 +191,13 @@ impl Args {
             .chain(&self.generic_resources);
         let resources =
             GenericResources::parse(resources.map(String::as_str)).map_err(CliError::from)?;
-        let or_default =
-            |path: Option<PathBuf>, default: &str| path.unwrap_or_else(|| default.into());
+        let exec_root = self.exec_root(&settings);
         let mut insecure_registries = settings.insecure_registries;
         insecure_registries.extend(self.insecure_registries);
         let mut labels = settings.labels;
         labels.extend(self.labels);
-        let data_root = or_default(self.data_root.or(settings.data_root), DATA_ROOT);
-        let exec_root = or_default(self.exec_root.or(settings.exec_root), EXEC_ROOT);
+        let data_root = self.data_root.or(settings.data_root);
+        let data_root = data_root.unwrap_or_else(|| NodePaths::own().data_root.clone());
         let mut defaults = settings.containers;
         if let Some(owner) = &settings.userns_remap {
             let remap = agent::daemon::user_remap(owner, &data_root, &exec_root);
@@ -261,8 +284,11 @@ impl Args {
             }
         }
         if sockets.is_empty() {
-            let root = self.exec_root.as_deref().unwrap_or(Path::new(EXEC_ROOT));
-            sockets.push(root.join("wharfie.sock"));
+            let root = self
+                .exec_root
+                .as_ref()
+                .unwrap_or(&NodePaths::own().exec_root);
+            sockets.push(root.join(SOCKET));
         }
         Ok((sockets, remote))
     }
@@ -278,6 +304,26 @@ impl Args {
             tlskey: or(&self.tls.tlskey, &settings.tls_key),
         }
     }
+}
+
+fn refuse_settings_for_root(settings: &NodeSettings) -> Result<(), CliError> {
+    let (name, reason) = if settings.userns_remap.is_some() {
+        (
+            "userns-remap",
+            "the root of a rootless container is this user already",
+        )
+    } else if settings.group.is_some() {
+        (
+            "group",
+            "the socket of a rootless node is for its user alone",
+        )
+    } else {
+        return Ok(());
+    };
+    let error = CliError::new(format!(
+        "the setting `{name}` needs a node that runs as root"
+    ));
+    Err(error.hint(format!("Remove it: {reason}.")))
 }
 
 /// Parses `KEY=VALUE`.
@@ -296,7 +342,9 @@ fn restart(sockets: KeptSockets) -> CliError {
     let mut command = std::process::Command::new("/proc/self/exe");
     command.args(std::env::args_os().skip(1));
     sockets.pass_on(&mut command);
-    CliError::from(command.exec())
+    command.envs(host_network::environment());
+    // The new process has the namespace of the thread that executes it.
+    CliError::from(host_network::call(move || command.exec()))
 }
 
 /// Stops the node on SIGTERM or Ctrl-C. Its containers keep running.

@@ -19,7 +19,7 @@ top=$(realpath "$support/../../..")
 guest_dir=${WHARFIE_GUEST:-$top/target/guest}
 . "$support/checks.sh"
 
-guest_packages=systemd-sysv,libpam-systemd,dbus,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,linux-image-amd64,initramfs-tools
+guest_packages=systemd-sysv,libpam-systemd,dbus,dbus-user-session,slirp4netns,uidmap,udev,kmod,procps,iproute2,iptables,nftables,curl,busybox-static,ca-certificates,apparmor,apparmor-utils,ufw,firewalld,network-manager,systemd-resolved,docker.io,linux-image-amd64,initramfs-tools
 
 # What the machine does when it runs: everything that appears in /share as N.sh.
 guest_runner() {

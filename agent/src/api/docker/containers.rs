@@ -27,6 +27,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::rootless;
 use crate::api::version;
 use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
@@ -287,6 +288,7 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     create_described_volumes(context, &body).await?;
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);
+    warnings.extend(rootless::warnings(&spec.container));
     let command = Command::CreateContainer {
         name,
         stack: None,

@@ -17,6 +17,7 @@ use crate::drivers::image::{Credentials, ImageError, RegistryError};
 use crate::monitoring::TextFormat;
 use crate::system::body::Body;
 use crate::system::clock::wall_time;
+use crate::system::host_network;
 use crate::system::time_format;
 
 /// `GET`, `HEAD /_ping`
@@ -205,6 +206,7 @@ fn security_options(context: &Context) -> Vec<&'static str> {
     let userns = context.defaults.user_remap.as_ref().map(|_| "name=userns");
     std::iter::once("name=seccomp,profile=builtin")
         .chain(userns)
+        .chain(host_network::is_rootless().then_some("name=rootless"))
         .collect()
 }
 

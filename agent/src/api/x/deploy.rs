@@ -20,6 +20,7 @@ use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::api::rootless;
 use crate::api::ui::USER_HEADER;
 
 /// A deployment that was checked on this host, with the user's logins.
@@ -159,6 +160,10 @@ impl Prepared {
         warnings.extend(own_warnings);
         warnings.extend(context.networks.warnings_with(proxied_ports(&stack)));
         warnings.extend(other_directory_warning(&context.state(), &stack));
+        for (name, service) in &stack.services {
+            let of_service = rootless::warnings(&service.container).into_iter();
+            warnings.extend(of_service.map(|warning| format!("service `{name}`: {warning}")));
+        }
         let keeps_orphans = options.orphans == Orphans::Keep;
         let answer = context.command(Command::Deploy { stack, options }).await?;
         let mut notes = Vec::new();

@@ -19,6 +19,7 @@ use crate::drivers::network;
 use crate::drivers::network::{NetworkError, PortOwner};
 use crate::host::linux::is_docker_socket;
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 
 /// A reason why this host cannot run a service, with advice for the user.
 struct Problem {
@@ -42,6 +43,9 @@ pub(super) async fn check(
     let is_single_node = context.state().nodes.len() <= 1;
     if is_single_node && !network::has_ipv6() {
         problems.extend(missing_ipv6(stack));
+    }
+    if host_network::is_rootless() {
+        problems.extend(networks_with_parent(stack));
     }
     for (name, service) in &stack.services {
         if !selected.contains(name) {
@@ -91,6 +95,19 @@ fn missing_ipv6(stack: &Stack) -> Vec<Problem> {
             ),
         })
         .collect()
+}
+
+/// Networks that put containers on an interface of the host, which needs root.
+fn networks_with_parent(stack: &Stack) -> impl Iterator<Item = Problem> {
+    let networks = stack.networks.iter();
+    networks
+        .filter(|(_, network)| matches!(network.parent(), Ok(Some(_))))
+        .map(|(name, _)| Problem {
+            text: format!(
+                "network `{name}`: a rootless node cannot use the interfaces of the host"
+            ),
+            hint: format!("Remove `driver` from `{name}`, or run the node as root."),
+        })
 }
 
 fn missing_sources(name: &str, service: &ServiceSpec) -> Vec<Problem> {
@@ -246,6 +263,9 @@ async fn port_in_use(context: &Context, name: &str, port: &PublishedPort) -> Opt
                 PortOwner::Container(_) | PortOwner::Unknown => format!("{change}."),
             }
         }
+        NetworkError::PrivilegedPort { .. } => {
+            format!("Publish a port from 1024 on (left of the colon in `ports:` of `{name}`).")
+        }
         NetworkError::NotOurAddress { .. } | NetworkError::NoSuchTarget { .. } => {
             format!("Change the address in `ports:` of `{name}`.")
         }
@@ -304,6 +324,12 @@ async fn ingress_port_in_use(
             mode: PublishMode::Host,
         };
         let free = context.networks.check_ports_free(&[port]).await;
+        if let Err(error @ NetworkError::PrivilegedPort { .. }) = free {
+            return Some(Problem {
+                text: format!("service `{name}`: its host names need port {number}: {error}"),
+                hint: format!("Ask for that, or remove `ingress` from `{name}`."),
+            });
+        }
         if let Err(NetworkError::PortInUse {
             owner: PortOwner::Process { pid, name: program },
             ..

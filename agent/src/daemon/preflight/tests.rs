@@ -2,7 +2,7 @@ use super::*;
 
 fn complete_host() -> HostCapabilities {
     HostCapabilities {
-        is_root: true,
+        is_rootless: false,
         kernel: Some((6, 1)),
         nft: true,
         overlay: true,
@@ -65,15 +65,6 @@ fn refuses_an_old_kernel_but_not_one_with_an_unknown_version() {
     assert_eq!(parse_release("6.1.0-56-cloud-amd64"), Some((6, 1)));
     assert_eq!(parse_release("5.12"), Some((5, 12)));
     assert_eq!(parse_release("custom"), None);
-}
-
-#[test]
-fn without_root_nothing_else_is_named() {
-    check(
-        |host| (host.is_root, host.nft) = (false, false),
-        &["root"],
-        &[],
-    );
 }
 
 #[test]

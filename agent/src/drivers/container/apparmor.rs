@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use super::runtime_error::{ErrorContext, RuntimeError};
+use crate::system::namespace::in_user_namespace;
 
 /// The profile of containers that specify none.
 const DEFAULT: &str = "wharfie-default";
@@ -72,7 +73,12 @@ pub fn is_enabled() -> bool {
 ///
 /// Returns the reason why the profile could not be loaded. Containers then run without one.
 pub fn load_default() -> io::Result<()> {
-    let outcome = if is_enabled() { load() } else { Ok(false) };
+    // Only root of the host may load a profile.
+    let outcome = if is_enabled() && !in_user_namespace() {
+        load()
+    } else {
+        Ok(false)
+    };
     let _ = LOADED.set(matches!(outcome, Ok(true)));
     outcome.map(drop)
 }

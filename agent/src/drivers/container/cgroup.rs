@@ -18,7 +18,9 @@ use nix::unistd::Pid;
 use super::Stats;
 use super::oci::LinuxResources;
 use super::runtime_error::{ErrorContext, RuntimeError};
+use crate::system::namespace::in_user_namespace;
 
+mod delegated;
 pub(super) mod shims;
 mod usage;
 mod v1;
@@ -29,6 +31,7 @@ const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
 // A cgroup is busy until its last zombie is gone, and on a loaded machine each process needs CPU time to exit.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub use delegated::ignored_limits;
 pub use usage::{Usage, UsageBuffer, UsageReader};
 
 /// The cgroup version and mount points of this host.
@@ -62,7 +65,12 @@ impl CgroupLayout {
         }
         let mounts =
             fs::read_to_string("/proc/self/mountinfo").context("read", "/proc/self/mountinfo")?;
-        let (layout, unified) = Self::parse(&mounts).ok_or_else(|| {
+        let found = if in_user_namespace() {
+            Some(delegated::layout(&mounts))
+        } else {
+            Self::parse(&mounts)
+        };
+        let (layout, unified) = found.ok_or_else(|| {
             RuntimeError::new("find", "/sys/fs/cgroup", "cgroups are not mounted")
         })?;
         Ok(DETECTED.get_or_init(|| (Arc::new(layout), unified)))
@@ -204,6 +212,9 @@ impl Cgroup {
     pub(super) fn create(&self, resources: &LinuxResources) -> Result<Vec<String>, RuntimeError> {
         match &*self.layout {
             CgroupLayout::V1(hierarchies) => v1::create(hierarchies, &self.path, resources),
+            CgroupLayout::V2(mount) if in_user_namespace() => {
+                v2::create(mount, &self.path, &delegated::possible_limits(resources))
+            }
             CgroupLayout::V2(mount) => v2::create(mount, &self.path, resources),
         }
     }
@@ -249,6 +260,11 @@ impl Cgroup {
         }
     }
 
+    /// False on a rootless node to which no cgroup is delegated: each operation then does nothing.
+    pub(super) fn is_real(&self) -> bool {
+        *self.layout != CgroupLayout::V1(Vec::new())
+    }
+
     /// The pids of all processes in the cgroup and below it, as seen by the host.
     pub(super) fn pids(&self) -> Vec<u32> {
         let directory = match &*self.layout {
@@ -272,6 +288,10 @@ impl Cgroup {
 
     /// Freezes or thaws all processes, and waits until the kernel has done it.
     pub(super) fn freeze(&self, target: FreezerState) -> Result<(), RuntimeError> {
+        if !self.is_real() {
+            let reason = "a rootless node needs a cgroup for that, which systemd delegates on hosts with cgroup v2";
+            return Err(RuntimeError::new("pause", "", reason));
+        }
         let begin = Instant::now();
         self.request_freeze(target)?;
         while self.freeze_state() != Some(target) {

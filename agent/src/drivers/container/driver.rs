@@ -414,7 +414,11 @@ impl Containers {
 
     /// The processes of the container, as pids of the host.
     pub async fn pids(&self, id: &ContainerId) -> Result<Vec<u32>, ContainerError> {
-        Ok(self.running_cgroup(id)?.pids())
+        let cgroup = self.running_cgroup(id)?;
+        Ok(match self.live_state(id).filter(|_| !cgroup.is_real()) {
+            Some(state) => state.process.sharing_mounts(),
+            None => cgroup.pids(),
+        })
     }
 
     pub async fn stats(&self, id: &ContainerId) -> Result<Stats, ContainerError> {

@@ -18,6 +18,7 @@ use super::rootdir::RootDir;
 use super::runtime::{self, Spawned, Streams};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user::{self, UserFiles};
+use crate::system::namespace::in_user_namespace;
 
 // Account files belong to the image and may have any size; more than this is not read.
 const MAX_ACCOUNT_FILE_BYTES: u64 = 4 * 1024 * 1024;
@@ -42,7 +43,9 @@ impl RunningContainer<'_> {
     ) -> Result<Spawned, RuntimeError> {
         let entry = self.cgroup.exec_entry(self.init)?;
         let (ours, theirs) = runtime::progress_pair()?;
-        match runtime::fork_in_namespaces(0, &entry, [(self.pidfd, CloneFlags::CLONE_NEWPID)])? {
+        let pid_namespace =
+            (!is_shared(self.init, "pid")).then_some((self.pidfd, CloneFlags::CLONE_NEWPID));
+        match runtime::fork_in_namespaces(0, &entry, pid_namespace)? {
             Forked::Parent { pid, pidfd } => Ok(Spawned {
                 pid,
                 pidfd,
@@ -74,12 +77,8 @@ impl RunningContainer<'_> {
         // already reported when the container was created.
         confinement.apply_limits()?;
         confinement.set_apparmor_on_exec()?;
-        let all = CloneFlags::CLONE_NEWNS
-            | CloneFlags::CLONE_NEWIPC
-            | CloneFlags::CLONE_NEWUTS
-            | CloneFlags::CLONE_NEWNET
-            | CloneFlags::CLONE_NEWCGROUP;
-        kernel::join_namespaces(self.pidfd, all.bits()).context("join the container", "")?;
+        let namespaces = other_namespaces(self.init);
+        kernel::join_namespaces(self.pidfd, namespaces.bits()).context("join the container", "")?;
         setsid().context("create a session", "")?;
         runtime::join_new_keyring()?;
         let root = RootDir::open_host(Path::new("/")).context("open", "/")?;
@@ -174,4 +173,24 @@ fn set_default(env: &mut Vec<String>, key: &str, value: &str) {
     if !env.iter().any(|old| old.split('=').next() == Some(key)) {
         env.push(format!("{key}={value}"));
     }
+}
+
+/// True for a namespace that a rootless container shares with this process. It may be the host's, which cannot be joined.
+fn is_shared(init: Pid, name: &str) -> bool {
+    let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/{name}")).ok();
+    in_user_namespace() && of(&init.to_string()).is_some_and(|theirs| Some(theirs) == of("self"))
+}
+
+/// The namespaces that an exec joins after the fork.
+fn other_namespaces(init: Pid) -> CloneFlags {
+    let shareable = [
+        ("ipc", CloneFlags::CLONE_NEWIPC),
+        ("uts", CloneFlags::CLONE_NEWUTS),
+        ("net", CloneFlags::CLONE_NEWNET),
+        ("cgroup", CloneFlags::CLONE_NEWCGROUP),
+    ];
+    let others = shareable
+        .into_iter()
+        .filter(|(name, _)| !is_shared(init, name));
+    others.fold(CloneFlags::CLONE_NEWNS, |all, (_, flag)| all | flag)
 }

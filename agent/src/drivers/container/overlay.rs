@@ -23,6 +23,7 @@ use super::kernel;
 use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use crate::system::durable::Durability;
+use crate::system::xattrs::overlay_options;
 
 /// The directories of one container's root.
 #[derive(Clone, Debug)]
@@ -149,7 +150,7 @@ fn mount_overlay(target: &Path, options: &str, flags: MsFlags) -> Result<OwnedFd
         target,
         Some("overlay"),
         flags,
-        Some(options),
+        Some(overlay_options(options).as_str()),
     );
     fchdir(&home).context("leave", "/proc/self/fd")?;
     mounted.context("mount overlay on", target)?;

@@ -7,6 +7,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::kernel;
+use crate::system::namespace::process_ids;
 
 /// A pid with the boot id and the start time of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +37,15 @@ impl ProcessId {
         let pidfd = kernel::pidfd_open(pid).ok()?;
         // Checked after opening the pidfd: if the start time matches now, the pidfd refers to the same process.
         (start_ticks(pid) == Some(self.start)).then_some(pidfd)
+    }
+
+    /// The processes in its mount namespace: those of a container that has no cgroup.
+    pub(super) fn sharing_mounts(&self) -> Vec<u32> {
+        let namespace = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+        let Some(own) = namespace(self.pid) else {
+            return Vec::new();
+        };
+        (process_ids().filter(|pid| namespace(*pid).as_ref() == Some(&own))).collect()
     }
 
     /// True if the process is running, and not a zombie.

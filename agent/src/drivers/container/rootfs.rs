@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
-use nix::sys::stat::{FchmodatFlags, Mode, SFlag, fchmodat, fstat, makedev, mknodat};
+use nix::sys::stat::{FchmodatFlags, Mode, SFlag, fchmodat, fstat, major, makedev, minor, mknodat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, symlinkat, unlinkat};
 
 use super::device::DeviceKind;
@@ -21,6 +21,8 @@ use super::rootdir::{RootDir, kind};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::spec::BINDABLE_PROC_FILES;
 use super::user_namespace::{IdMap, UserNamespace};
+use crate::system::namespace::in_user_namespace;
+use crate::system::xattrs::overlay_options;
 
 mod options;
 mod shared_shm;
@@ -134,7 +136,10 @@ fn file_system(
         let mode = fstat(&covered).context("read", target)?.st_mode & 0o7777;
         data.push(format!("mode={mode:o}"));
     }
-    let data = (!data.is_empty()).then(|| data.join(","));
+    let data = match kind {
+        "overlay" => Some(overlay_options(&data.join(","))),
+        _ => (!data.is_empty()).then(|| data.join(",")),
+    };
     let mounted = mount(
         Some(source),
         proc_path(&directory).as_str(),
@@ -145,6 +150,12 @@ fn file_system(
     match mounted {
         // This kernel has no POSIX message queues.
         Err(Errno::ENODEV) if kind == "mqueue" => Ok(()),
+        // A rootless node cannot mount what belongs to a namespace of the host: binds the host's own mount.
+        Err(Errno::EPERM)
+            if in_user_namespace() && !matches!(kind, "tmpfs" | "overlay" | "devpts") =>
+        {
+            bind_from_host(target, &directory, options).context(&action, target)
+        }
         // The kernel allows mounting sysfs only in a new network namespace: binds the host's instead.
         Err(Errno::EPERM) if kind == "sysfs" => {
             let host = open_path(Path::new("/sys"))?;
@@ -152,6 +163,22 @@ fn file_system(
         }
         result => result.context(&action, target),
     }
+}
+
+/// Binds the host's mount at `path`, if it has one. A user namespace gets it only together with the mounts below it.
+fn bind_from_host(path: &Path, target: &OwnedFd, options: &MountOptions) -> nix::Result<()> {
+    let source = match open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()) {
+        Err(Errno::ENOENT) => return Ok(()),
+        result => result?,
+    };
+    let clone = kernel::clone_mount(&source, MountScope::Recursive)?;
+    let change = MountChange {
+        set: options.attributes,
+        scope: MountScope::Recursive,
+        ..MountChange::default()
+    };
+    kernel::change_mount(&clone, change)?;
+    kernel::attach_mount(&clone, target)
 }
 
 /// Mounts an image, or the files of another stage of a build, with the owners that the container expects.
@@ -457,6 +484,7 @@ impl DeviceNode {
         match mknodat(&directory, name, self.kind, mode, self.device) {
             Ok(()) => {}
             Err(Errno::EEXIST) => return Ok(()),
+            Err(Errno::EPERM) if in_user_namespace() => return self.bind(root, path),
             Err(errno) => return Err(errno).context("create device", path),
         }
         // mknod applies the umask to the mode.
@@ -471,6 +499,37 @@ impl DeviceNode {
             AtFlags::AT_SYMLINK_NOFOLLOW,
         )
         .context("create device", path)
+    }
+
+    /// Mounts the host's node of the device: a user namespace cannot make one. It keeps the host's owner and mode.
+    fn bind(&self, root: &RootDir, path: &Path) -> Result<(), RuntimeError> {
+        let is_this = |source: &OwnedFd| {
+            kind(source) == Ok(self.kind)
+                && fstat(source).is_ok_and(|stat| stat.st_rdev == self.device)
+        };
+        let open_this = |path: &Path| open_path(path).ok().filter(is_this);
+        let source = open_this(path).or_else(|| open_this(&self.host_path()?));
+        let source = source.ok_or(Errno::ENODEV).context("create device", path)?;
+        let bound = root.make_file(path).and_then(|target| {
+            kernel::attach_mount(&kernel::clone_mount(&source, MountScope::Single)?, &target)
+        });
+        bound.context("create device", path)
+    }
+
+    /// The path that the kernel gives the device (sysfs(5), `/sys/dev`).
+    fn host_path(&self) -> Option<PathBuf> {
+        let class = if self.kind == SFlag::S_IFBLK {
+            "block"
+        } else {
+            "char"
+        };
+        let (major, minor) = (major(self.device), minor(self.device));
+        let event =
+            std::fs::read_to_string(format!("/sys/dev/{class}/{major}:{minor}/uevent")).ok()?;
+        let name = event
+            .lines()
+            .find_map(|line| line.strip_prefix("DEVNAME="))?;
+        Some(Path::new("/dev").join(name))
     }
 }
 

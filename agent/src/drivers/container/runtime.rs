@@ -33,6 +33,7 @@ use super::rootfs::{self, Remap};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user_namespace::{IdMap, OpenNamespace, UserNamespace};
 use super::{hook, init, sysctl};
+use crate::system::namespace::in_user_namespace;
 
 /// The container's ends of its standard streams.
 pub(super) enum Streams {
@@ -337,7 +338,11 @@ pub(super) fn fork_in_namespaces<'a>(
     let forked = join_and_fork();
     if !matches!(forked, Ok(Forked::Child)) {
         for (namespace, kind) in &own {
-            setns(namespace, *kind).context("return to the shim's namespace", "")?;
+            match setns(namespace, *kind) {
+                // The host's pid namespace is closed to a rootless shim. All its later children go to this container, too.
+                Err(Errno::EPERM) if *kind == CloneFlags::CLONE_NEWPID && in_user_namespace() => {}
+                result => result.context("return to the shim's namespace", "")?,
+            }
         }
     }
     forked

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::oci::{LinuxNamespaceType, Spec};
 use super::runtime_error::{ErrorContext, RuntimeError};
+use crate::system::namespace::in_user_namespace;
 
 /// Sysctls of an IPC namespace. Source: runc `configs/validate`, `sysctl`.
 pub(super) const IPC: [&str; 8] = [
@@ -33,9 +34,25 @@ pub(super) fn set_all(
             return Err(RuntimeError::new("set sysctl", name, reason));
         }
         let file = Path::new("/proc/sys").join(name.replace('.', "/"));
+        let value = match (name.as_str(), value.as_str()) {
+            (PING_GROUPS, EVERY_GROUP) => every_group(),
+            (_, value) => value,
+        };
         std::fs::write(&file, value).context(&format!("write `{value}` to"), file)?;
     }
     Ok(())
+}
+
+pub(super) const PING_GROUPS: &str = "net.ipv4.ping_group_range";
+pub(super) const EVERY_GROUP: &str = "0 2147483647";
+
+/// The value of `ping_group_range` that lets all groups ping. In a user namespace, both ends must be mapped.
+pub fn every_group() -> &'static str {
+    if in_user_namespace() {
+        "0 65535"
+    } else {
+        EVERY_GROUP
+    }
 }
 
 /// The namespace that a sysctl belongs to; `None` if it belongs to the whole host, or if the name is invalid.

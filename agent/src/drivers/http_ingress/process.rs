@@ -26,6 +26,7 @@ use super::control::{Applied, Request};
 use super::requests::RequestCounters;
 use super::server::Servers;
 use super::table::RouteTable;
+use crate::system::host_network;
 use crate::system::{companion, packet, tasks};
 
 /// The pause after a port could not be bound.
@@ -45,6 +46,9 @@ pub fn run() -> ExitCode {
     else {
         return ExitCode::from(2);
     };
+    if host_network::follow_node().is_err() {
+        return ExitCode::FAILURE;
+    }
     // This thread accepts connections, and others serve them.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -160,16 +164,19 @@ impl Port {
         if self.acceptor.is_some() {
             return Ok(());
         }
-        let socket =
-            match self.socket.take() {
-                Some(socket) => socket,
-                None => BlockingListener::bind((Ipv6Addr::UNSPECIFIED, self.number)).or_else(
-                    |error| match error.kind() {
-                        io::ErrorKind::AddrInUse => Err(error),
-                        _ => BlockingListener::bind((Ipv4Addr::UNSPECIFIED, self.number)),
-                    },
-                )?,
-            };
+        let number = self.number;
+        let bind = move || {
+            BlockingListener::bind((Ipv6Addr::UNSPECIFIED, number)).or_else(|error| {
+                match error.kind() {
+                    io::ErrorKind::AddrInUse => Err(error),
+                    _ => BlockingListener::bind((Ipv4Addr::UNSPECIFIED, number)),
+                }
+            })
+        };
+        let socket = match self.socket.take() {
+            Some(socket) => socket,
+            None => host_network::call(bind)?,
+        };
         socket.set_nonblocking(true)?;
         let listener = TcpListener::from_std(socket.try_clone()?)?;
         let is_tls = self.number == INGRESS_PORTS[1];

@@ -26,6 +26,10 @@ pub enum NetworkError {
         last: u16,
         protocol: Protocol,
     },
+    #[error(
+        "a rootless node may not bind port {port} (root allows it with `sysctl net.ipv4.ip_unprivileged_port_start={port}`)"
+    )]
+    PrivilegedPort { port: u16 },
     #[error("cannot publish on {address}: the host does not have this address")]
     NotOurAddress { address: IpAddr },
     #[error(

@@ -61,6 +61,16 @@ pub(super) struct Firewall {
     containers: BTreeSet<IpAddr>,
 }
 
+/// Leaves out the rules that rewrite MAC addresses, which newer kernels refuse in a user namespace. Only tunnels to other nodes
+/// need them.
+pub(super) fn without_rewriting(text: &str) -> String {
+    let rewrites =
+        |rule: &str| rule.contains("ether saddr set") || rule.contains("ether daddr set");
+    text.split_inclusive('\n')
+        .filter(|rule| !rewrites(rule))
+        .collect()
+}
+
 impl Firewall {
     /// The rules for these networks, containers and ingress ports.
     pub(super) fn of<'a>(

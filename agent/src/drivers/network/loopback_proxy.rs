@@ -4,7 +4,7 @@
 //! For `127.0.0.1` the setting `route_localnet` allows redirection. IPv6 has no such setting: the kernel would
 //! drop the answers to `::1`, as they come from another interface. Nor can it translate IPv6 packets to IPv4,
 //! which is all that most networks have. So the socket that binds the port also listens; only such connections
-//! ever reach it. The container sees the bridge's address as the client's.
+//! ever reach it. A rootless node has no rules on the host, so there all connections do. The container sees the bridge's address as the client's.
 //!
 //!     program ── [::1]:8080 ─────────► proxy ──► [fd00::2]:80 container
 //!     browser ── [2001:db8::1]:8080 ─► proxy ──► 10.1.0.2:80 container without IPv6

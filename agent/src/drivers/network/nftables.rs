@@ -24,8 +24,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::conntrack;
-use super::firewall::Firewall;
+use super::firewall::{Firewall, without_rewriting};
 use super::table_monitor::TableMonitor;
+use crate::system::namespace::in_user_namespace;
 use crate::system::nfnetlink::{self, BatchMessage};
 use crate::system::{nft_batch, tasks};
 
@@ -198,6 +199,8 @@ impl Writer {
         self.applied = None;
         let text = if wanted.is_empty() {
             wanted.destroy(&self.table)
+        } else if in_user_namespace() {
+            without_rewriting(&wanted.create(&self.table))
         } else {
             wanted.create(&self.table)
         };

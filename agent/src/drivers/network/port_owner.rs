@@ -5,14 +5,20 @@ use std::net::IpAddr;
 
 use scheduler::model::container::Protocol;
 
+use crate::system::host_network;
+use crate::system::namespace::process_ids;
+
 /// The pid and name of the process with a socket on this port.
 ///
 /// `None` when there is none, or when its files cannot be read.
 pub(super) fn find(address: IpAddr, port: u16, protocol: Protocol) -> Option<(u32, String)> {
     let kind = protocol.as_str();
-    let inode = [format!("/proc/net/{kind}"), format!("/proc/net/{kind}6")]
-        .iter()
-        .find_map(|path| find_inode(&fs::read_to_string(path).ok()?, address, port))?;
+    let inode = [
+        host_network::table(kind),
+        host_network::table(&format!("{kind}6")),
+    ]
+    .iter()
+    .find_map(|path| find_inode(&fs::read_to_string(path).ok()?, address, port))?;
     find_process(&format!("socket:[{inode}]"))
 }
 
@@ -51,22 +57,15 @@ fn words(address: IpAddr) -> String {
 }
 
 fn find_process(link: &str) -> Option<(u32, String)> {
-    for process in fs::read_dir("/proc").ok()?.flatten() {
-        let Some(pid) = process
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse::<u32>().ok())
-        else {
-            continue;
-        };
-        let Ok(files) = fs::read_dir(process.path().join("fd")) else {
+    for pid in process_ids() {
+        let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else {
             continue;
         };
         let found = files
             .flatten()
             .any(|file| fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == link));
         if found {
-            let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             return Some((pid, name.trim().to_owned()));
         }
     }

@@ -17,6 +17,7 @@ use scheduler::model::container::{Protocol, PublishedPort};
 use super::{BoundPort, NetworkError, PortOwner, has_ipv6};
 use crate::drivers::network::loopback_proxy::LoopbackProxy;
 use crate::drivers::network::port_owner;
+use crate::system::host_network;
 
 /// A published port, bound until this value is dropped.
 pub(super) struct HeldPort {
@@ -39,8 +40,8 @@ impl HeldPort {
     }
 
     /// Passes connections that no firewall rule can redirect to these containers: connections to `::1`, and
-    /// from IPv6 to a container with IPv4 only, or the other way round. Does nothing for a port without such
-    /// connections.
+    /// from IPv6 to a container with IPv4 only, or the other way round. On a rootless node these are all connections.
+    /// Does nothing for a port without such connections.
     pub(super) fn proxy_to(&mut self, targets: &[IpAddr]) {
         let BoundPort {
             host_ip,
@@ -51,10 +52,10 @@ impl HeldPort {
         let mut same_family = targets.to_vec();
         same_family.retain(|address| address.is_ipv4() == host_ip.is_ipv4());
         let local = [Ipv6Addr::UNSPECIFIED, Ipv6Addr::LOCALHOST].map(IpAddr::V6);
-        let is_redirected = !same_family.is_empty() && !local.contains(&host_ip);
+        let is_redirected =
+            !same_family.is_empty() && !local.contains(&host_ip) && !host_network::is_rootless();
         let is_refused = targets.is_empty() && self.proxy.is_none();
-        let is_unsupported = protocol == Protocol::Udp && host_ip.is_ipv4();
-        if is_redirected || is_refused || is_unsupported {
+        if is_redirected || is_refused {
             return;
         }
         let chosen = if same_family.is_empty() {
@@ -92,6 +93,9 @@ pub(super) fn hold(
             Err((address, Errno::EADDRINUSE)) => address_in_use = Some(address),
             Err((address, Errno::EADDRNOTAVAIL | Errno::EAFNOSUPPORT)) => {
                 return Err(NetworkError::NotOurAddress { address });
+            }
+            Err((_, Errno::EACCES)) if host_network::is_rootless() => {
+                return Err(NetworkError::PrivilegedPort { port: number });
             }
             Err((address, errno)) => {
                 let protocol = published.protocol.as_str();
@@ -179,8 +183,8 @@ pub(super) fn host_addresses(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
 }
 
 /// The host addresses from which one of the targets can be reached. The
-/// [`loopback_proxy`](super::loopback_proxy) passes TCP connections between IPv4 and IPv6, and UDP datagrams
-/// only from IPv6 to IPv4.
+/// [`loopback_proxy`](super::loopback_proxy) passes TCP connections between IPv4 and IPv6. UDP ports of a container without
+/// IPv4 are published on IPv6 only.
 ///
 /// # Errors
 ///
@@ -255,7 +259,7 @@ fn socket_for(address: SocketAddr, kind: SockType) -> Result<OwnedFd, Errno> {
         SocketAddr::V4(_) => AddressFamily::Inet,
         SocketAddr::V6(_) => AddressFamily::Inet6,
     };
-    let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
+    let socket = host_network::call(move || socket(family, kind, SockFlag::SOCK_CLOEXEC, None))?;
     if address.is_ipv6() {
         // 0.0.0.0 is bound by a socket of its own.
         setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;

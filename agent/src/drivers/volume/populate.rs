@@ -27,7 +27,7 @@ use nix::unistd::{Gid, Uid, Whence, fchownat, lseek, symlinkat};
 use xattr::FileExt;
 
 use super::{VolumeError, io_error};
-use crate::system::xattrs::belongs_to_file;
+use crate::system::xattrs::{belongs_to_file, overlay_options};
 
 /// The kernel's longest path (4,096 bytes) has no more directories.
 const MAX_DEPTH: u32 = 2048;
@@ -159,7 +159,7 @@ fn mount_overlay(mount_point: &Path, layers: &[&Path]) -> io::Result<()> {
         .iter()
         .map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd()))
         .collect();
-    let options = format!("lowerdir={}", paths.join(":"));
+    let options = overlay_options(&format!("lowerdir={}", paths.join(":")));
     mount(
         Some("overlay"),
         mount_point,

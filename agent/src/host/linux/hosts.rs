@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use scheduler::model::container::HostAddress;
 
+use crate::system::host_network;
+
 const LOOPBACK: &str = "127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
 fe00::0\tip6-localnet
@@ -28,7 +30,7 @@ pub(super) fn hosts(
             HostAddress::Address(address) => *address,
             // Without a network the container cannot reach the host: the name is left out.
             HostAddress::Gateway => match gateway {
-                Some(gateway) => gateway,
+                Some(gateway) => host_network::address_behind(gateway),
                 None => continue,
             },
         };

@@ -29,6 +29,7 @@ use crate::drivers::image::{Credentials, Image, Platform};
 use crate::drivers::secret::SecretFile;
 use crate::host::{Done, OpError, Run};
 use crate::system::error_chain::ErrorChain;
+use crate::system::host_network;
 use crate::system::tasks;
 
 impl LinuxHost {
@@ -499,7 +500,7 @@ pub(super) async fn etc_files(
     let (hosts_text, resolv) = if host_network {
         (
             read_or_empty("/etc/hosts").await,
-            read_or_empty("/etc/resolv.conf").await,
+            host_network::resolv_conf(read_or_empty("/etc/resolv.conf").await),
         )
     } else {
         let own: Vec<_> = run

@@ -18,7 +18,7 @@ use nix::unistd::{Group, Pid, geteuid};
 use crate::commands::CommandResult;
 use crate::error::CliError;
 use crate::output;
-use crate::settings::EXEC_ROOT;
+use crate::settings::{NodePaths, SOCKET};
 
 const SERVICE: &str = "wharfie.service";
 const UNIT_PATH: &str = "/etc/systemd/system/wharfie.service";
@@ -66,14 +66,15 @@ impl Install {
         }
         systemctl(&["--quiet", "enable", SERVICE])?;
         let service_pid = main_pid();
-        let node = listening_node(&Path::new(EXEC_ROOT).join("wharfie.sock"));
+        let paths = NodePaths::system();
+        let node = listening_node(&paths.exec_root.join(SOCKET));
         if let Some(node) = node.filter(|node| Some(*node) != service_pid) {
             stop_node(node)?;
         }
         systemctl(&[if is_changed { "restart" } else { "start" }, SERVICE])?;
         output::line(format!(
             "The daemon runs as the systemd service `wharfie`, configured by {}.\nMembers of the group `{GROUP}` can use it, which grants them root privileges: usermod -aG {GROUP} USER",
-            crate::settings::FILE
+            paths.settings.display()
         ));
         Ok(ExitCode::SUCCESS)
     }
@@ -137,7 +138,8 @@ fn require_systemd_and_root() -> Result<(), CliError> {
         ));
     }
     if !geteuid().is_root() {
-        return Err(CliError::new("installing a service requires root"));
+        let error = CliError::new("installing a service requires root");
+        return Err(error.hint("docs/rootless.md has a unit for `systemctl --user`."));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::output;
 pub(crate) struct Stop {
     /// Stop all containers of this host as well; the next start of the daemon starts them again as their restart policies say
     #[arg(long)]
-    containers: bool,
+    pub(super) containers: bool,
     /// Seconds to wait before killing the containers
     #[arg(
         short,

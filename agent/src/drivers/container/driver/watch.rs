@@ -111,6 +111,11 @@ impl Containers {
         if self.exit(&directory, &run.task).is_some() {
             return Ok(());
         }
+        // Without a cgroup, only this ends the container.
+        let state = record::read::<StateRecord>(&self.exec_directory(id), record::STATE);
+        if let Some(pidfd) = state.and_then(|state| state.process.open()) {
+            let _ = kernel::pidfd_signal(&pidfd, libc::SIGKILL);
+        }
         Cgroup::at(&run.cgroup)?.remove()?;
         if self.never_started(id, &run) {
             // The user's program has not run, so the same task may be created again.

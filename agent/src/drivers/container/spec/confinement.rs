@@ -125,7 +125,7 @@ pub(super) fn sysctls(input: &SpecInput<'_>) -> Result<BTreeMap<String, String>,
     let mut set = |key: &str, value: &str| settings.insert(key.to_owned(), value.to_owned());
     if input.namespaces.network == Namespace::Private {
         set("net.ipv4.ip_unprivileged_port_start", "0");
-        set("net.ipv4.ping_group_range", "0 2147483647");
+        set(sysctl::PING_GROUPS, sysctl::EVERY_GROUP);
     }
     if let Some(domain) = input
         .container

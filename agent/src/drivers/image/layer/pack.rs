@@ -19,9 +19,9 @@ use nix::sys::stat::{major, minor};
 use tar::{Builder, EntryType, Header};
 
 use crate::system::durable;
+use crate::system::xattrs::overlay_opaque;
 
 const CAPABILITY: &str = "security.capability";
-const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// Returns the writer, and the bytes of all files.
 pub(in crate::drivers::image) fn pack<W: Write>(
@@ -70,7 +70,7 @@ impl<W: Write> Packer<W> {
             let name_of_entry = OsString::from_vec(with_slash);
             self.archive
                 .append_data(&mut header, name_of_entry, io::empty())?;
-            if xattr::get(path, OPAQUE)?.as_deref() == Some(b"y") {
+            if xattr::get(path, overlay_opaque())?.as_deref() == Some(b"y") {
                 self.whiteout(&name.join("x"), b".wh..wh..opq")?;
             }
             return self.directory(path, name);
@@ -184,7 +184,7 @@ mod tests {
             fs::set_permissions(path(name), mode).unwrap();
         }
         std::os::unix::fs::lchown(path("d/file"), Some(5), Some(70_000)).unwrap();
-        xattr::set(path("d"), OPAQUE, b"y").unwrap();
+        xattr::set(path("d"), overlay_opaque(), b"y").unwrap();
         let time = TimeSpec::new(1_700_000_000, 5);
         for name in ["d/file", long, "link", "null", "pipe", "d"] {
             let flags = UtimensatFlags::NoFollowSymlink;

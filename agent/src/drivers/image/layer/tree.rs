@@ -16,12 +16,13 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{self, Gid, LinkatFlags, Uid, UnlinkatFlags};
 
 use super::LayerError;
+use crate::system::namespace::in_user_namespace;
 use crate::system::tarball::{TarEntry, TarKind, Tarball};
+use crate::system::xattrs::{is_user_overlay, overlay_opaque};
 
 /// Nested directories. Removing a tree takes one file descriptor for each level.
 const MAX_DEPTH: usize = 256;
 const TOO_DEEP: &str = "is nested more than 256 directories deep";
-const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// An open directory tree that grows entry by entry.
 pub(super) struct Tree {
@@ -411,7 +412,11 @@ fn create_node(
 ) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
     let device = stat::makedev(major.into(), minor.into());
-    stat::mknodat(parent, name, kind, Mode::from_bits_truncate(0o600), device).map_err(failed)?;
+    match stat::mknodat(parent, name, kind, Mode::from_bits_truncate(0o600), device) {
+        // As in Docker, the image goes without the device: containers get their own `/dev`.
+        Err(Errno::EPERM) if in_user_namespace() => return Ok(()),
+        result => result.map_err(failed)?,
+    }
     let (uid, gid) = owner(entry)?;
     unistd::fchownat(
         parent,
@@ -452,7 +457,13 @@ fn set_owner_and_times(
 fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
     let (uid, gid) = owner(entry)?;
-    unistd::fchown(file, Some(uid), Some(gid)).map_err(failed)?;
+    match unistd::fchown(file, Some(uid), Some(gid)) {
+        Err(Errno::EINVAL) if in_user_namespace() => {
+            let reason = "has an owner beyond the user's ranges in /etc/subuid and /etc/subgid";
+            return Err(LayerError::entry(&entry.name, reason));
+        }
+        result => result.map_err(failed)?,
+    }
     stat::fchmod(file, Mode::from_bits_truncate(entry.mode)).map_err(failed)?;
     for (name, value) in &entry.xattrs {
         if name.starts_with(b"trusted.overlay.") {
@@ -483,7 +494,7 @@ fn owner(entry: &TarEntry) -> Result<(Uid, Gid), LayerError> {
 /// Others, such as SELinux labels, belong to the host where the image was built.
 fn is_kept_xattr(name: &[u8]) -> bool {
     name == b"security.capability"
-        || name.starts_with(b"user.")
+        || name.starts_with(b"user.") && !is_user_overlay(name)
         || name.starts_with(b"system.posix_acl_")
 }
 
@@ -507,7 +518,7 @@ fn set_opaque(directory: BorrowedFd, entry: &[u8]) -> Result<(), LayerError> {
             .try_clone_to_owned()
             .map_err(|error| LayerError::unpack(entry, error))?,
     );
-    file.set_xattr(OPAQUE, b"y")
+    file.set_xattr(overlay_opaque(), b"y")
         .map_err(|error| LayerError::unpack(entry, error))
 }
 

@@ -11,16 +11,16 @@
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use nix::cmsg_space;
-use nix::libc::in6_pktinfo;
+use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn6, getsockname, recvmsg, sendmsg,
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, getsockname, recvmsg, sendmsg,
     setsockopt, sockopt,
 };
 use tokio::io::unix::AsyncFd;
@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{ACCEPT_RETRY_DELAY, MAX_CONNECTIONS};
 use crate::drivers::network::conntrack;
-use crate::system::tasks;
+use crate::system::{host_network, tasks};
 
 /// The kernel's own timeout of a UDP flow (`nf_conntrack_udp_timeout_stream`).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// No UDP datagram is larger.
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
-/// The IPv6 socket that has bound the published port.
+/// The socket that has bound the published port.
 pub(super) struct HostSocket {
     socket: AsyncFd<OwnedFd>,
     port: u16,
@@ -51,15 +51,16 @@ pub(super) struct HostSocket {
 /// A client, and the host address that it sends to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct UdpClient {
-    source: SocketAddrV6,
-    destination: SocketAddrV6,
+    source: SocketAddr,
+    destination: SocketAddr,
 }
 
 impl UdpClient {
     /// Deletes the flow's conntrack entry if the kernel should have redirected it to `target`.
     fn release_to_kernel(&self, target: SocketAddr) {
-        if target.is_ipv6() && !self.destination.ip().is_loopback() {
-            conntrack::delete_udp_flow(self.source.into(), self.destination.into());
+        let is_same_family = target.is_ipv6() == self.destination.is_ipv6();
+        if is_same_family && !self.destination.ip().is_loopback() && !host_network::is_rootless() {
+            conntrack::delete_udp_flow(self.source, self.destination);
         }
     }
 }
@@ -145,8 +146,12 @@ impl Flows {
 
 pub(super) fn open(socket: &OwnedFd) -> io::Result<HostSocket> {
     let socket = socket.try_clone()?;
-    setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
-    let port = getsockname::<SockaddrIn6>(socket.as_raw_fd())?.port();
+    let bound = address_of(getsockname(socket.as_raw_fd())?)?;
+    match bound {
+        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
+        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
+    }
+    let port = bound.port();
     // SAFETY: the `AsyncFd` owns the descriptor, so it stays open as long as it is registered.
     #[allow(unsafe_code)]
     let socket = unsafe { AsyncFd::register(socket) }?;
@@ -223,33 +228,70 @@ fn receive_now(socket: &OwnedFd, port: u16) -> io::Result<(Vec<u8>, UdpClient)> 
     let mut space = cmsg_space!(in6_pktinfo);
     let mut parts = [IoSliceMut::new(&mut buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
-    let message = recvmsg::<SockaddrIn6>(socket.as_raw_fd(), &mut parts, Some(&mut space), flags)?;
+    let message = recvmsg(socket.as_raw_fd(), &mut parts, Some(&mut space), flags)?;
     let destination = message.cmsgs()?.find_map(|message| match message {
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(Ipv6Addr::from(info.ipi6_addr.s6_addr)),
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
+        ControlMessageOwned::Ipv4PacketInfo(info) => {
+            Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()))
+        }
         _ => None,
     });
     let destination = destination.ok_or(io::ErrorKind::InvalidData)?;
     let client = UdpClient {
-        source: message.address.ok_or(io::ErrorKind::InvalidData)?.into(),
-        destination: SocketAddrV6::new(destination, port, 0, 0),
+        source: address_of(message.address.ok_or(io::ErrorKind::InvalidData)?)?,
+        destination: SocketAddr::new(destination, port),
     };
     let length = message.bytes;
     buffer.truncate(length);
     Ok((buffer, client))
 }
 
+fn address_of(address: SockaddrStorage) -> io::Result<SocketAddr> {
+    let four = address.as_sockaddr_in().map(|address| (*address).into());
+    let six = || address.as_sockaddr_in6().map(|address| (*address).into());
+    Ok(four.or_else(six).ok_or(io::ErrorKind::InvalidData)?)
+}
+
+/// The source address of an answer, in the form of ip(7) or ipv6(7).
+enum PacketInfo {
+    V4(in_pktinfo),
+    V6(in6_pktinfo),
+}
+
+impl PacketInfo {
+    fn from_source(source: IpAddr) -> Self {
+        match source {
+            IpAddr::V4(source) => Self::V4(in_pktinfo {
+                ipi_ifindex: 0,
+                ipi_spec_dst: in_addr {
+                    s_addr: u32::from_ne_bytes(source.octets()),
+                },
+                ipi_addr: in_addr { s_addr: 0 },
+            }),
+            IpAddr::V6(source) => Self::V6(in6_pktinfo {
+                ipi6_addr: in6_addr {
+                    s6_addr: source.octets(),
+                },
+                ipi6_ifindex: 0,
+            }),
+        }
+    }
+
+    fn message(&self) -> ControlMessage<'_> {
+        match self {
+            Self::V4(info) => ControlMessage::Ipv4PacketInfo(info),
+            Self::V6(info) => ControlMessage::Ipv6PacketInfo(info),
+        }
+    }
+}
+
 async fn send(port: &HostSocket, datagram: &[u8], client: &UdpClient) -> io::Result<()> {
-    let info = in6_pktinfo {
-        ipi6_addr: nix::libc::in6_addr {
-            s6_addr: client.destination.ip().octets(),
-        },
-        ipi6_ifindex: 0,
-    };
-    let to = SockaddrIn6::from(client.source);
+    let info = PacketInfo::from_source(client.destination.ip());
+    let to = SockaddrStorage::from(client.source);
     loop {
         let mut ready = port.socket.writable().await?;
         let sent = ready.try_io(|socket| {
-            let source = [ControlMessage::Ipv6PacketInfo(&info)];
+            let source = [info.message()];
             let parts = [IoSlice::new(datagram)];
             let flags = MsgFlags::MSG_DONTWAIT;
             Ok(sendmsg(

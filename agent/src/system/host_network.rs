@@ -1,0 +1,160 @@
+//! The host's network, for a rootless node, whose threads are in a network namespace of its own.
+//!
+//!     host's namespace     one thread with a runtime: listeners, connections to registries, companions
+//!     ────────────────────────────────────────────────────────────────────────────────────────────────
+//!     node's namespace     all other threads, the shims, the bridges and the packet filter
+//!
+//! Without root, a thread cannot return to the host's namespace (setns(2)), so one stays there from the start. A socket keeps
+//! the namespace in which it was created. On a node with root, each function here simply does its work.
+
+use std::fs::File;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::sync::{OnceLock, mpsc};
+use std::thread;
+
+use futures::future::{BoxFuture, FutureExt as _};
+use nix::sched::{CloneFlags, setns};
+use nix::unistd::{Pid, gettid};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use super::tasks;
+
+/// Names the file of the node's namespace to the processes of this program that the node starts in the host's.
+pub(crate) const NAMESPACE_VARIABLE: &str = "WHARFIE_ROOTLESS_NETNS";
+
+/// The network between the node's namespace and slirp4netns(1). It is link-local, so that it hides no other network.
+pub(crate) const UPLINK_SUBNET: &str = "169.254.2.0/24";
+/// The third address of that network, at which slirp4netns passes queries to the host's name server.
+const UPLINK_NAME_SERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 2, 3);
+
+struct HostThread {
+    runtime: Handle,
+    thread: Pid,
+    /// The node's namespace.
+    namespace: PathBuf,
+}
+
+static HOST: OnceLock<HostThread> = OnceLock::new();
+
+/// Leaves one thread in the host's namespace, and moves the caller to the one at `namespace`. The caller must be the only
+/// thread so far.
+pub(crate) fn leave(namespace: &Path) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    let (thread_tx, thread_rx) = mpsc::channel();
+    thread::Builder::new()
+        .name("host-network".to_owned())
+        .spawn(move || {
+            let _ = thread_tx.send(gettid());
+            runtime.block_on(std::future::pending::<()>());
+        })?;
+    let thread = thread_rx.recv().map_err(io::Error::other)?;
+    setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
+    HOST.get_or_init(|| HostThread {
+        runtime: handle,
+        thread,
+        namespace: namespace.to_owned(),
+    });
+    Ok(())
+}
+
+/// In a process that a rootless node has started: goes to the node's namespace. Does nothing in others.
+pub(crate) fn follow_node() -> io::Result<()> {
+    std::env::var_os(NAMESPACE_VARIABLE).map_or(Ok(()), |path| leave(Path::new(&path)))
+}
+
+/// True in the process of a rootless node.
+pub(crate) fn is_rootless() -> bool {
+    HOST.get().is_some()
+}
+
+/// The variable that [`follow_node`] reads; `None` with root.
+pub fn environment() -> Option<(&'static str, &'static Path)> {
+    Some((NAMESPACE_VARIABLE, &HOST.get()?.namespace))
+}
+
+/// Runs a future in the host's namespace, and so the tasks that it starts. It is cancelled with its caller.
+pub(crate) fn run<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<'static, T> {
+    let work = work.boxed();
+    let Some(host) = HOST.get() else {
+        return work;
+    };
+    let (mut result_tx, result_rx) = oneshot::channel();
+    tasks::spawn_on(&host.runtime, async move {
+        tokio::select! {
+            result = work => drop(result_tx.send(result)),
+            () = result_tx.closed() => {}
+        }
+    });
+    (result_rx.map(|result| result.unwrap_or_else(|_| unreachable!("the work has panicked"))))
+        .boxed()
+}
+
+/// Makes a few system calls in the host's namespace, and waits for them.
+pub fn call<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let Some(host) = HOST.get().filter(|host| host.thread != gettid()) else {
+        return work();
+    };
+    let (result_tx, result_rx) = mpsc::channel();
+    tasks::spawn_on(&host.runtime, async move { drop(result_tx.send(work())) });
+    (result_rx.recv()).unwrap_or_else(|_| unreachable!("the work has panicked"))
+}
+
+/// The path of a table of the host's namespace, such as `route` (proc_pid_net(5)).
+pub(crate) fn table(name: &str) -> String {
+    match HOST.get() {
+        Some(host) => format!("/proc/self/task/{}/net/{name}", host.thread),
+        None => format!("/proc/net/{name}"),
+    }
+}
+
+/// The address at which a container reaches the host's programs. With root, that is the gateway of its network.
+pub(crate) fn address_behind(gateway: IpAddr) -> IpAddr {
+    if !is_rootless() {
+        return gateway;
+    }
+    // Connecting sends nothing: the kernel only chooses the source address of the default route.
+    let source = || {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+        socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
+        socket.local_addr()
+    };
+    call(source).map_or(gateway, |address| address.ip())
+}
+
+/// The host's `/etc/resolv.conf`, for a container in the node's namespace.
+pub(crate) fn resolv_conf(of_host: String) -> String {
+    if is_rootless() {
+        with_uplink_name_server(&of_host)
+    } else {
+        of_host
+    }
+}
+
+/// The host's servers may be on its loopback interface, or have IPv6 addresses: the node's namespace reaches neither.
+fn with_uplink_name_server(of_host: &str) -> String {
+    let others = (of_host.lines()).filter(|line| !line.trim_start().starts_with("nameserver"));
+    others.fold(
+        format!("nameserver {UPLINK_NAME_SERVER}\n"),
+        |text, line| text + line + "\n",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_servers_of_the_host_are_replaced() {
+        let of_host = "nameserver 127.0.0.53\nsearch lan\n nameserver ::1\noptions edns0";
+        assert_eq!(
+            with_uplink_name_server(of_host),
+            "nameserver 169.254.2.3\nsearch lan\noptions edns0\n"
+        );
+    }
+}
