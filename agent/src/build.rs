@@ -14,6 +14,7 @@
 //! | [`lookup`] | selects the steps that must run when results of such caches are known |
 //! | [`export`] | makes the image of the last step's files |
 //! | [`attestation`], [`sbom`] | what is said about an image |
+//! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
 //! | [`file_digests`] | what is known of files that have not changed |
 //! | [`reporter`] | sends the progress, of several platforms as one |
 //! | [`result_files`] | reads the files of a result |
@@ -62,6 +63,7 @@ use crate::drivers::image::{
 use crate::system::tasks;
 
 mod attestation;
+mod buildkit_keys;
 mod cache_mount;
 pub mod cache_option;
 mod chmod;
@@ -218,6 +220,8 @@ pub struct Builder {
     puller: Arc<Puller>,
     sandboxes: Arc<Sandboxes>,
     digests: Arc<FileDigests>,
+    /// The same for BuildKit's checksums.
+    buildkit_digests: Arc<FileDigests>,
     running_steps: RunningSteps,
 }
 
@@ -228,6 +232,7 @@ impl Builder {
             puller,
             sandboxes,
             digests: Arc::default(),
+            buildkit_digests: Arc::default(),
             running_steps: RunningSteps::default(),
         }
     }

@@ -55,7 +55,7 @@ pub(super) enum Source {
 
 impl Source {
     /// Runs `work` on the source's files, in another thread.
-    async fn with_root<T: Send + 'static>(
+    pub(super) async fn with_root<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Root, &Patterns) -> T + Send + 'static,
     ) -> Result<T, BuildError> {

@@ -74,6 +74,11 @@ pub(super) fn reads(operation: &Operation) -> Vec<Read<'_>> {
     }
 }
 
+/// `--link`: the layer does not depend on those below it. With `--chmod` it is an ordinary copy.
+pub(super) fn is_independent(operation: &Operation) -> bool {
+    matches!(operation, Operation::Copy(copy) if copy.link && copy.mode.is_none())
+}
+
 /// The key of a step.
 pub(super) fn of(operation: &Operation, below: Option<&str>, sources: &[String]) -> String {
     let mut hash = Sha256::new();

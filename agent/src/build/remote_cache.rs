@@ -12,7 +12,7 @@ use super::reporter::Reporter;
 use super::solve::Solved;
 use super::{BuildError, BuildEvent, BuildRequest, Builder};
 use crate::drivers::image::{
-    CacheForm, CachePlace, CachedStep, CachedSteps, Digest, Images, ImportedCache, Reference,
+    CacheForm, CachePlace, CachedStep, Digest, Images, ImportedCache, Records, Reference,
 };
 use crate::system::error_chain::ErrorChain;
 
@@ -43,6 +43,10 @@ impl Imports {
 
     pub(super) fn steps(&self) -> impl Iterator<Item = (&String, &CachedStep)> {
         self.intact().flat_map(|(_, cache)| &cache.steps)
+    }
+
+    pub(super) fn records(&self) -> impl Iterator<Item = &Records> {
+        self.intact().map(|(_, cache)| &cache.records)
     }
 
     pub(super) fn step(&self, key: &str) -> Option<CachedStep> {
@@ -152,17 +156,13 @@ impl Builder {
                 continue;
             };
             let place = place(store, request)?;
-            let mut steps = CachedSteps::new();
+            let mut records = Records::default();
             for solved in solved {
-                let is_in_image = |step: &CachedStep| {
-                    step.diff_ids
-                        .iter()
-                        .all(|layer| solved.diff_ids.contains(layer))
-                };
-                let exported = solved.exported.iter();
-                let exported =
-                    exported.filter(|(_, step)| target.has_all_steps || is_in_image(step));
-                steps.extend(exported.map(|(key, step)| (key.clone(), step.clone())));
+                let mut exported = solved.exported.clone();
+                if !target.has_all_steps {
+                    exported.keep_results_in(&solved.diff_ids);
+                }
+                records.append(exported);
             }
             let title = format!("exporting cache to {store}");
             let progress = Progress::begin(events, FIRST_EXPORT + number, title);
@@ -173,7 +173,7 @@ impl Builder {
             };
             let exported = self
                 .images
-                .export_cache(&place, form, &steps, &imports.caches);
+                .export_cache(&place, form, &records, &imports.caches);
             let exported = exported.await;
             progress.end();
             if let Err(error) = exported {

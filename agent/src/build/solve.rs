@@ -11,7 +11,7 @@ mod tail;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -23,15 +23,16 @@ use scheduler::dockerfile::{Dockerfile, excerpt};
 
 use self::known::KnownResult;
 use self::tail::Tail;
+use super::buildkit_keys::BuildKitKeys;
 use super::copy::Source;
-use super::key::Keys;
+use super::key::{Keys, is_independent};
 use super::lookup::Origin;
 use super::remote_cache::Imports;
 use super::reporter::Reporter;
 use super::{
     BuildError, BuildEvent, BuildRequest, Builder, PlatformBuild, ProgramExit, UsedLayers, key,
 };
-use crate::drivers::image::{CachedStep, CachedSteps, Digest, Durability};
+use crate::drivers::image::{CachedStep, CachedSteps, Digest, Durability, Records};
 
 /// The files that a step has made.
 #[derive(Clone, Debug)]
@@ -65,7 +66,7 @@ pub(super) struct Solved {
     /// The time at which each step ran (RFC 3339).
     pub(super) created: BTreeMap<StepId, String>,
     /// The steps for an exported cache.
-    pub(super) exported: CachedSteps,
+    pub(super) exported: Records,
 }
 
 pub(super) struct Solver<'a> {
@@ -79,6 +80,10 @@ pub(super) struct Solver<'a> {
     finished: Mutex<CachedSteps>,
     /// The same under all keys, and steps that imported caches have: what an exported cache gets.
     exported: Mutex<CachedSteps>,
+    /// Set if a cache is imported or exported.
+    buildkit_keys: OnceLock<BuildKitKeys>,
+    /// The result of each step, for an exported cache.
+    results: Mutex<HashMap<StepId, CachedStep>>,
     /// The times at which steps ran, perhaps in an earlier build.
     created: Mutex<BTreeMap<StepId, String>>,
 }
@@ -141,6 +146,8 @@ impl<'a> Solver<'a> {
             events: &build.events,
             finished: Mutex::default(),
             exported: Mutex::default(),
+            buildkit_keys: OnceLock::new(),
+            results: Mutex::default(),
             created: Mutex::default(),
         }
     }
@@ -224,7 +231,7 @@ impl<'a> Solver<'a> {
     }
 
     /// The steps for an exported cache.
-    pub(super) fn exported(&self) -> CachedSteps {
+    pub(super) fn exported(&self) -> Records {
         let mut exported = lock(&self.exported).clone();
         let results: BTreeSet<Vec<Digest>> = exported
             .values()
@@ -234,7 +241,11 @@ impl<'a> Solver<'a> {
         let imported = self.imports.steps();
         let same = imported.filter(|(_, step)| results.contains(&step.diff_ids));
         exported.extend(same.map(|(key, step)| (key.clone(), step.clone())));
-        exported
+        let mut records = Records::of_steps(&exported);
+        if let Some(keys) = self.buildkit_keys.get() {
+            records.append(keys.with_results(&lock(&self.results)));
+        }
+        records
     }
 
     /// The time at which each step ran (RFC 3339).
@@ -247,13 +258,18 @@ impl<'a> Solver<'a> {
         self.layers.add(&self.builder.images, &result.diff_ids);
         lock(&self.created).insert(id, result.created.clone());
         for key in std::iter::once(&keys.content).chain(&keys.definition) {
-            self.export(key, &result);
+            self.export(id, key, &result);
         }
         self.finished_steps().insert(keys.content.clone(), result);
     }
 
-    fn export(&self, key: &str, result: &CachedStep) {
-        if !self.request.cache_to.is_empty() || self.request.has_inline_cache() {
+    fn exports_cache(&self) -> bool {
+        !self.request.cache_to.is_empty() || self.request.has_inline_cache()
+    }
+
+    fn export(&self, id: StepId, key: &str, result: &CachedStep) {
+        if self.exports_cache() {
+            lock(&self.results).insert(id, result.clone());
             let own = key.rsplit('+').next().unwrap_or(key);
             lock(&self.exported).insert(own.to_owned(), result.clone());
         }
@@ -375,11 +391,6 @@ impl<'a> Solver<'a> {
 /// The part of a key that stands for files of a stage that were not read.
 fn unread(definition: &str, path: &str) -> String {
     format!("{definition} {path}")
-}
-
-/// `--link`: the layer does not depend on those below it. With `--chmod` it is an ordinary copy.
-fn is_independent(operation: &Operation) -> bool {
-    matches!(operation, Operation::Copy(copy) if copy.link && copy.mode.is_none())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -59,7 +59,7 @@ mod store;
 mod usage;
 
 pub use archive::{ArchiveError, SaveOptions};
-pub(crate) use build_cache::{CacheForm, CachePlace, ImportedCache};
+pub(crate) use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
 pub(crate) use built::{CachedStep, CachedSteps, LayerRecords};
 pub use config::{ExecutionParameters, ImageConfig};
 pub use credentials::Credentials;

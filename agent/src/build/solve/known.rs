@@ -8,9 +8,10 @@ use scheduler::dockerfile::plan::{Operation, Step, StepId, Use};
 
 use super::execute::stacked;
 use super::{Files, Inputs, Solver, is_independent, unread};
+use crate::build::buildkit_keys::{BuildKitKeys, Sources};
 use crate::build::key::{Keys, reads};
 use crate::build::lookup::{self, Known, Origin};
-use crate::build::{BuildError, BuildEvent};
+use crate::build::{BuildError, BuildEvent, source_date_epoch};
 use crate::drivers::image::CachedStep;
 
 /// A result that was found before anything ran, and its key.
@@ -43,8 +44,19 @@ impl Solver<'_> {
     /// Looks for the results of all steps in this node's cache and the imported ones, by their definition.
     pub(super) async fn known_results(&self) -> HashMap<StepId, KnownResult> {
         let mut known = HashMap::new();
+        if !self.imports.is_empty() || self.exports_cache() {
+            let _ = self.buildkit_keys.set(self.read_buildkit_keys().await);
+        }
         if self.imports.is_empty() {
             return known;
+        }
+        let mut of_buildkit = HashMap::new();
+        if let Some(keys) = self.buildkit_keys.get() {
+            of_buildkit.extend(
+                self.imports
+                    .records()
+                    .flat_map(|cache| keys.results_in(cache)),
+            );
         }
         let graph = &self.plan.graph;
         let mut definitions: HashMap<StepId, String> = HashMap::new();
@@ -54,15 +66,33 @@ impl Solver<'_> {
                 continue;
             };
             if !matches!(graph[id].operation, Operation::Image { .. })
-                && let Some(step) = self.find(&key)
+                && let Some(step) = self.find(&key).or_else(|| of_buildkit.remove(&id))
             {
-                self.export(&key, &step);
+                self.export(id, &key, &step);
                 let key = key.clone();
                 known.insert(id, KnownResult { key, step });
             }
             definitions.insert(id, key);
         }
         known
+    }
+
+    /// None if the request changes steps in a way that these keys leave out.
+    async fn read_buildkit_keys(&self) -> BuildKitKeys {
+        let request = self.request;
+        let is_plain = request.hosts.is_empty()
+            && request.ulimits.is_empty()
+            && request.shm_size.is_none()
+            && matches!(source_date_epoch::of(request), Ok(None));
+        if !is_plain {
+            return BuildKitKeys::default();
+        }
+        let sources = Sources {
+            image: &|id| self.layers.of_image(id),
+            context: &|name| self.context(name).ok(),
+            digests: &self.builder.buildkit_digests,
+        };
+        BuildKitKeys::of(&self.plan.graph, &sources).await
     }
 
     /// The key of a step's files, from the keys of what it uses; `None` if something of that is not known yet.

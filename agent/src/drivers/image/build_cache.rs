@@ -9,10 +9,12 @@
 //! | module | what it does | pure |
 //! |---|---|---|
 //! | [`format`] | BuildKit's form of a cache | yes |
+//! | [`records`] | BuildKit's keys, and the search for a step among them | yes |
 //! | [`directory`] | blobs and manifests in a directory | |
 
 mod directory;
 mod format;
+mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,6 +25,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
+
+pub(crate) use self::records::{Link, Records};
 
 use self::directory::CacheDirectory;
 use self::format::{CACHE_CONFIG, CacheConfig, CacheRecord, inline_records};
@@ -70,6 +74,8 @@ pub(crate) enum CacheForm {
 
 /// A cache whose layers can be fetched.
 pub(crate) struct ImportedCache {
+    pub(crate) records: Records,
+    /// The results among them that may have a key of this node.
     pub(crate) steps: CachedSteps,
     /// The blob of each layer.
     blobs: BTreeMap<Digest, Descriptor>,
@@ -186,7 +192,7 @@ impl Images {
             .iter()
             .chain(&manifest.manifests)
             .find(is_config);
-        let (steps, blobs) = match config {
+        let (records, blobs) = match config {
             Some(config) => {
                 let config: CacheConfig = parse("config", &source.small_blob(&config.blob).await?)?;
                 let layers = manifest.layers.iter().chain(&manifest.manifests);
@@ -196,12 +202,13 @@ impl Images {
                 };
                 let blobs: BTreeMap<Digest, Descriptor> = layers.filter_map(layer).collect();
                 let diff_ids = blobs.iter().map(|(layer, blob)| (blob.digest, *layer));
-                (config.steps(&diff_ids.collect())?, blobs)
+                (config.records(&diff_ids.collect())?, blobs)
             }
             None => inline_caches(&source, manifest).await?,
         };
         Ok(ImportedCache {
-            steps,
+            steps: records.steps(),
+            records,
             blobs,
             source,
         })
@@ -214,8 +221,10 @@ impl Images {
         let blobs = &image.config.diff_ids;
         let config = inline_config(&config, blobs).ok()??;
         let same = blobs.iter().map(|layer| (*layer, *layer)).collect();
+        let records = config.records(&same).ok()?;
         Some(ImportedCache {
-            steps: config.steps(&same).ok()?,
+            steps: records.steps(),
+            records,
             blobs: BTreeMap::new(),
             source: CacheSource::Local,
         })
@@ -277,15 +286,16 @@ impl Images {
         .await
     }
 
-    /// Writes a cache with these steps. Layers that only an imported cache has are copied from there.
+    /// Writes a cache with these records. Layers that only an imported cache has are copied from there.
     pub(crate) async fn export_cache(
         &self,
         place: &CachePlace,
         form: CacheForm,
-        steps: &CachedSteps,
+        records: &Records,
         imported: &[ImportedCache],
     ) -> Result<(), CacheError> {
-        let layers: BTreeSet<Digest> = (steps.values())
+        let layers: BTreeSet<Digest> = (records.0.iter())
+            .filter_map(|record| record.result.as_ref())
             .flat_map(|step| step.diff_ids.iter().copied())
             .collect();
         let mut blobs = BTreeMap::new();
@@ -297,7 +307,7 @@ impl Images {
             );
         }
         let digests = blobs.iter().map(|(layer, blob)| (*layer, blob.digest));
-        let config = CacheConfig::new(steps, &digests.collect());
+        let config = CacheConfig::new(records, &digests.collect());
         let config = to_json(&serde_json::to_value(config).unwrap_or_default());
         let config_blob = Descriptor {
             media_type: CACHE_CONFIG.to_owned(),
@@ -396,8 +406,8 @@ impl Images {
     }
 
     /// The value of a config's `moby.buildkit.cache.v0`: the steps that its image consists of.
-    pub(crate) fn inline_cache(steps: &CachedSteps, image: &[Digest]) -> String {
-        let records = serde_json::to_vec(&inline_records(steps, image));
+    pub(crate) fn inline_cache(records: &Records, image: &[Digest]) -> String {
+        let records = serde_json::to_vec(&inline_records(records, image));
         STANDARD.encode(records.unwrap_or_default())
     }
 }
@@ -408,18 +418,18 @@ impl ImportedCache {
     }
 }
 
-/// The steps and blobs of all images that a manifest or index names.
+/// The records and blobs of all images that a manifest or index names.
 async fn inline_caches(
     source: &CacheSource,
     manifest: Wire,
-) -> Result<(CachedSteps, BTreeMap<Digest, Descriptor>), CacheError> {
+) -> Result<(Records, BTreeMap<Digest, Descriptor>), CacheError> {
     let mut images = Vec::new();
     for entry in manifest.manifests.iter().take(MAX_IMAGES) {
         let body = source.manifest(&entry.blob.digest.to_string()).await?;
         images.push(parse::<Wire>("manifest", &body)?);
     }
     images.push(manifest);
-    let (mut steps, mut blobs) = (CachedSteps::new(), BTreeMap::new());
+    let (mut records, mut blobs) = (Records::default(), BTreeMap::new());
     let mut has_cache = false;
     for image in images {
         // Attestations have a config of another kind.
@@ -439,13 +449,13 @@ async fn inline_caches(
             .iter()
             .copied()
             .zip(config.rootfs.diff_ids.iter().copied());
-        steps.extend(cache.steps(&diff_ids.collect())?);
+        records.append(cache.records(&diff_ids.collect())?);
         let of_layers = image.layers.into_iter().map(|layer| layer.blob);
         blobs.extend(config.rootfs.diff_ids.into_iter().zip(of_layers));
         has_cache = true;
     }
     has_cache
-        .then_some((steps, blobs))
+        .then_some((records, blobs))
         .ok_or(CacheError::NoCache)
 }
 

@@ -2,18 +2,18 @@
 //!
 //!     records: key of a step ─► its uppermost layer ─parent─► … ─► the lowest one
 //!
-//! A record of this node has the step's whole key as its digest, and no inputs; BuildKit reads it as a step without
-//! inputs. Its own records are read here as well, but their keys are others: no step of this node has them.
+//! A cache of this node has two records for a step. One has the step's whole key as its digest, and no inputs; BuildKit reads
+//! it as a step that no build has. The other has BuildKit's key ([`records`](super::records)).
 //!
 //! Pure. Source: moby/buildkit, `cache/remotecache/v1/types`.
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::super::{CachedStep, CachedSteps, Digest};
+use super::records::{Link, Record, Records};
 
 /// The media type of a [`CacheConfig`].
 pub(super) const CACHE_CONFIG: &str = "application/vnd.buildkit.cacheconfig.v0";
@@ -44,8 +44,9 @@ pub(super) struct CacheRecord {
     chains: Vec<ChainedResult>,
     #[serde(default)]
     digest: String,
-    #[serde(default, skip_serializing)]
-    inputs: Vec<IgnoredAny>,
+    /// Go writes `null` for an input without links.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    inputs: Vec<Option<Vec<Link>>>,
 }
 
 /// A layer with all below it.
@@ -74,31 +75,32 @@ pub(crate) enum FormatError {
 }
 
 impl CacheConfig {
-    /// Describes steps. `blobs` has the blob of each layer; a step with another layer is left out.
-    pub(super) fn new(steps: &CachedSteps, blobs: &BTreeMap<Digest, Digest>) -> Self {
-        let mut config = Self::default();
+    /// Describes records. `blobs` has the blob of each layer; a result with another layer is left out.
+    pub(super) fn new(records: &Records, blobs: &BTreeMap<Digest, Digest>) -> Self {
+        let mut layers = Vec::new();
         let mut known: BTreeMap<(Digest, i64), i64> = BTreeMap::new();
-        for (key, step) in steps {
-            let chain: Option<Vec<Digest>> =
-                (step.diff_ids.iter().map(|layer| blobs.get(layer).copied())).collect();
+        let mut describe = |step: &CachedStep| {
             let mut parent = -1;
-            for blob in chain.unwrap_or_default() {
+            let chain: Option<Vec<&Digest>> =
+                step.diff_ids.iter().map(|layer| blobs.get(layer)).collect();
+            for &blob in chain? {
                 parent = *known.entry((blob, parent)).or_insert_with(|| {
-                    config.layers.push(CacheLayer { blob, parent });
-                    index(config.layers.len() - 1)
+                    layers.push(CacheLayer { blob, parent });
+                    index(layers.len() - 1)
                 });
             }
-            if parent >= 0 {
-                let result = CacheResult {
-                    layer: parent,
-                    created_at: created_at(step),
-                };
-                config
-                    .records
-                    .push(CacheRecord::new(key, vec![result], Vec::new()));
-            }
-        }
-        config
+            (parent >= 0).then(|| CacheResult {
+                layer: parent,
+                created_at: created_at(step),
+            })
+        };
+        let records = (records.0.iter())
+            .map(|record| CacheRecord {
+                layers: Vec::from_iter(record.result.as_ref().and_then(&mut describe)),
+                ..CacheRecord::without_result(record)
+            })
+            .collect();
+        Self { layers, records }
     }
 
     /// The cache within an image, whose layers are those of the image.
@@ -114,43 +116,48 @@ impl CacheConfig {
         }
     }
 
-    /// The steps of this node's kind. `diff_ids` has the layer in each blob; a step with another blob is left out.
-    pub(super) fn steps(
+    /// `diff_ids` has the layer in each blob; a result with another blob is left out.
+    pub(super) fn records(
         &self,
         diff_ids: &BTreeMap<Digest, Digest>,
-    ) -> Result<CachedSteps, FormatError> {
-        let mut steps = CachedSteps::new();
-        for record in self
-            .records
+    ) -> Result<Records, FormatError> {
+        let read = |record: &CacheRecord| {
+            Ok(Record {
+                digest: record.digest.clone(),
+                inputs: (record.inputs.iter())
+                    .map(|links| links.clone().unwrap_or_default())
+                    .collect(),
+                result: self.result(record, diff_ids)?,
+            })
+        };
+        self.records
             .iter()
-            .filter(|record| record.inputs.is_empty())
-        {
-            let Some(key) = record.digest.strip_prefix("sha256:") else {
-                continue;
-            };
-            let mut results = Vec::new();
-            for result in &record.layers {
-                results.push((self.chain(result.layer)?, &result.created_at));
-            }
-            for result in &record.chains {
-                let blobs = result
-                    .layers
-                    .iter()
-                    .map(|layer| Ok(self.layer(*layer)?.blob));
-                results.push((blobs.collect::<Result<_, _>>()?, &result.created_at));
-            }
-            for (blobs, created) in results {
-                let layers = blobs.iter().map(|blob| diff_ids.get(blob).copied());
-                let is_time = created.parse::<jiff::Timestamp>().is_ok();
-                if let Some(diff_ids) = layers.collect::<Option<Vec<_>>>()
-                    && is_time
-                {
-                    let created = created.clone();
-                    steps.insert(key.to_owned(), CachedStep { diff_ids, created });
-                }
-            }
+            .map(read)
+            .collect::<Result<_, _>>()
+            .map(Records)
+    }
+
+    fn result(
+        &self,
+        record: &CacheRecord,
+        diff_ids: &BTreeMap<Digest, Digest>,
+    ) -> Result<Option<CachedStep>, FormatError> {
+        let mut results = Vec::new();
+        for result in &record.layers {
+            results.push((self.chain(result.layer)?, &result.created_at));
         }
-        Ok(steps)
+        for result in &record.chains {
+            let blobs = (result.layers.iter()).map(|layer| Ok(self.layer(*layer)?.blob));
+            results.push((blobs.collect::<Result<_, _>>()?, &result.created_at));
+        }
+        Ok(results.into_iter().rev().find_map(|(blobs, created)| {
+            created.parse::<jiff::Timestamp>().ok()?;
+            Some(CachedStep {
+                diff_ids: (blobs.iter().map(|blob| diff_ids.get(blob).copied()))
+                    .collect::<Option<_>>()?,
+                created: created.clone(),
+            })
+        }))
     }
 
     fn layer(&self, number: i64) -> Result<&CacheLayer, FormatError> {
@@ -176,36 +183,71 @@ impl CacheConfig {
 }
 
 impl CacheRecord {
-    fn new(key: &str, layers: Vec<CacheResult>, chains: Vec<ChainedResult>) -> Self {
+    fn without_result(record: &Record) -> Self {
         Self {
-            layers,
-            chains,
-            digest: format!("sha256:{key}"),
-            inputs: Vec::new(),
+            layers: Vec::new(),
+            chains: Vec::new(),
+            digest: record.digest.clone(),
+            inputs: record.inputs.iter().cloned().map(Some).collect(),
         }
     }
 }
 
-/// The records of the steps that consist of an image's layers, to be stored in its config.
-pub(super) fn inline_records(steps: &CachedSteps, image: &[Digest]) -> Vec<CacheRecord> {
-    let record = |(key, step): (&String, &CachedStep)| {
-        if image.starts_with(&step.diff_ids) && !step.diff_ids.is_empty() {
-            let result = CacheResult {
-                layer: index(step.diff_ids.len() - 1),
-                created_at: created_at(step),
-            };
-            return Some(CacheRecord::new(key, vec![result], Vec::new()));
-        }
-        let position = |layer: &Digest| image.iter().position(|known| known == layer).map(index);
-        let layers: Vec<i64> = step.diff_ids.iter().map(position).collect::<Option<_>>()?;
-        let result = ChainedResult {
-            layers,
-            created_at: created_at(step),
+impl Records {
+    /// The records of steps with this node's keys.
+    pub(crate) fn of_steps(steps: &CachedSteps) -> Self {
+        let record = |(key, step): (&String, &CachedStep)| Record {
+            digest: format!("sha256:{key}"),
+            inputs: Vec::new(),
+            result: Some(step.clone()),
         };
-        let is_empty = result.layers.is_empty();
-        (!is_empty).then(|| CacheRecord::new(key, Vec::new(), vec![result]))
+        Self(steps.iter().map(record).collect())
+    }
+
+    /// The results that may have a key of this node.
+    pub(super) fn steps(&self) -> CachedSteps {
+        let without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
+        let step = |record: &Record| {
+            Some((
+                record.digest.strip_prefix("sha256:")?.to_owned(),
+                record.result.clone()?,
+            ))
+        };
+        without_inputs.filter_map(step).collect()
+    }
+
+    /// Forgets the results that have a layer beside those of an image. Their records stay: others link to them.
+    pub(crate) fn keep_results_in(&mut self, image: &[Digest]) {
+        for record in &mut self.0 {
+            record
+                .result
+                .take_if(|step| !step.diff_ids.iter().all(|layer| image.contains(layer)));
+        }
+    }
+}
+
+/// The records with the results that consist of an image's layers, to be stored in its config.
+pub(super) fn inline_records(records: &Records, image: &[Digest]) -> Vec<CacheRecord> {
+    let position = |layer: &Digest| image.iter().position(|known| known == layer).map(index);
+    let describe = |record: &Record| {
+        let mut described = CacheRecord::without_result(record);
+        let Some(step) = record
+            .result
+            .as_ref()
+            .filter(|step| !step.diff_ids.is_empty())
+        else {
+            return described;
+        };
+        let created_at = created_at(step);
+        if image.starts_with(&step.diff_ids) {
+            let layer = index(step.diff_ids.len() - 1);
+            described.layers.push(CacheResult { layer, created_at });
+        } else if let Some(layers) = step.diff_ids.iter().map(position).collect() {
+            described.chains.push(ChainedResult { layers, created_at });
+        }
+        described
     };
-    steps.iter().filter_map(record).collect()
+    records.0.iter().map(describe).collect()
 }
 
 fn index(number: usize) -> i64 {
@@ -255,24 +297,24 @@ mod tests {
             .chars()
             .map(|l| (digest(l), digest(l.to_ascii_uppercase())));
         let blobs: BTreeMap<Digest, Digest> = blobs.collect();
-        let config = CacheConfig::new(&all, &blobs);
+        let config = CacheConfig::new(&Records::of_steps(&all), &blobs);
         assert_eq!(config.layers.len(), 4);
         let text = serde_json::to_string(&config).unwrap();
         let config: CacheConfig = serde_json::from_str(&text).unwrap();
         let diff_ids = blobs.iter().map(|(layer, blob)| (*blob, *layer)).collect();
         let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "aba"), ("4", "c")]);
-        assert_eq!(config.steps(&diff_ids).unwrap(), expected);
+        assert_eq!(config.records(&diff_ids).unwrap().steps(), expected);
     }
 
     #[test]
     fn an_image_has_the_steps_of_its_own_layers() {
         let all = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("4", "d"), ("5", "b")]);
         let image: Vec<Digest> = "abc".chars().map(digest).collect();
-        let records = inline_records(&all, &image);
+        let records = inline_records(&Records::of_steps(&all), &image);
         let config = CacheConfig::of_image(records, &image);
         let same = image.iter().map(|layer| (*layer, *layer)).collect();
         let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("5", "b")]);
-        assert_eq!(config.steps(&same).unwrap(), expected);
+        assert_eq!(config.records(&same).unwrap().steps(), expected);
     }
 
     #[test]
@@ -281,7 +323,9 @@ mod tests {
             let text = text.replace("BLOB", &digest('A').to_string());
             let config: CacheConfig = serde_json::from_str(&text).unwrap();
             let diff_ids = BTreeMap::from([(digest('A'), digest('a'))]);
-            config.steps(&diff_ids).map(|steps| steps.len())
+            config
+                .records(&diff_ids)
+                .map(|records| records.steps().len())
         };
         let layers = r#""layers":[{"blob":"BLOB","parent":-1}]"#;
         let foreign = r#""records":[{"digest":"sha256:1"},{"digest":"random:2"},{"layers":[{"layer":0,"createdAt":"2026-01-02T03:04:05.1+02:00"}],"digest":"sha256:3","inputs":[[{"selector":"s","link":0}]]}]"#;
