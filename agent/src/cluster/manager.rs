@@ -14,6 +14,7 @@
 //!
 //! Messages to other managers go through the [`outbox`]; theirs come in through [`ManagerHandle::deliver`].
 
+mod assignment_changes;
 mod disk;
 pub mod forward;
 pub mod outbox;
@@ -44,6 +45,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::assignment_changes::AssignmentChanges;
 use self::disk::{Disk, DiskEvent};
 use self::forward::LeaderForwarder;
 use self::outbox::{Outbox, RaftTransport};
@@ -124,6 +126,7 @@ pub struct ManagerHandle {
     request_tx: mpsc::Sender<ManagerRequest>,
     state_rx: watch::Receiver<Arc<State>>,
     assignments_rx: watch::Receiver<PublishedAssignments>,
+    assignment_changes: Arc<AssignmentChanges>,
     balancers_applied_rx: watch::Receiver<(u64, u64)>,
     raft_status_rx: watch::Receiver<Arc<RaftStatus>>,
     /// `None` on a standalone host.
@@ -172,6 +175,7 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
     let (request_tx, request_rx) = mpsc::channel(REQUEST_QUEUE_LEN);
     let (state_tx, state_rx) = watch::channel(Arc::new(control_plane.state().clone()));
     let (assignments_tx, assignments_rx) = watch::channel(PublishedAssignments::default());
+    let assignment_changes = Arc::new(AssignmentChanges::default());
     let (balancers_applied_tx, balancers_applied_rx) = watch::channel((0, 0));
     let (raft_status_tx, raft_status_rx) = watch::channel(Arc::default());
     if is_standalone {
@@ -184,7 +188,8 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         outbox,
         state_tx,
         assignments_tx,
-        has_new_assignments: false,
+        reassigned_nodes: Vec::new(),
+        assignment_changes: assignment_changes.clone(),
         balancers_applied_tx,
         raft_status_tx,
         pending_commands: BTreeMap::new(),
@@ -200,6 +205,7 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         request_tx,
         state_rx,
         assignments_rx,
+        assignment_changes,
         balancers_applied_rx,
         raft_status_rx,
         forwarder: None,
@@ -406,6 +412,11 @@ impl ManagerHandle {
         self.assignments_rx.clone()
     }
 
+    /// Changes after a new assignment of this node has been published.
+    pub fn assignment_changes(&self, node: &NodeId) -> watch::Receiver<()> {
+        self.assignment_changes.subscribe(node)
+    }
+
     /// The number of the last assignment that the load balancers of all nodes have applied, while this manager leads.
     pub fn balancers_applied(&self) -> watch::Receiver<(u64, u64)> {
         self.balancers_applied_rx.clone()
@@ -437,8 +448,9 @@ struct EventLoop {
     outbox: Outbox,
     state_tx: watch::Sender<Arc<State>>,
     assignments_tx: watch::Sender<PublishedAssignments>,
-    /// The assignment of a node has changed since they were published.
-    has_new_assignments: bool,
+    /// The nodes whose assignments have changed since they were published.
+    reassigned_nodes: Vec<NodeId>,
+    assignment_changes: Arc<AssignmentChanges>,
     balancers_applied_tx: watch::Sender<(u64, u64)>,
     raft_status_tx: watch::Sender<Arc<RaftStatus>>,
     pending_commands: BTreeMap<RequestId, CommandReply>,
@@ -584,7 +596,7 @@ impl EventLoop {
                 Output::Write(write) => self.disk.write(write),
                 Output::Snapshot { meta, state } => self.disk.save_snapshot(meta, *state),
                 Output::Install { meta, state } => self.disk.install_snapshot(meta, state),
-                Output::Assign { .. } => self.has_new_assignments = true,
+                Output::Assign { node } => self.reassigned_nodes.push(node),
                 Output::Reply { id, result } => self.replies.push_back((id, result)),
                 Output::ReadReady { id } => self.read_index.confirm(id),
                 Output::SetTimer(at) => self.timer = Some(at),
@@ -600,7 +612,7 @@ impl EventLoop {
             self.state_tx.send_replace(Arc::new(state.clone()));
             // Also without new assignments: the old ones keep the state before in memory.
             self.publish_assignments();
-        } else if self.has_new_assignments {
+        } else if !self.reassigned_nodes.is_empty() {
             self.publish_assignments();
         }
         let applied = self.control_plane.balancers_applied();
@@ -620,13 +632,10 @@ impl EventLoop {
         }
     }
 
-    /// Wakes the sessions of the nodes only if an assignment has changed.
     fn publish_assignments(&mut self) {
-        let has_changed = std::mem::take(&mut self.has_new_assignments);
-        self.assignments_tx.send_if_modified(|published| {
-            published.clone_from(self.control_plane.assignments());
-            has_changed
-        });
+        (self.assignments_tx).send_replace(self.control_plane.assignments().clone());
+        self.assignment_changes
+            .notify(self.reassigned_nodes.drain(..));
     }
 
     fn timer_deadline(&mut self) -> Instant {

@@ -63,6 +63,7 @@ pub fn start(
         request_tx,
         state_rx,
         assignments_rx,
+        assignment_changes: Arc::default(),
         balancers_applied_rx: watch::channel((0, 0)).1,
         raft_status_rx,
         forwarder: None,

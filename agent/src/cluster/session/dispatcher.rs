@@ -225,12 +225,13 @@ impl Session<'_> {
         self.heartbeat(Instant::now()).await;
         self.update_node();
         let mut raft_status = manager.raft_status();
-        let mut published = manager.published_assignments();
+        let published = manager.published_assignments();
+        let mut assignment_changes = manager.assignment_changes(self.node);
         let mut balancers_applied = manager.balancers_applied();
         let mut sent: Option<(u64, u64)> = None;
         // Only containers that are drained wait for the balancers.
         let mut has_draining_tasks = false;
-        let mut current = published.borrow_and_update().number(self.node);
+        let mut current = published.borrow().number(self.node);
         let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -249,10 +250,10 @@ impl Session<'_> {
                         return None;
                     }
                 },
-                Ok(()) = published.changed() => current = published.borrow_and_update().number(self.node),
+                Ok(()) = assignment_changes.changed() => current = published.borrow().number(self.node),
                 permit = connection.bulk_tx.reserve(), if is_outdated => {
                     // The assignment is built only now, outside of the control plane.
-                    let assignments = published.borrow_and_update().clone();
+                    let assignments = published.borrow().clone();
                     let assignment = assignments.assignment(self.node);
                     current = assignment.as_ref().map(|assignment| assignment.number());
                     sent = current;

@@ -1,0 +1,32 @@
+//! Wakes the session of a node when its assignment has changed, and no other: a cluster may have thousands.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use scheduler::model::id::NodeId;
+use tokio::sync::watch;
+
+#[derive(Debug, Default)]
+pub(super) struct AssignmentChanges(Mutex<HashMap<NodeId, watch::Sender<()>>>);
+
+impl AssignmentChanges {
+    pub(super) fn subscribe(&self, node: &NodeId) -> watch::Receiver<()> {
+        let mut senders = self.senders();
+        // Before the table grows, it forgets the nodes without a session.
+        if senders.len() == senders.capacity() {
+            senders.retain(|_, sender| !sender.is_closed());
+        }
+        senders.entry(node.clone()).or_default().subscribe()
+    }
+
+    pub(super) fn notify(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        let senders = self.senders();
+        for sender in nodes.into_iter().filter_map(|node| senders.get(&node)) {
+            sender.send_replace(());
+        }
+    }
+
+    fn senders(&self) -> MutexGuard<'_, HashMap<NodeId, watch::Sender<()>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
