@@ -89,6 +89,14 @@ fn root_of_a_container_is_nobody_outside() {
         "touch /data/file /file && chown 5:6 /data/file /file",
     );
     assert_eq!(inside("exception", "stat -c %u:%g /data/file"), "5:6");
+    let copy = host.path("copy");
+    let copy = copy.display();
+    (host.wharfie(&format!("container cp -a app-web-1:/file {copy}"))).succeeds();
+    host.shell(&format!("stat -c %u:%g {copy}")).says("5:6");
+    for target in ["/copy", "/data/copy", "/scratch/copy"] {
+        (host.wharfie(&format!("container cp {copy} app-web-1:{target}"))).succeeds();
+        assert_eq!(inside("web", &format!("stat -c %u:%g {target}")), "0:0");
+    }
     host.wharfie("-p app commit web copy:1").succeeds();
     let copied =
         host.wharfie("container run --rm --network none --userns host copy:1 stat -c %u:%g /file");

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::thread;
 
 use nix::sched::{CloneFlags, setns, unshare};
@@ -27,6 +27,23 @@ pub(crate) fn in_user_namespace() -> bool {
     *NESTED.get_or_init(|| {
         let map = std::fs::read_to_string("/proc/self/uid_map");
         map.is_ok_and(|map| !map.split_ascii_whitespace().eq(["0", "0", "4294967295"]))
+    })
+}
+
+/// False for an owner that this process's user namespace lacks: the kernel would only say "invalid argument".
+pub(crate) fn is_mapped(uid: u32, gid: u32) -> bool {
+    static MAPS: LazyLock<[String; 2]> = LazyLock::new(|| {
+        ["uid_map", "gid_map"]
+            .map(|name| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default())
+    });
+    !in_user_namespace() || maps(&MAPS[0], uid) && maps(&MAPS[1], gid)
+}
+
+/// Each line of a map has the first identifier inside, the first one outside, and their number.
+fn maps(map: &str, id: u32) -> bool {
+    map.lines().any(|line| {
+        let numbers: Vec<u32> = line.split_ascii_whitespace().flat_map(str::parse).collect();
+        matches!(numbers[..], [first, _, count] if id.checked_sub(first).is_some_and(|offset| offset < count))
     })
 }
 

@@ -16,6 +16,7 @@ use super::rlimit;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::seccomp;
 use super::user_namespace::IdMap;
+use crate::system::namespace::in_user_namespace;
 
 /// The confinement of one program.
 #[derive(Clone, Debug)]
@@ -160,10 +161,12 @@ impl Confinement {
         self.drop_bounding()?;
         kernel::prctl(libc::PR_SET_KEEPCAPS, 1, 0).context("keep capabilities", "")?;
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
-        setgroups(&groups).context("set groups", "")?;
+        setgroups(&groups).map_err(|errno| identity_error("set groups", "", errno))?;
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
-        setresgid(gid, gid, gid).context("become group", gid.to_string())?;
-        setresuid(uid, uid, uid).context("become user", uid.to_string())?;
+        setresgid(gid, gid, gid)
+            .map_err(|errno| identity_error("become group", &gid.to_string(), errno))?;
+        setresuid(uid, uid, uid)
+            .map_err(|errno| identity_error("become user", &uid.to_string(), errno))?;
         kernel::prctl(libc::PR_SET_KEEPCAPS, 0, 0).context("keep capabilities", "")?;
         let set = self.capabilities.bits() & known_capabilities();
         kernel::set_capabilities(set, set).context("set capabilities", "")?;
@@ -218,4 +221,14 @@ fn known_capabilities() -> u64 {
 fn read_bounding(number: u64) -> libc::c_int {
     // SAFETY: PR_CAPBSET_READ takes a number and returns one.
     unsafe { libc::prctl(libc::PR_CAPBSET_READ, number, 0_u64, 0_u64, 0_u64) }
+}
+
+fn identity_error(action: &str, id: &str, errno: Errno) -> RuntimeError {
+    let reason = match errno {
+        Errno::EINVAL if in_user_namespace() => {
+            "a rootless node has only the identifiers of its user in /etc/subuid and /etc/subgid"
+        }
+        errno => errno.desc(),
+    };
+    RuntimeError::new(action, id, reason)
 }

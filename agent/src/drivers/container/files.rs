@@ -41,6 +41,7 @@ use super::overlay::Overlay;
 use super::record::{self, BundleRecord, StateRecord};
 use super::rootdir::RootDir;
 use super::runtime_error::{ErrorContext, RuntimeError};
+use super::user_namespace::IdMap;
 use super::{ContainerError, overlay, rootfs};
 
 /// Directories may be nested two thousand times. Memory that is never touched costs nothing.
@@ -51,6 +52,8 @@ pub(crate) struct Root {
     directory: RootDir,
     /// True if the root file system must not be changed; volumes may be.
     read_only: bool,
+    /// Set if the files show the owners that the host has for the container's, as in a running container with `userns-remap`.
+    ids: Option<IdMap>,
 }
 
 impl Root {
@@ -59,6 +62,7 @@ impl Root {
         Ok(Self {
             directory: RootDir::open_host(directory)?,
             read_only: false,
+            ids: None,
         })
     }
 
@@ -124,13 +128,16 @@ impl Containers {
         let running = self
             .live_state(id)
             .filter(|state| state.started_at.is_some());
-        let root = match running.and_then(|state| root_of(&state)) {
-            Some(root) => root,
-            None => self.mount_stopped(id, &directory, &spec)?,
+        let (root, ids) = match running.and_then(|state| root_of(&state)) {
+            Some(root) => (root, IdMap::of(&spec.linux)),
+            None => (self.mount_stopped(id, &directory, &spec)?, None),
         };
+        // A shifted mount refuses new files of the host's root.
+        ids.map(IdMap::act_as_root).transpose()?;
         Ok(Root {
             directory: RootDir::new(root),
             read_only: spec.root.readonly,
+            ids,
         })
     }
 
@@ -184,6 +191,7 @@ pub(crate) async fn with_layers<T: Send + 'static>(
         Ok(work(&Root {
             directory,
             read_only: true,
+            ids: None,
         }))
     })
     .await

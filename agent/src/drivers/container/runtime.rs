@@ -153,7 +153,7 @@ impl Launch<'_> {
             scratch: self.bundle,
         });
         if let Some(remap) = remap {
-            remap.users.act_as_root()?;
+            remap.users.ids.act_as_root()?;
         }
         let root = RootDir::new(self.overlay.mount(remap)?);
         let mounts = &self.spec.mounts;

@@ -57,6 +57,27 @@ impl IdMap {
         self.groups.host_id.saturating_add(gid)
     }
 
+    /// The container's owner of a file of the host. As in the kernel, one without a mapping is `nobody`.
+    pub(super) fn container_owner(self, uid: u32, gid: u32) -> (u32, u32) {
+        const NOBODY: u32 = 65_534;
+        let inside = |id: u32, map: LinuxIdMapping| {
+            id.checked_sub(map.host_id)
+                .filter(|id| *id < map.size)
+                .unwrap_or(NOBODY)
+        };
+        (inside(uid, self.users), inside(gid, self.groups))
+    }
+
+    /// From now on, this thread creates files as the container's root. It keeps the capabilities of the host's.
+    pub(super) fn act_as_root(self) -> Result<(), RuntimeError> {
+        let keep_capabilities = libc::SECBIT_NO_SETUID_FIXUP as u64;
+        kernel::prctl(libc::PR_SET_SECUREBITS, keep_capabilities, 0)
+            .context("keep capabilities", "")?;
+        setfsgid(Gid::from_raw(self.host_gid(0)));
+        setfsuid(Uid::from_raw(self.host_uid(0)));
+        Ok(())
+    }
+
     /// Refuses a user or group that the namespace lacks: the kernel would only say "invalid argument".
     pub(super) fn check(self, uid: u32, gid: u32) -> Result<(), RuntimeError> {
         if uid < self.users.size && gid < self.groups.size {
@@ -121,16 +142,6 @@ impl UserNamespace {
             Self { namespace, ids },
             opened.collect::<Result<_, RuntimeError>>()?,
         ))
-    }
-
-    /// From now on, this process creates files as the container's root. It keeps the capabilities of the host's.
-    pub(super) fn act_as_root(&self) -> Result<(), RuntimeError> {
-        let keep_capabilities = libc::SECBIT_NO_SETUID_FIXUP as u64;
-        kernel::prctl(libc::PR_SET_SECUREBITS, keep_capabilities, 0)
-            .context("keep capabilities", "")?;
-        setfsgid(Gid::from_raw(self.ids.host_gid(0)));
-        setfsuid(Uid::from_raw(self.ids.host_uid(0)));
-        Ok(())
     }
 
     /// Gives up all power over the host. The mounts are copied into a namespace in which the kernel locks them, and in which

@@ -21,6 +21,7 @@ use tar::{EntryType, Header};
 use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
+use crate::drivers::container::user_namespace::IdMap;
 use crate::system::xattrs::belongs_to_file;
 
 /// One descriptor stays open for each level.
@@ -63,6 +64,8 @@ struct Packer<W: Write> {
     /// PAX records for the next header.
     records: Vec<u8>,
     root_device: u64,
+    /// See [`Root::ids`].
+    ids: Option<IdMap>,
     /// Files with several names: device and inode, and the name under which the file was packed.
     hard_links: BTreeMap<(u64, u64), Vec<u8>>,
 }
@@ -86,6 +89,7 @@ pub(crate) fn pack(
         attributes: Attributes::Basic,
         records: Vec::new(),
         root_device: fstat(root.open("/".as_ref(), OFlag::O_PATH)?)?.st_dev,
+        ids: root.ids,
         hard_links: BTreeMap::new(),
     };
     packer.pack_entry(&file, &name, 0)?;
@@ -104,6 +108,7 @@ pub(crate) fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::R
         attributes: Attributes::All,
         records: Vec::new(),
         root_device: fstat(&directory)?.st_dev,
+        ids: root.ids,
         hard_links: BTreeMap::new(),
     };
     packer.pack_entry(&directory, name.as_bytes(), 0)?;
@@ -256,8 +261,12 @@ impl<W: Write> Packer<W> {
         fill(&mut header.as_old_mut().linkname, link);
         header.set_entry_type(kind);
         header.set_mode(stat.st_mode & 0o7777);
-        header.set_uid(stat.st_uid.into());
-        header.set_gid(stat.st_gid.into());
+        let owner = (stat.st_uid, stat.st_gid);
+        let (uid, gid) = self
+            .ids
+            .map_or(owner, |ids| ids.container_owner(owner.0, owner.1));
+        header.set_uid(uid.into());
+        header.set_gid(gid.into());
         header.set_mtime(u64::try_from(stat.st_mtime).unwrap_or(0));
         header.set_size(size);
         if matches!(kind, EntryType::Char | EntryType::Block) {

@@ -26,6 +26,7 @@ use thiserror::Error;
 
 use super::Root;
 use super::path::{ContainerPath, file_name, file_type};
+use crate::system::namespace::is_mapped;
 use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
 use crate::system::xattrs::belongs_to_file;
 
@@ -193,7 +194,7 @@ fn unpack_entry(
     if exists && !options.changes_directories {
         return Ok(());
     }
-    let (uid, gid) = owner(entry)?;
+    let (uid, gid) = owner(root, entry)?;
     let mode = Mode::from_bits_truncate(entry.mode);
     let time = time_of(entry);
     let set_metadata = |file: &OwnedFd| {
@@ -284,7 +285,7 @@ fn unpack_entry(
 
 /// Gives the destination the owner and mode of the entry `.`.
 fn set_destination(root: &Root, destination: &Path, entry: &TarEntry) -> Result<(), UnpackError> {
-    let (uid, gid) = owner(entry)?;
+    let (uid, gid) = owner(root, entry)?;
     let change = || {
         let directory = root.open(destination, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
         fchown(&directory, Some(uid), Some(gid))?;
@@ -358,10 +359,18 @@ fn open_directory(parent: BorrowedFd, name: &OsStr) -> nix::Result<OwnedFd> {
 }
 
 /// Refuses the id 2^32 - 1: for chown(2) it means "unchanged", which would leave the file to root.
-fn owner(entry: &TarEntry) -> Result<(Uid, Gid), UnpackError> {
+fn owner(root: &Root, entry: &TarEntry) -> Result<(Uid, Gid), UnpackError> {
     let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
     match (id(entry.uid), id(entry.gid)) {
-        (Some(uid), Some(gid)) => Ok((Uid::from_raw(uid), Gid::from_raw(gid))),
+        (Some(uid), Some(gid)) if !is_mapped(uid, gid) => Err(UnpackError::Entry {
+            name: printable(&entry.name),
+            problem: "has an owner beyond the user's ranges in /etc/subuid and /etc/subgid",
+        }),
+        (Some(uid), Some(gid)) => {
+            let (uid, gid) =
+                (root.ids).map_or((uid, gid), |ids| (ids.host_uid(uid), ids.host_gid(gid)));
+            Ok((Uid::from_raw(uid), Gid::from_raw(gid)))
+        }
         _ => Err(UnpackError::Entry {
             name: printable(&entry.name),
             problem: "has an invalid uid or gid",

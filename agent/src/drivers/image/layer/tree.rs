@@ -16,7 +16,7 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{self, Gid, LinkatFlags, Uid, UnlinkatFlags};
 
 use super::LayerError;
-use crate::system::namespace::in_user_namespace;
+use crate::system::namespace::{in_user_namespace, is_mapped};
 use crate::system::tarball::{TarEntry, TarKind, Tarball};
 use crate::system::xattrs::{is_user_overlay, overlay_opaque};
 
@@ -457,13 +457,7 @@ fn set_owner_and_times(
 fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
     let (uid, gid) = owner(entry)?;
-    match unistd::fchown(file, Some(uid), Some(gid)) {
-        Err(Errno::EINVAL) if in_user_namespace() => {
-            let reason = "has an owner beyond the user's ranges in /etc/subuid and /etc/subgid";
-            return Err(LayerError::entry(&entry.name, reason));
-        }
-        result => result.map_err(failed)?,
-    }
+    unistd::fchown(file, Some(uid), Some(gid)).map_err(failed)?;
     stat::fchmod(file, Mode::from_bits_truncate(entry.mode)).map_err(failed)?;
     for (name, value) in &entry.xattrs {
         if name.starts_with(b"trusted.overlay.") {
@@ -483,6 +477,10 @@ fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
 fn owner(entry: &TarEntry) -> Result<(Uid, Gid), LayerError> {
     let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
     match (id(entry.uid), id(entry.gid)) {
+        (Some(uid), Some(gid)) if !is_mapped(uid, gid) => Err(LayerError::entry(
+            &entry.name,
+            "has an owner beyond the user's ranges in /etc/subuid and /etc/subgid",
+        )),
         (Some(uid), Some(gid)) => Ok((Uid::from_raw(uid), Gid::from_raw(gid))),
         _ => Err(LayerError::entry(
             &entry.name,
