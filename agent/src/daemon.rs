@@ -161,6 +161,7 @@ async fn serve(
     let mut kept_sockets = KeptSockets::take_over();
     check_host()?;
     process::raise_open_file_limit();
+    process::reset_umask();
     process::create_directory(&config.data_root)?;
     process::create_directory(&config.exec_root)?;
     let for_containers = ApiSockets::path(&config.exec_root);

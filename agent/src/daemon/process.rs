@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
 use tracing::warn;
 
 use super::RunError;
@@ -22,6 +23,11 @@ pub(super) fn raise_open_file_limit() {
     if let Err(error) = raised {
         warn!(%error, "cannot raise the limit of open files");
     }
+}
+
+/// Makes the modes of new files independent of who has started the node: containers read some of them as any user.
+pub(super) fn reset_umask() {
+    umask(Mode::from_bits_truncate(0o022));
 }
 
 /// Creates a directory that only root can list.
