@@ -13,7 +13,8 @@ pub(super) async fn mtu(netlink: &Netlink) -> Result<Option<u32>, NetworkError> 
         return Ok(None);
     };
     let link = (netlink.link(name).await).map_err(kernel(format!("look up interface `{name}`")))?;
-    Ok(link.map(|link| link.mtu))
+    // The loopback interface has more than a bridge takes.
+    Ok(link.map(|link| link.mtu.min(u16::MAX.into())))
 }
 
 /// The interface of the default route with the smallest metric. Pure.
