@@ -106,7 +106,7 @@ impl Args {
                     "Labels": parse_labels(&labels),
                     "Data": STANDARD.encode(read(&file)?),
                 });
-                let client = context.client().await?;
+                let client = context.node().await?;
                 let path = format!("{path}/create");
                 let _: Value = client.send_json(Method::POST, &path, &body).await?;
                 output::line(&name);

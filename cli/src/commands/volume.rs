@@ -122,7 +122,7 @@ impl Args {
             }
             Command::Create { name } => {
                 let body = json!({ "Name": name });
-                let client = context.client().await?;
+                let client = context.node().await?;
                 let path = "/volumes/create";
                 let _: Value = client.send_json(Method::POST, path, &body).await?;
                 output::line(&name);

@@ -70,7 +70,7 @@ impl Args {
             "EnableIPv6": self.ipv6,
             "IPAM": {"Config": pools},
         });
-        let client = context.client().await?;
+        let client = context.node().await?;
         let path = "/networks/create";
         let _: Value = client.send_json(Method::POST, path, &body).await?;
         output::line(&self.name);
