@@ -19,6 +19,7 @@ use nix::unistd::{Uid, User, geteuid};
 use scheduler::compose::settings::{NodeSettings, read};
 use scheduler::compose::{Color, render_all};
 
+use crate::commands::agent::install;
 use crate::error::CliError;
 use crate::output;
 
@@ -58,12 +59,14 @@ impl NodePaths {
         // `su` leaves the variable of another user, and cron sets none.
         let is_own =
             |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.uid() == geteuid().as_raw());
+        // The last logout empties the directory. Only with a bus do containers get a scope, which ends at the same time.
+        let is_usable = |path: &PathBuf| is_own(path) && path.join("bus").exists();
         let mut runtime = variable("XDG_RUNTIME_DIR")
             .into_iter()
             .chain([format!("/run/user/{user}").into()]);
         Self {
             settings: base("XDG_CONFIG_HOME", ".config").join("agent.yaml"),
-            exec_root: (runtime.find(is_own))
+            exec_root: (runtime.find(is_usable))
                 .map_or_else(|| data_root.join("run"), |path| path.join("wharfie")),
             data_root,
             is_rootless: true,
@@ -78,12 +81,13 @@ impl NodePaths {
         &OWN
     }
 
-    /// Those of the node that commands use. A user who never ran a node uses that of the system, if the host has one.
+    /// Those of the node that commands use. A user who never ran a node uses that of the system, if it runs or is
+    /// installed as a service.
     pub(crate) fn for_commands() -> Self {
-        let exists =
-            |paths: &Self| paths.data_root.exists() || paths.exec_root.join(SOCKET).exists();
         let (own, system) = (Self::own(), Self::system());
-        if own.is_rootless && !exists(own) && exists(&system) {
+        let has_socket = |paths: &Self| paths.exec_root.join(SOCKET).exists();
+        let has_own = own.data_root.exists() || has_socket(own);
+        if own.is_rootless && !has_own && (has_socket(&system) || install::is_installed()) {
             system
         } else {
             own.clone()

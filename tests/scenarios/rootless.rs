@@ -42,8 +42,10 @@ impl User {
         let range = format!("ann:{FIRST_SUBORDINATE_ID}:65536\n");
         fs::write(user.host.path("ranges"), range).unwrap();
         (user.host.shell("mknod -m 666 /dev/net/tun c 10 200")).succeeds();
-        user.shell("wharfie image import ../busybox.tar box")
-            .succeeds();
+        user.shell(
+            "umask 077; wharfie volume create first && wharfie image import ../busybox.tar box",
+        )
+        .succeeds();
         user
     }
 
@@ -316,6 +318,17 @@ fn options_of_containers_work_or_say_why_not() {
             .succeeds();
     }
     run("--device /dev/zero:/dev/other", "test -c /dev/other").succeeds();
+    run(
+        "--domainname lan -u 70",
+        "cat /etc/resolv.conf /etc/hosts /proc/sys/kernel/domainname",
+    )
+    .succeeds()
+    .says("lan");
+    run("-u 70000", "true").says("/etc/subuid");
+    (user
+        .shell("wharfie network create -d macvlan -o parent=lo --subnet 10.6.0.0/24 lan")
+        .fails_with(1))
+    .says("rootless");
     run("--network host", "true").says("its own namespace");
     run(
         "-u 70 --cap-drop ALL",
@@ -385,6 +398,8 @@ services:
 #[test]
 fn all_that_the_host_lacks_is_named_at_once() {
     let user = User::unprepared();
+    // A node of root that has been stopped is not hers to start.
+    user.host.shell("mkdir /var/lib/wharfie").succeeds();
     user.write("compose.yaml", "services: {web: {image: box}}");
     (user.shell("wharfie up -d").fails_with(1))
         .says("/etc/subuid")

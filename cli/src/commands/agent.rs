@@ -110,7 +110,9 @@ impl Args {
             Some(Action::Install(install)) => return install.run(),
             Some(Action::Uninstall(uninstall)) => return uninstall.run(),
             Some(Action::Stop(stop)) => {
-                let settings = settings::load(self.config_file.as_deref())?;
+                let mut settings = settings::load(self.config_file.as_deref())?;
+                // Stopping does not need its ranges, which may be the reason for it.
+                settings.userns_remap = None;
                 return stop.run(&self.config(settings)?).await;
             }
             None => {}
@@ -120,6 +122,9 @@ impl Args {
             let _ = nix::unistd::setsid();
         }
         let settings = settings::load(self.config_file.as_deref())?;
+        if NodePaths::own().is_rootless {
+            refuse_settings_for_root(&settings)?;
+        }
         let overridden = self.overridden_settings(&settings);
         let log_level = self.log_level.clone().or(settings.log_level.clone());
         let validate_only = self.validate;
@@ -181,9 +186,6 @@ impl Args {
     }
 
     fn config(self, settings: NodeSettings) -> Result<agent::daemon::DaemonConfig, CliError> {
-        if NodePaths::own().is_rootless {
-            refuse_settings_for_root(&settings)?;
-        }
         let (listen, remote) = self.listen(&settings)?;
         let resources = settings
             .generic_resources

@@ -27,6 +27,7 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::version;
+use crate::system::host_network::is_rootless;
 use crate::system::time_format;
 
 /// Predefined networks without a bridge, and their drivers in Docker.
@@ -385,6 +386,10 @@ fn network_spec(body: NetworkCreateBody) -> Result<NetworkSpec, EngineError> {
         name: body.name,
     };
     match spec.parent() {
+        Ok(Some(_)) if is_rootless() => Err(bad_request(
+            "a rootless node cannot use the interfaces of the host, as macvlan and ipvlan do"
+                .to_owned(),
+        )),
         Ok(_) => Ok(spec),
         Err(error) => Err(bad_request(error.to_string())),
     }

@@ -412,7 +412,7 @@ impl Gateway {
             let user =
                 bearer_token(headers).and_then(|token| session::user_of_token(&access, token));
             return user.map(str::to_owned).ok_or_else(|| {
-                let hint = "`wharfie token create --read-only NAME` makes one for WHARFIE_TOKEN, or for `Authorization: Bearer`.";
+                let hint = "`wharfie token create --read-only NAME` makes one for WHARFIE_TOKEN, or for `Authorization: Bearer`. Only managers know the tokens.";
                 unauthorized("this needs a valid token", hint)
             });
         }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use nix::unistd::{User, geteuid};
+use nix::unistd::{User, getegid, geteuid};
 use scheduler::model::container::IdRange;
 
 use crate::daemon::preflight::MissingFeature;
@@ -18,7 +18,10 @@ pub(super) struct Ranges {
 }
 
 pub(super) fn check() -> Result<Ranges, Vec<MissingFeature>> {
-    let (users, groups) = (range("/etc/subuid"), range("/etc/subgid"));
+    let (users, groups) = (
+        range("/etc/subuid", geteuid().as_raw()),
+        range("/etc/subgid", getegid().as_raw()),
+    );
     let tun = File::options().read(true).write(true).open("/dev/net/tun");
     let required = [
         (
@@ -55,12 +58,14 @@ pub(super) fn check() -> Result<Ranges, Vec<MissingFeature>> {
     }
 }
 
-/// Both files list ranges by the name or the number of the user.
-fn range(file: &str) -> Option<IdRange> {
+/// Both files list ranges by the name or the number of the user. A range with the user's `own` identifier cannot be mapped beside it.
+fn range(file: &str, own: u32) -> Option<IdRange> {
     let text = fs::read_to_string(file).ok()?;
     let by_name = || find_range(&text, &User::from_uid(geteuid()).ok()??.name);
     let found = by_name().or_else(|| find_range(&text, &geteuid().to_string()));
-    found.filter(|range| range.count >= MIN_IDS)
+    found.filter(|range| {
+        range.count >= MIN_IDS && !(range.first..range.first + range.count).contains(&own)
+    })
 }
 
 fn is_installed(program: &str) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::kernel;
 use super::oci::{LinuxNamespaceType, Spec};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use crate::system::namespace::in_user_namespace;
@@ -32,6 +33,11 @@ pub(super) fn set_all(
         if !is_private(spec, needed) {
             let reason = format!("the container does not have its own {needed} namespace");
             return Err(RuntimeError::new("set sysctl", name, reason));
+        }
+        if name == "kernel.domainname" {
+            // Only root of the host may write its file.
+            kernel::set_domain_name(value).context("set domain name", value)?;
+            continue;
         }
         let file = Path::new("/proc/sys").join(name.replace('.', "/"));
         let value = match (name.as_str(), value.as_str()) {
