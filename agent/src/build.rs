@@ -175,6 +175,8 @@ struct UsedLayers {
     bases: BTreeMap<String, Vec<Digest>>,
     /// The digests of the base images in their registries, by name; of others, their ids.
     references: BTreeMap<String, Digest>,
+    /// The same by id, without the others.
+    manifests: BTreeMap<String, Digest>,
     records: Mutex<LayerRecords>,
 }
 
@@ -504,6 +506,9 @@ impl Builder {
         let diff_ids = &image.config.diff_ids;
         layers.add(&self.images, diff_ids);
         let digest = image.digests.iter().find_map(Reference::digest);
+        layers
+            .manifests
+            .extend(digest.map(|digest| (id.clone(), *digest)));
         let digest = digest.copied().unwrap_or(image.id);
         layers.references.insert(wanted.reference.clone(), digest);
         layers.bases.insert(id.clone(), diff_ids.clone());

@@ -20,6 +20,7 @@ use petgraph::visit::EdgeRef as _;
 use scheduler::dockerfile::plan::{BuildGraph, Operation, StepId, Use};
 
 use self::op::{Dependency, Input, Op};
+use super::UsedLayers;
 use super::copy::Source;
 use super::file_digests::FileDigests;
 use super::key::is_independent;
@@ -27,8 +28,7 @@ use crate::drivers::image::{CachedStep, Digest, Link, Records};
 
 /// The files of the build that keys depend on.
 pub(super) struct Sources<'a> {
-    /// The layers of a base image, by its id.
-    pub(super) image: &'a (dyn Fn(&str) -> Vec<Digest> + Sync),
+    pub(super) bases: &'a UsedLayers,
     /// The main context, or a named one.
     pub(super) context: &'a (dyn Fn(Option<&str>) -> Option<Source> + Sync),
     pub(super) digests: &'a Arc<FileDigests>,
@@ -38,6 +38,8 @@ pub(super) struct Sources<'a> {
 pub(super) struct BuildKitKeys {
     records: Records,
     steps: HashMap<StepId, StepKey>,
+    /// For the record of an image's layers, that of its manifest. BuildKit asks for the second one first.
+    manifests: HashMap<usize, usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -121,7 +123,7 @@ impl BuildKitKeys {
         };
         let op = match &step.operation {
             Operation::Image { id } => {
-                let layers = (sources.image)(id);
+                let layers = sources.bases.of_image(id);
                 own_layers = layers.len();
                 op::image(&layers)?
             }
@@ -131,6 +133,14 @@ impl BuildKitKeys {
             Operation::Context { .. } | Operation::Fetch { .. } | Operation::Git(_) => return None,
         };
         let own = self.add_op(op, sources).await?;
+        if let Operation::Image { id } = &step.operation
+            && let Some(manifest) = sources.bases.manifests.get(id)
+        {
+            let manifest = self
+                .add_op(op::manifest(manifest, &step.platform), sources)
+                .await?;
+            self.manifests.insert(own, manifest);
+        }
         let (whole, whole_layers) = match root.filter(|_| below.is_none()) {
             Some(root) => (
                 self.add_op(op::merge(root.whole, own), sources).await?,
@@ -167,7 +177,14 @@ impl BuildKitKeys {
                     )
                 }
             };
-            inputs.push(vec![Link { selector, record }]);
+            let records = [record]
+                .into_iter()
+                .chain(self.manifests.get(&record).copied());
+            let link = |record| Link {
+                selector: selector.clone(),
+                record,
+            };
+            inputs.push(records.map(link).collect());
         }
         Some(self.records.add(output(&op.digest, 0), inputs))
     }

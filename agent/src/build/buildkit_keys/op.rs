@@ -7,6 +7,8 @@ mod file;
 
 use std::path::Path;
 
+use scheduler::dockerfile::plan::BuildPlatform;
+
 pub(super) use exec::run;
 pub(super) use file::{copy, workdir};
 
@@ -65,10 +67,27 @@ impl Inputs {
 pub(super) fn image(layers: &[Digest]) -> Option<Op> {
     let chain =
         (layers.iter().copied()).reduce(|below, layer| digest(format!("{below} {layer}")))?;
-    Some(Op {
-        digest: digest(format!("buildkit.source.v0:{chain}")),
+    Some(source(&chain))
+}
+
+/// An image is also known by the digest of its manifest or index in its registry.
+pub(super) fn manifest(manifest: &Digest, platform: &BuildPlatform) -> Op {
+    let fields = Object::default().with("Digest", manifest.to_string());
+    source(&digest(with_platform(fields, platform)))
+}
+
+fn source(key: &Digest) -> Op {
+    Op {
+        digest: digest(format!("buildkit.source.v0:{key}")),
         dependencies: Vec::new(),
-    })
+    }
+}
+
+fn with_platform(fields: Object, platform: &BuildPlatform) -> Object {
+    fields
+        .with("OS", platform.os.as_str())
+        .with("Arch", platform.architecture.as_str())
+        .with("Variant", platform.variant.as_str())
 }
 
 /// Puts the layer of a `COPY --link` on the files below it.

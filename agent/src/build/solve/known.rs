@@ -88,7 +88,7 @@ impl Solver<'_> {
             return BuildKitKeys::default();
         }
         let sources = Sources {
-            image: &|id| self.layers.of_image(id),
+            bases: self.layers,
             context: &|name| self.context(name).ok(),
             digests: &self.builder.buildkit_digests,
         };

@@ -5,7 +5,7 @@ use scheduler::dockerfile::plan::{BuildPlatform, Mount, MountKind, NetworkKind, 
 
 use super::{
     Dependency, Input, Inputs, NONE, Object, Op, SourceInputs, absolute, digest, file, outermost,
-    typed,
+    typed, with_platform,
 };
 
 const BIND: i64 = 0;
@@ -83,11 +83,7 @@ pub(in super::super) fn run(
         .with("network", network)
         .with("security", u8::from(step.is_insecure))
         .with_objects("secretenv", &variables);
-    let fields = typed("exec")
-        .with_object("Exec", exec)
-        .with("OS", platform.os.as_str())
-        .with("Arch", platform.architecture.as_str())
-        .with("Variant", platform.variant.as_str());
+    let fields = with_platform(typed("exec").with_object("Exec", exec), platform);
     let dependency = |(input, paths): (Input, Vec<String>)| Dependency {
         input,
         selector: digest(paths.join("\0")).to_string(),
