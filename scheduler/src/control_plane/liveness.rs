@@ -26,6 +26,8 @@ const MIN_SILENT_FOR_DISRUPTION: usize = 2;
 pub(super) struct Liveness {
     ticks: u64,
     last_heartbeats: BTreeMap<NodeId, LastHeartbeat>,
+    /// The same nodes by the ticks of their last heartbeats: each decision asks for the few that are late.
+    by_age: BTreeSet<(u64, NodeId)>,
     /// The nodes at the last check.
     nodes: Table<NodeId, Node>,
     disrupted: bool,
@@ -61,6 +63,7 @@ impl Liveness {
     /// Gives every node a full timeout at the start of a leadership.
     pub(super) fn reset_timeouts(&mut self) {
         self.last_heartbeats.clear();
+        self.by_age.clear();
         self.disrupted = false;
         self.disrupted_at = None;
     }
@@ -71,6 +74,10 @@ impl Liveness {
         let last = self.last_heartbeats.get(&node);
         let latest_session = last.and_then(|heartbeat| heartbeat.session);
         if latest_session.is_none_or(|latest| latest <= session) {
+            if let Some(last) = last {
+                self.by_age.remove(&(last.at, node.clone()));
+            }
+            self.by_age.insert((at, node.clone()));
             let session = Some(session);
             self.last_heartbeats
                 .insert(node, LastHeartbeat { at, session });
@@ -84,10 +91,11 @@ impl Liveness {
 
     /// Ready nodes whose heartbeats are late.
     pub(super) fn suspects(&self, state: &State, own: &NodeId) -> BTreeSet<NodeId> {
-        let ready = state.nodes.values();
-        ready
-            .filter(|node| node.status == NodeStatus::Ready)
-            .filter(|node| !self.is_responsive(state, node, own))
+        let suspect_after = suspect_after(state);
+        (self.by_age.iter())
+            .take_while(|(at, _)| self.since(*at) >= suspect_after)
+            .filter_map(|(_, id)| state.nodes.get(id))
+            .filter(|node| node.status == NodeStatus::Ready && node.id != *own)
             .map(|node| node.id.clone())
             .collect()
     }
@@ -172,6 +180,8 @@ impl Liveness {
         for id in state.nodes.keys() {
             self.last_heartbeats.entry(id.clone()).or_insert(initial);
         }
+        let heartbeats = self.last_heartbeats.iter();
+        self.by_age = heartbeats.map(|(id, last)| (last.at, id.clone())).collect();
         self.nodes = state.nodes.clone();
     }
 
