@@ -42,6 +42,15 @@ enum TreeNode<K, V> {
     Branches(Vec<(K, Arc<TreeNode<K, V>>)>),
 }
 
+impl<K, V> TreeNode<K, V> {
+    fn first_key(&self) -> Option<&K> {
+        match self {
+            Self::Leaf(entries) => Some(&entries.first()?.0),
+            Self::Branches(branches) => branches.first()?.1.first_key(),
+        }
+    }
+}
+
 /// What became of an insertion.
 enum Inserted<K, V> {
     Replaced(V),
@@ -103,6 +112,36 @@ impl<K: Ord, V> SharedMap<K, V> {
                 }
             }
         }
+    }
+
+    /// The entries in leaves that `other` does not share, in key order. All that `other` lacks or has with another value are
+    /// among them. For two versions of a map this costs as much as their difference, not as their size.
+    pub fn unshared(&self, other: &Self) -> Vec<(&K, &V)> {
+        let (mut entries, mut open) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = open.pop() {
+            match &**node {
+                _ if other.shares(node) => {}
+                TreeNode::Leaf(leaf) => {
+                    entries.extend(leaf.iter().map(|(key, value)| (key, value)))
+                }
+                TreeNode::Branches(branches) => {
+                    open.extend(branches.iter().rev().map(|(_, child)| child))
+                }
+            }
+        }
+        entries
+    }
+
+    /// A node that this map has lies on the way to each of the node's keys.
+    fn shares(&self, node: &Arc<TreeNode<K, V>>) -> bool {
+        let Some(key) = node.first_key() else {
+            return false;
+        };
+        let mut way = std::iter::successors(Some(&self.root), |above| match &***above {
+            TreeNode::Branches(branches) => Some(&branches.get(branch_of(branches, key))?.1),
+            TreeNode::Leaf(_) => None,
+        });
+        way.any(|own| Arc::ptr_eq(own, node))
     }
 
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool

@@ -120,3 +120,19 @@ fn a_change_copies_only_what_leads_to_it() {
     let (all, same) = shared(&before.root, &after.root);
     assert_eq!(same, all - 1);
 }
+
+#[test]
+fn a_few_changes_leave_most_entries_shared() {
+    let mut before = SharedMap::new();
+    for key in 0..10_000 {
+        before.insert(key * 2, 0);
+    }
+    let mut after = before.clone();
+    after.insert(4, 1);
+    after.insert(7_001, 0);
+    after.remove(&15_000);
+    let (new, old) = (after.unshared(&before), before.unshared(&after));
+    assert!(new.contains(&(&4, &1)) && new.contains(&(&7_001, &0)) && old.contains(&(&15_000, &0)));
+    assert!(new.is_sorted() && new.len() <= 4 * MOST && old.len() <= 4 * MOST);
+    assert_eq!(after.unshared(&after), []);
+}

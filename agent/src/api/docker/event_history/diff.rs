@@ -24,9 +24,7 @@ use crate::drivers::container::spec::parse_signal;
 pub(super) fn diff(before: &State, after: &State) -> Vec<Event> {
     let mut events = Vec::new();
     added_resources(before, after, after.at, "create", &mut events);
-    if !before.tasks.is_same(&after.tasks) {
-        events.extend(container_events(before, after));
-    }
+    events.extend(container_events(before, after));
     added_resources(after, before, after.at, "destroy", &mut events);
     events.extend(swarm::events(before, after));
     events
@@ -37,23 +35,19 @@ fn added_resources(from: &State, to: &State, at: Timestamp, action: &str, events
     let mut push = |kind, actor: &str, attributes: &[(&str, &str)]| {
         events.push(Event::of_state(at, kind, action, actor, owned(attributes)));
     };
-    if !from.networks.is_same(&to.networks) {
-        for (id, network) in to.networks.iter() {
-            if !from.networks.contains_key(id) {
-                let name = network.spec.name.as_str();
-                push(
-                    EventType::Network,
-                    id.as_str(),
-                    &[("name", name), ("type", network.spec.driver.as_str())],
-                );
-            }
+    for (id, network) in to.networks.unshared(&from.networks) {
+        if !from.networks.contains_key(id) {
+            let (name, driver) = (network.spec.name.as_str(), network.spec.driver.as_str());
+            push(
+                EventType::Network,
+                id.as_str(),
+                &[("name", name), ("type", driver)],
+            );
         }
     }
-    if !from.volumes.is_same(&to.volumes) {
-        for name in to.volumes.keys() {
-            if !from.volumes.contains_key(name) {
-                push(EventType::Volume, name, &[("driver", "local")]);
-            }
+    for (name, _) in to.volumes.unshared(&from.volumes) {
+        if !from.volumes.contains_key(name) {
+            push(EventType::Volume, name, &[("driver", "local")]);
         }
     }
 }
@@ -67,7 +61,7 @@ fn owned(attributes: &[(&str, &str)]) -> BTreeMap<String, String> {
 
 fn container_events(before: &State, after: &State) -> Vec<Event> {
     let mut events = Vec::new();
-    for (id, task) in after.tasks.iter() {
+    for (id, task) in after.tasks.unshared(&before.tasks) {
         let old = before.tasks.get(id);
         if old.is_some_and(|old| Arc::ptr_eq(old, task)) {
             continue;
@@ -90,7 +84,7 @@ fn container_events(before: &State, after: &State) -> Vec<Event> {
         }
         run.push_changes(old, &mut events);
     }
-    for (id, task) in before.tasks.iter() {
+    for (id, task) in before.tasks.unshared(&after.tasks) {
         let is_last_run = before
             .container(&task.container)
             .is_some_and(|last| last.id == *id);

@@ -24,30 +24,27 @@ type Attributes = BTreeMap<String, String>;
 
 pub(super) fn events(before: &State, after: &State) -> Vec<Event> {
     let mut events = Vec::new();
-    if !before.services.is_same(&after.services) {
-        for service in after.services.values() {
-            let event = match before.services.get(&service.id) {
-                None => Some(service_event(service, service.created_at, "create")),
-                Some(old) if Arc::ptr_eq(old, service) => None,
-                Some(old) => updated_service(old, service, after.at),
-            };
-            events.extend(event.filter(|_| !service.is_standalone()));
-        }
-        let gone = (before.services.values())
-            .filter(|old| !old.is_standalone() && !after.services.contains_key(&old.id));
-        events.extend(gone.map(|old| service_event(old, after.at, "remove")));
+    for (id, service) in after.services.unshared(&before.services) {
+        let event = match before.services.get(id) {
+            None => Some(service_event(service, service.created_at, "create")),
+            Some(old) if Arc::ptr_eq(old, service) => None,
+            Some(old) => updated_service(old, service, after.at),
+        };
+        events.extend(event.filter(|_| !service.is_standalone()));
     }
-    if !before.nodes.is_same(&after.nodes) {
-        for node in after.nodes.values() {
-            events.extend(match before.nodes.get(&node.id) {
-                None => Some(node_event(node, after.at, "create")),
-                Some(old) if Arc::ptr_eq(old, node) => None,
-                Some(old) => updated_node(old, node, after.at),
-            });
-        }
-        let gone = (before.nodes.values()).filter(|old| !after.nodes.contains_key(&old.id));
-        events.extend(gone.map(|old| node_event(old, after.at, "remove")));
+    let gone = (before.services.unshared(&after.services).into_iter())
+        .filter(|(id, old)| !old.is_standalone() && !after.services.contains_key(*id));
+    events.extend(gone.map(|(_, old)| service_event(old, after.at, "remove")));
+    for (id, node) in after.nodes.unshared(&before.nodes) {
+        events.extend(match before.nodes.get(id) {
+            None => Some(node_event(node, after.at, "create")),
+            Some(old) if Arc::ptr_eq(old, node) => None,
+            Some(old) => updated_node(old, node, after.at),
+        });
     }
+    let gone = (before.nodes.unshared(&after.nodes).into_iter())
+        .filter(|(id, _)| !after.nodes.contains_key(*id));
+    events.extend(gone.map(|(_, old)| node_event(old, after.at, "remove")));
     events.extend(content_events(before, after, ContentKind::Secret));
     events.extend(content_events(before, after, ContentKind::Config));
     events
