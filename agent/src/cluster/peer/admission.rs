@@ -1,20 +1,22 @@
 //! Decides if a node with a valid certificate is admitted, and with which role. Reads the state from watch channels, and
 //! is a pure function otherwise.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use scheduler::assignment::Assignment;
 use scheduler::control_plane::RaftStatus;
 use scheduler::model::id::NodeId;
-use scheduler::model::node::Role;
+use scheduler::model::node::{Node, Role};
 use scheduler::raft::{Members, raft_id};
-use scheduler::state::State;
+use scheduler::state::{State, Table};
 use thiserror::Error;
 use tokio::sync::watch;
 
 use super::CallerRole;
 use crate::cluster::identity::NodeCertificate;
+use crate::system::tasks;
 
 /// The reason to refuse a node with a valid certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -52,8 +54,50 @@ impl Admission {
         }
     }
 
-    /// Returns when the answer may have changed; never, if it cannot change any more.
-    pub(super) async fn changed(&mut self) {
+    /// Changes when an answer of [`Self::admit`] may have changed. Each connection waits for that, and the state changes far
+    /// more often: one task looks for all of them.
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        let (change_tx, change_rx) = watch::channel(());
+        let mut admission = self.clone();
+        let mut known = admission.members();
+        tasks::spawn(async move {
+            loop {
+                tokio::select! {
+                    () = admission.changed() => {}
+                    () = change_tx.closed() => return,
+                }
+                let before = std::mem::replace(&mut known, admission.members());
+                if !known
+                    .as_ref()
+                    .zip(before)
+                    .is_some_and(|(now, before)| now.is_same(&before))
+                {
+                    change_tx.send_replace(());
+                }
+            }
+        });
+        change_rx
+    }
+
+    /// `None` on a worker, which has few connections.
+    fn members(&self) -> Option<KnownMembers> {
+        let Self::Manager {
+            state_rx,
+            raft_status_rx,
+        } = self
+        else {
+            return None;
+        };
+        let state = state_rx.borrow().clone();
+        Some(KnownMembers {
+            nodes: state.nodes.clone(),
+            removed: state.removed_nodes.clone(),
+            raft: raft_status_rx.borrow().members.clone(),
+        })
+    }
+
+    /// Returns when one of the sources has changed; never, if they cannot change any more.
+    async fn changed(&mut self) {
         let changed = match self {
             Self::Manager {
                 state_rx,
@@ -67,6 +111,21 @@ impl Admission {
         if !changed {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+/// All that [`admit_at_manager`] reads.
+struct KnownMembers {
+    nodes: Table<NodeId, Node>,
+    removed: Arc<BTreeSet<NodeId>>,
+    raft: Members,
+}
+
+impl KnownMembers {
+    fn is_same(&self, other: &Self) -> bool {
+        self.nodes.is_same(&other.nodes)
+            && Arc::ptr_eq(&self.removed, &other.removed)
+            && self.raft == other.raft
     }
 }
 

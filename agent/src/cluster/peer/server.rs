@@ -15,7 +15,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -31,8 +31,8 @@ use crate::cluster::identity::NodeCertificate;
 use crate::system::body::Body;
 use crate::system::tasks;
 
-/// Enough for 400 nodes with ten connections each.
-const MAX_MEMBER_CONNECTIONS: usize = 4096;
+/// Enough for 10,000 nodes with three connections each.
+const MAX_MEMBER_CONNECTIONS: usize = 32_768;
 /// Connections without a certificate yet. A handshake takes milliseconds.
 const HANDSHAKE_LIMITS: PermitLimits = PermitLimits {
     total: 256,
@@ -111,6 +111,7 @@ impl ConnectionLimits {
 /// Serves until `shutdown`, and then closes every connection.
 pub async fn serve(listener: TcpListener, service: PeerService, shutdown: CancellationToken) {
     let limits = ConnectionLimits::new();
+    let admission_rx = service.admission.changes();
     loop {
         let accepted = tokio::select! {
             () = shutdown.cancelled() => return,
@@ -128,6 +129,7 @@ pub async fn serve(listener: TcpListener, service: PeerService, shutdown: Cancel
             from,
             handshake_permit: limits.handshakes.take(from.ip()),
             service: service.clone(),
+            admission_rx: admission_rx.clone(),
             limits: limits.clone(),
             shutdown: shutdown.clone(),
         };
@@ -139,6 +141,7 @@ struct IncomingConnection {
     from: SocketAddr,
     handshake_permit: ConnectionPermit,
     service: PeerService,
+    admission_rx: watch::Receiver<()>,
     limits: ConnectionLimits,
     shutdown: CancellationToken,
 }
@@ -167,6 +170,7 @@ impl IncomingConnection {
         };
         tasks::spawn(close_on_role_change(
             self.service.admission,
+            self.admission_rx,
             certificate,
             role,
             close_handle,
@@ -277,16 +281,15 @@ fn peer_certificate(stream: &TlsStream<ClosableStream>) -> Option<NodeCertificat
 
 /// Closes the connection as soon as the caller has another role, or is no member any more.
 async fn close_on_role_change(
-    mut admission: Admission,
+    admission: Admission,
+    mut admission_rx: watch::Receiver<()>,
     certificate: NodeCertificate,
     role: CallerRole,
     close_handle: CloseHandle,
     shutdown: CancellationToken,
 ) {
     let changed = async {
-        while admission.admit(&certificate) == Ok(role) {
-            admission.changed().await;
-        }
+        while admission.admit(&certificate) == Ok(role) && admission_rx.changed().await.is_ok() {}
     };
     tokio::select! {
         () = close_handle.closed.cancelled() => {}
