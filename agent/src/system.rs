@@ -1,6 +1,6 @@
 //! Small tools that several modules share: files, clocks, namespaces, netlink, errors.
 
-pub(crate) mod body;
+pub mod body;
 pub mod clock;
 pub(crate) mod companion;
 pub(crate) mod disk_usage;

@@ -64,13 +64,13 @@ pub use quorum::{RaftProgress, RaftStatus};
 
 /// Log entries between two snapshots of the state, so that a start reads little. The cluster may have a number of its own.
 pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 2000;
-/// Bounds of the log size in bytes that triggers a snapshot. The log stays in memory until then; a
-/// quarter of the state's own size keeps the cost of snapshots low.
+/// Bounds of the log size in bytes that triggers a snapshot. The log stays in memory until then;
+/// twice the state's own size keeps the cost of snapshots low.
 const SNAPSHOT_INTERVAL_BYTES: [usize; 2] = [256 << 10, 256 << 20];
 /// Maximum size in bytes of the log that stays in memory behind a snapshot.
 const MAX_KEPT_LOG_BYTES: usize = 32 << 20;
-/// About a quarter of the size of a task or a node in a snapshot, in bytes.
-const LOG_BYTES_PER_ROW: usize = 1 << 8;
+/// About twice the size of a task or a node in a snapshot, in bytes.
+const LOG_BYTES_PER_ROW: usize = 1 << 11;
 /// Commands that wait while the group has no quorum; more are refused at once.
 const MAX_QUEUED_COMMANDS: usize = 4096;
 

@@ -63,6 +63,12 @@ use crate::system::tasks;
 const REQUEST_QUEUE_LEN: usize = 4096;
 /// Requests that are handled before the state is published.
 const MAX_REQUESTS_PER_ITERATION: usize = 256;
+/// A leader with nothing to do waits so long for each node, and then takes all that has come in one decision and one write.
+/// Below 100 nodes that is less than the timer's resolution, and is left out.
+const BATCH_PAUSE_PER_NODE: Duration = Duration::from_micros(10);
+const MIN_BATCH_PAUSE: Duration = Duration::from_millis(1);
+/// Well below raft's tick.
+const MAX_BATCH_PAUSE: Duration = Duration::from_millis(20);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node that a manager runs on, and its connection to the others.
@@ -500,7 +506,18 @@ impl EventLoop {
             }
             self.start_read();
             self.publish();
+            if let Some(pause) = self.batch_pause().filter(|_| request_rx.is_empty()) {
+                tokio::time::sleep(pause).await;
+            }
         }
+    }
+
+    fn batch_pause(&self) -> Option<Duration> {
+        let nodes = u32::try_from(self.control_plane.state().nodes.len()).unwrap_or(u32::MAX);
+        let pause = BATCH_PAUSE_PER_NODE
+            .saturating_mul(nodes)
+            .min(MAX_BATCH_PAUSE);
+        (pause >= MIN_BATCH_PAUSE && self.control_plane.is_leader()).then_some(pause)
     }
 
     /// Asks the group once for all clients that wait for a read index.

@@ -36,7 +36,7 @@ impl Body {
     }
 
     /// A body of unknown length. An error ends it, and the receiver sees a broken connection.
-    pub(crate) fn from_stream<S, T, E>(stream: S) -> Self
+    pub fn from_stream<S, T, E>(stream: S) -> Self
     where
         S: Stream<Item = Result<T, E>> + Send + 'static,
         T: Into<Bytes>,

@@ -26,6 +26,9 @@ use self::node_activity::{NodeActivity, RemoteActivity};
 /// Changes within this time become one line.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
 
+/// In a large cluster the state changes all the time, mostly for other stacks, and a status takes longer.
+const COALESCE_INTERVAL_PER_NODE: Duration = Duration::from_micros(100);
+
 /// Between two checks of the progress of pulls, while there are any.
 const PULL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -61,6 +64,7 @@ async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender
         let suspects = raft_status.borrow_and_update().suspects.clone();
         remote_activity.add_unresponsive_nodes(&state, &suspects, &mut status);
         status.has_down_nodes |= !suspects.is_empty();
+        let coalesce = COALESCE_INTERVAL.max(COALESCE_INTERVAL_PER_NODE * state.nodes.len() as u32);
         drop(state);
         let now = Instant::now();
         if must_send(sent.as_ref(), &status, now) {
@@ -81,7 +85,7 @@ async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender
             () = remote_activity.changed() => {}
             Ok(()) = raft_status.changed() => {}
             changed = states.changed() => match changed {
-                Ok(()) => tokio::time::sleep(COALESCE_INTERVAL).await,
+                Ok(()) => tokio::time::sleep(coalesce).await,
                 Err(_) => return,
             },
             () = sleep_until(next_check.unwrap_or(now)), if next_check.is_some() => {}

@@ -90,6 +90,10 @@ pub(super) async fn keep(config: ManagerConfig, mut state_rx: watch::Receiver<Ar
             tokio::time::sleep(WRITE_DELAY).await;
         }
         let state = state_rx.borrow_and_update().clone();
+        if is_open && state.nodes.len() > 1 {
+            // The host has founded a cluster since it started.
+            continue;
+        }
         let (path, key, id) = (
             path.clone(),
             config.key.clone(),

@@ -21,9 +21,20 @@ pub(super) fn pass(draft: &mut Draft<'_>, pool: &mut Pool) {
         return;
     }
     let outward = forwarding(draft.state());
-    let networks: Vec<Arc<Network>> = draft.state().networks.values().cloned().collect();
-    let tunnelled = (networks.into_iter()).filter(|network| network.spec.driver.has_bridge());
-    for network in tunnelled {
+    let may_change = |network: &&Arc<Network>| {
+        let has_addresses =
+            !network.node_addresses.is_empty() || !network.node_addresses_ipv6.is_empty();
+        network.spec.driver.has_bridge()
+            && (network.vni == 0 || has_addresses || outward.contains(&network.id))
+    };
+    let networks: Vec<Arc<Network>> = draft
+        .state()
+        .networks
+        .values()
+        .filter(may_change)
+        .cloned()
+        .collect();
+    for network in networks {
         let mut changed = (*network).clone();
         if changed.vni == 0 {
             changed.vni = free_number(draft.state());
