@@ -8,6 +8,8 @@ command -v buildkitd buildctl >/dev/null || { echo "skipped: buildkitd is not in
 
 node_start
 cd "$temp" || exit 1
+# Both get the base image from the registry, whose digest for it is one of its keys.
+docker rmi busybox:latest busybox:1.35 alpine:latest alpine:3.10 >/dev/null
 printf '[registry."docker.io"]\nmirrors = ["%s"]\n[registry."%s"]\nhttp = true\n' "$mirror" "$mirror" >buildkitd.toml
 export BUILDKIT_HOST=unix://$temp/buildkit.sock
 nsenter --net --target "$(cat pid)" buildkitd --config buildkitd.toml --root theirs --addr "$BUILDKIT_HOST" \

@@ -284,3 +284,29 @@ fn steps_have_the_keys_of_buildkit_and_are_found_by_them() {
         .succeeds())
     .says("changedchanged");
 }
+
+#[test]
+fn a_step_runs_again_with_another_host_name() {
+    let host = Host::new();
+    write(&host, "");
+    fs::write(
+        host.path("app/Dockerfile"),
+        "FROM busybox:1.35\nRUN hostname >/name\n",
+    )
+    .unwrap();
+    let cache = host.path("cache");
+    let caches = format!(
+        "--cache-to type=local,dest={0} --cache-from type=local,src={0}",
+        cache.display()
+    );
+    for (option, expected) in [
+        ("--build-arg BUILDKIT_SANDBOX_HOSTNAME=chosen", "chosen"),
+        ("", "buildkitsandbox"),
+    ] {
+        build(&host, &format!("{caches} {option}")).succeeds();
+        (host
+            .wharfie("container run --rm --network none app:1 cat /name")
+            .succeeds())
+        .says(expected);
+    }
+}

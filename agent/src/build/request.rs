@@ -76,6 +76,24 @@ pub struct BuildRequest {
 }
 
 impl BuildRequest {
+    /// The host name of steps, if the user has chosen one.
+    pub(super) fn hostname(&self) -> Option<&str> {
+        self.args
+            .get("BUILDKIT_SANDBOX_HOSTNAME")
+            .map(String::as_str)
+    }
+
+    /// The options that change what each `RUN` sees, for its cache key. The address behind a host's name does not count.
+    pub(super) fn run_settings(&self) -> Vec<String> {
+        let hosts = self.hosts.iter().map(|(name, _)| format!("host {name}"));
+        let ulimits = (self.ulimits.iter())
+            .map(|(name, limit)| format!("ulimit {name} {} {}", limit.soft, limit.hard));
+        (hosts.chain(ulimits))
+            .chain(self.hostname().map(|name| format!("hostname {name}")))
+            .chain(self.shm_size.map(|bytes| format!("shm {bytes}")))
+            .collect()
+    }
+
     /// A request for each platform.
     pub(super) fn by_platform(&self) -> Vec<Self> {
         if self.platforms.len() < 2 {

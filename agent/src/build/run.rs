@@ -191,8 +191,7 @@ fn configure(
         env: env.cloned().collect(),
         ..ImageDefaults::default()
     };
-    let hostname = request.args.get("BUILDKIT_SANDBOX_HOSTNAME");
-    let hostname = hostname.map_or(HOSTNAME, String::as_str);
+    let hostname = request.hostname().unwrap_or(HOSTNAME);
     let input = SpecInput {
         container: &container,
         image: &image,

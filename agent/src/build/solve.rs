@@ -326,9 +326,7 @@ impl<'a> Solver<'a> {
     fn key(&self, operation: &Operation, below: Option<&str>, parts: &[String]) -> String {
         let mut parts = parts.to_vec();
         if matches!(operation, Operation::Run(_)) {
-            // The address behind a name does not count.
-            let hosts = self.request.hosts.iter();
-            parts.extend(hosts.map(|(name, _)| format!("host {name}")));
+            parts.extend(self.request.run_settings());
         }
         if let Ok(Some(epoch)) = super::source_date_epoch::of(self.request) {
             parts.push(format!("epoch {epoch}"));

@@ -42,3 +42,4 @@ RUN --mount=type=cache,target=/cache --mount=type=cache,target=/locked,sharing=l
 RUN --mount=target=/context --mount=source=f,target=/f --mount=from=files,source=version,target=/version,rw touch /binds
 RUN --mount=source=d,target=/d touch /directory
 RUN --mount=type=secret,id=file --mount=type=secret,id=variable,env=TOKEN --mount=type=ssh touch /secrets
+COPY d/*/s /one-match/

@@ -72,6 +72,13 @@ impl Reader<'_> {
         if !has_wildcards(path) {
             return Ok(tree(&listing, &fixed));
         }
+        // `packages/*/package.json` with one match counts as that file.
+        if let Some((only, (checksum, _))) =
+            listing.first_key_value().filter(|_| listing.len() == 1)
+            && only.file_name() == Path::new(path).file_name()
+        {
+            return Ok(checksum.clone());
+        }
         let mut hash = Sha256::new();
         for (path, (checksum, _)) in &listing {
             for part in path.strip_prefix(&fixed).unwrap_or(path) {

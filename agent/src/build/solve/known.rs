@@ -80,11 +80,8 @@ impl Solver<'_> {
     /// None if the request changes steps in a way that these keys leave out.
     async fn read_buildkit_keys(&self) -> BuildKitKeys {
         let request = self.request;
-        let is_plain = request.hosts.is_empty()
-            && request.ulimits.is_empty()
-            && request.shm_size.is_none()
-            && matches!(source_date_epoch::of(request), Ok(None));
-        if !is_plain {
+        if !request.run_settings().is_empty() || !matches!(source_date_epoch::of(request), Ok(None))
+        {
             return BuildKitKeys::default();
         }
         let sources = Sources {
