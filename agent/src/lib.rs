@@ -25,7 +25,7 @@
 //! | [`build`] | builds images from Dockerfiles, with the drivers |
 //! | [`backup`] | the files of backups, and the schedule for them |
 //! | [`distribution`] | pulls images from other nodes or a registry, and serves them to other nodes and engines |
-//! | [`system`] | clock, encryption, durable files, namespaces: helpers without a state of their own |
+//! | [`system`] | clock, encryption, durable files, namespaces, the host's network of a rootless node: helpers for all others |
 //!
 //! The decisions are in the `scheduler` crate, which has no clock and no I/O. Here, the pure parts are
 //! [`node::plan`], [`node::task_status`] and most of [`cluster::session`].

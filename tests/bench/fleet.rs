@@ -1,4 +1,4 @@
-//! What a large cluster costs its managers: `cargo bench --profile dist --bench fleet`.
+//! Measures the cost of a large cluster for its managers: `cargo bench --profile dist --bench fleet`.
 //!
 //!     three managers, each a process ◄══ sessions with TLS ══► simulated workers, all in this process
 //!

@@ -4,7 +4,7 @@
 //! or mounts. So a `COPY` from a stage that ran again is a hit if the files are equal.
 //!
 //! Imported caches are searched before any stage has files. There a second key covers, instead of the content of a
-//! stage's files, how they were made.
+//! stage's files, how they were made. BuildKit's keys for the same steps are in [`buildkit_keys`](super::buildkit_keys).
 
 use scheduler::dockerfile::plan::{CopyItem, MountKind, Operation};
 use scheduler::sha256::Sha256;

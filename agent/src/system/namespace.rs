@@ -1,4 +1,4 @@
-//! Runs work inside another process's network namespace.
+//! Runs work inside another process's network namespace, and tells which owners this process's user namespace has.
 //!
 //! A namespace belongs to a thread. So the work runs on a new thread that enters the namespace and ends
 //! afterwards; no thread of the runtime ever changes its namespace. Sockets keep the namespace in which they

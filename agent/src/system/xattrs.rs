@@ -1,4 +1,4 @@
-//! Which extended attributes belong to a file, and which to the host that it is on.
+//! Tells the extended attributes of a file from those of its host, and names those of overlayfs, which differ without root.
 
 use super::namespace::in_user_namespace;
 

@@ -77,7 +77,7 @@ impl Solver<'_> {
         known
     }
 
-    /// None if the request changes steps in a way that these keys leave out.
+    /// No step has such a key if the request changes steps in a way that these keys leave out.
     async fn read_buildkit_keys(&self) -> BuildKitKeys {
         let request = self.request;
         if !request.run_settings().is_empty() || !matches!(source_date_epoch::of(request), Ok(None))

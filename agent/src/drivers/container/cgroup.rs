@@ -2,7 +2,8 @@
 //!
 //! Hosts mount cgroup v1, v2 or both. The version that has the memory controller is used: v1 has a
 //! tree for each controller, v2 has one tree for all. The path below the mount point is the same in
-//! both, so a new agent finds a container's cgroup by its path alone.
+//! both, so a new agent finds a container's cgroup by its path alone. A rootless node has only a part of v2, or no
+//! cgroups at all: see [`delegated`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
