@@ -7,11 +7,13 @@
 //! and route.
 
 mod device;
+mod segments;
 
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -140,7 +142,8 @@ fn bind(local: IpAddr) -> io::Result<UdpSocket> {
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, PORT))?;
-    // The default buffer only costs throughput.
+    // Without these options only the throughput is lower.
+    let _ = setsockopt(&socket, sockopt::UdpGroSegment, &true);
     let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES);
     Ok(socket)
 }
@@ -148,7 +151,12 @@ fn bind(local: IpAddr) -> io::Result<UdpSocket> {
 /// Creates the interface, or attaches to it. Source: `Documentation/networking/tuntap.rst` of Linux.
 #[allow(unsafe_code)]
 fn open_tun(interface: &str) -> io::Result<File> {
-    let tun = File::options().read(true).write(true).open("/dev/net/tun");
+    let mut options = File::options();
+    options
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_NONBLOCK);
+    let tun = options.open("/dev/net/tun");
     let tun =
         tun.map_err(|error| io::Error::other(format!("cannot open /dev/net/tun: {error}")))?;
     // SAFETY: all zeros are a valid `ifreq`.

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsFd as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use boringtun::noise::errors::WireGuardError;
@@ -15,7 +16,9 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use super::segments::{self, Batch};
 use crate::drivers::network::wireguard::{Config, KEEPALIVE_SECONDS, Key, Peer, inner_address};
 
 /// The largest IP packet, with WireGuard's header and tag.
@@ -28,6 +31,7 @@ const COOKIE_REPLY: u8 = 3;
 const SESSION_BITS: u32 = 8;
 
 pub(super) struct Device {
+    /// Does not block.
     tun: File,
     udp: UdpSocket,
     /// Replaced as a whole by each configuration.
@@ -165,20 +169,36 @@ impl Device {
         }
     }
 
-    /// Returns when the interface is deleted.
+    /// Returns when the interface is deleted. No packet waits for later ones: a batch ends when the interface has no more.
     pub(super) fn encrypt_all(&self) {
         let (mut plain, mut encrypted) = (vec![0; 64 << 10], vec![0; BUFFER_BYTES]);
+        let mut batch = Batch::default();
         loop {
             let packet = match (&self.tun).read(&mut plain) {
                 Ok(length) => &plain[..length],
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    batch.flush(&self.udp);
+                    let readable = PollFd::new(self.tun.as_fd(), PollFlags::POLLIN);
+                    // The next read reports what went wrong.
+                    let _ = poll(&mut [readable], PollTimeout::NONE);
+                    continue;
+                }
                 Err(_) => return,
             };
             let peers = self.peers();
-            let address = Tunn::dst_address(packet);
-            if let Some(link) = address.and_then(|address| peers.by_address.get(&address)) {
-                let result = lock(&link.tunnel).encapsulate(packet, &mut encrypted);
-                self.send(link, &result);
+            let link = Tunn::dst_address(packet).and_then(|address| peers.by_address.get(&address));
+            let Some(link) = link else {
+                // A flood of packets that go nowhere must not hold back the others.
+                batch.flush(&self.udp);
+                continue;
+            };
+            let result = lock(&link.tunnel).encapsulate(packet, &mut encrypted);
+            match result {
+                TunnResult::WriteToNetwork(datagram) => {
+                    let endpoint = *lock(&link.endpoint);
+                    batch.push(&self.udp, datagram, endpoint);
+                }
+                _ => batch.flush(&self.udp),
             }
         }
     }
@@ -186,8 +206,10 @@ impl Device {
     pub(super) fn decrypt_all(&self) {
         let (mut encrypted, mut plain) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
         loop {
-            match self.udp.recv_from(&mut encrypted) {
-                Ok((length, from)) => self.receive(&encrypted[..length], from, &mut plain),
+            match segments::receive(&self.udp, &mut encrypted) {
+                Ok((datagrams, from)) => {
+                    datagrams.for_each(|datagram| self.receive(datagram, from, &mut plain));
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return,
             }
