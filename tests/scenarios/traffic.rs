@@ -356,3 +356,18 @@ networks: {front: , back: }
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn fragments_pass_a_network_with_jumbo_frames() {
+    let host = Host::new();
+    let stack = "
+x-idle: &idle {image: 'busybox:1.35', init: true, command: sleep 1000000}
+services: {a: *idle, b: *idle}
+networks: {default: {driver_opts: {com.docker.network.driver.mtu: '9000'}}}
+";
+    host.compose("app", stack, "up -d").succeeds();
+    host.wharfie("container exec app-a-1 ping -c 1 -W 30 -s 20000 b")
+        .succeeds();
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}

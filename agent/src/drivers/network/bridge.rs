@@ -145,7 +145,7 @@ async fn create(netlink: &Netlink, network: &NetworkRecord) -> Result<Link, Netw
         network: network.name.clone(),
     };
     let mac = gateway_mac(network.gateway).ok_or_else(unknown)?;
-    let created = netlink.add_bridge(name, mac, network.effective_mtu()).await;
+    let created = netlink.add_bridge(name, mac).await;
     created.map_err(kernel(action))?;
     find(netlink, name).await?.ok_or_else(unknown)
 }

@@ -179,19 +179,13 @@ impl Netlink {
     }
 
     /// Creates a bridge and leaves it down.
-    pub(super) async fn add_bridge(
-        &self,
-        name: &str,
-        mac: [u8; 6],
-        mtu: Option<u32>,
-    ) -> io::Result<()> {
+    /// The MTU must be set afterwards. The bridge's packet filter misses one that is given here, and then drops fragments
+    /// above 1500 bytes.
+    pub(super) async fn add_bridge(&self, name: &str, mac: [u8; 6]) -> io::Result<()> {
         // Multicast snooping only costs timers here: there is hardly any multicast traffic.
-        let mut bridge = LinkMessageBuilder::<LinkBridge>::new(name)
+        let bridge = LinkMessageBuilder::<LinkBridge>::new(name)
             .append_info_data(InfoBridge::MulticastSnooping(false))
             .address(mac.to_vec());
-        if let Some(mtu) = mtu {
-            bridge = bridge.mtu(mtu);
-        }
         self.handle
             .link()
             .add(bridge.build())
