@@ -43,8 +43,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection without any frame for so long is closed. The node counts as down long before.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two heartbeats of the leader.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The leader answers each heartbeat of a node: so it keeps to the cluster's interval, and wakes only once for both. After so
+/// long without one it sends its own, and checks the session. That is above the default interval, and below its timeout.
+const HEARTBEAT_FALLBACK: Duration = Duration::from_millis(1250);
 /// The leader connects to the new address of a manager before it accepts it: the other managers depend on it.
 const ADDRESS_CONNECT_ATTEMPTS: u32 = 5;
 const ADDRESS_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -232,14 +233,20 @@ impl Session<'_> {
         // Only containers that are drained wait for the balancers.
         let mut has_draining_tasks = false;
         let mut current = published.borrow().number(self.node);
-        let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
-        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut fallback = tokio::time::interval(HEARTBEAT_FALLBACK);
+        fallback.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let is_outdated = current.is_some() && current != sent;
             tokio::select! {
                 () = replaced.cancelled() => return None,
                 frame = connection.frame_rx.recv() => match frame {
-                    Some(FromNode::Heartbeat) => self.heartbeat(Instant::now()).await,
+                    Some(FromNode::Heartbeat) => {
+                        self.heartbeat(Instant::now()).await;
+                        fallback.reset();
+                        if let ControlFlow::Break(last_frame) = self.send_heartbeat(connection).await {
+                            return last_frame;
+                        }
+                    }
                     Some(FromNode::Report(report)) => {
                         self.heartbeat(Instant::now()).await;
                         manager.report(self.node.clone(), *report).await;
@@ -275,8 +282,7 @@ impl Session<'_> {
                         return Some(ToNode::NotLeader { leader });
                     }
                 }
-                _ = heartbeats.tick() => {
-                    self.update_node();
+                _ = fallback.tick() => {
                     if let ControlFlow::Break(last_frame) = self.send_heartbeat(connection).await {
                         return last_frame;
                     }
@@ -292,11 +298,13 @@ impl Session<'_> {
         manager.heartbeat(self.node.clone(), self.number).await;
     }
 
-    /// Sends the leader's heartbeat. Ends the session of a node that was removed, or is silent for too long.
+    /// Updates the node's row, and sends the leader's heartbeat. Ends the session of a node that was removed, or is silent for
+    /// too long.
     async fn send_heartbeat(
         &mut self,
         connection: &Connection<ToNode, FromNode>,
     ) -> ControlFlow<Option<ToNode>> {
+        self.update_node();
         let Some(last_received) = connection.last_received() else {
             return ControlFlow::Continue(());
         };
@@ -392,4 +400,53 @@ async fn is_reachable(address: SocketAddr) -> bool {
         tokio::time::sleep(ADDRESS_CONNECT_PAUSE).await;
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::manager::{self, ManagerConfig, StartMode};
+    use crate::system::encryption::NodeKey;
+
+    /// With a short `--dispatcher-heartbeat`, a node would otherwise take its leader for silent.
+    #[tokio::test]
+    async fn the_leader_answers_each_heartbeat() {
+        let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::new("n1"));
+        let manager = manager::start(ManagerConfig {
+            dir: dir.path().to_owned(),
+            node: node.clone(),
+            key: NodeKey::for_tests(),
+            start_mode: StartMode::NewCluster,
+            transport: None,
+        })
+        .unwrap();
+        let hello = Box::new(Hello {
+            node: node.clone(),
+            description: NodeDescription::default(),
+            address: None,
+            epoch: 0,
+            generation: 0,
+        });
+        let register = Command::RegisterNode {
+            node: node.clone(),
+            description: hello.description.clone(),
+        };
+        manager.command(register).await.unwrap();
+        let (mut leader, mut worker) = connection::in_process();
+        leader.last_received_rx = Some(watch::channel(Instant::now()).1);
+        let heartbeats = std::iter::repeat_n(FromNode::Heartbeat, 8);
+        // A second `Hello` ends the session.
+        let hello = [FromNode::Hello(hello)];
+        for frame in hello.clone().into_iter().chain(heartbeats).chain(hello) {
+            worker.urgent_tx.send(frame).await.unwrap();
+        }
+        Dispatcher::new(manager, Arc::default())
+            .serve(node, leader)
+            .await;
+        let mut answers = 0;
+        while let Some(frame) = worker.frame_rx.recv().await {
+            answers += usize::from(frame == ToNode::Heartbeat);
+        }
+        assert!(answers >= 8, "{answers} answers");
+    }
 }
