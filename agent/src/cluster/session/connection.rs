@@ -144,15 +144,15 @@ fn has_chunks(splitter: &FrameSplitter) -> bool {
     !splitter.is_free(Lane::Urgent) || !splitter.is_free(Lane::Bulk)
 }
 
-/// Encodes a frame as JSON; bulk frames on a thread for blocking work. Returns false if that is not possible.
+/// Encodes a frame as JSON; one of several chunks on a thread for blocking work. Returns false if that is not possible.
 async fn encode<Out: Serialize + Send + 'static>(
     splitter: &mut FrameSplitter,
     lane: Lane,
     frame: Out,
 ) -> bool {
-    let json = match lane {
-        Lane::Urgent => serde_json::to_vec(&frame).ok(),
-        Lane::Bulk => tasks::spawn_blocking(move || serde_json::to_vec(&frame).ok())
+    let json = match encode_small(&frame) {
+        Some(json) => Some(json),
+        None => tasks::spawn_blocking(move || serde_json::to_vec(&frame).ok())
             .await
             .ok()
             .flatten(),
@@ -165,6 +165,13 @@ async fn encode<Out: Serialize + Send + 'static>(
             false
         }
     }
+}
+
+/// `None` for more than one chunk. Handing a small frame to another thread would take longer than encoding it.
+fn encode_small(frame: &impl Serialize) -> Option<Vec<u8>> {
+    let mut chunk = std::io::Cursor::new([0; MAX_CHUNK_BYTES]);
+    serde_json::to_writer(&mut chunk, frame).ok()?;
+    Some(chunk.get_ref()[..chunk.position() as usize].to_vec())
 }
 
 async fn read_frames<R: AsyncRead + Unpin, In: DeserializeOwned + Send + 'static>(
