@@ -144,6 +144,11 @@ impl State {
         self.services.get(id)
     }
 
+    /// True if [`State::stack_services`] has any.
+    pub fn has_stack_services(&self, stack: &str) -> bool {
+        self.index.names(stack).is_some()
+    }
+
     /// Services of a stack in the order of their names, without standalone containers.
     pub fn stack_services(&self, stack: &str) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.names(stack);

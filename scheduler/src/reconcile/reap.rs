@@ -209,7 +209,7 @@ fn stacks(draft: &mut Draft<'_>) {
 /// True for a stack whose resources were removed one by one, as `docker stack rm` does it.
 fn is_abandoned(state: &State, stack: &str) -> bool {
     let of_stack = |owner: &Option<String>| owner.as_deref() == Some(stack);
-    state.stack_services(stack).next().is_none()
+    !state.has_stack_services(stack)
         && !(state.services.values()).any(|service| of_stack(&service.stack))
         && !(state.networks.values()).any(|network| of_stack(&network.stack))
         && !(state.secrets.values().chain(state.configs.values()))

@@ -96,8 +96,8 @@ pub fn of(state: &State, stack: &str) -> StackStatus {
         removing_networks: Vec::new(),
         operation_errors: Vec::new(),
         has_down_nodes: state
-            .nodes
-            .values()
+            .unavailable_nodes()
+            .filter_map(|node| state.nodes.get(node))
             .any(|node| node.status == NodeStatus::Down),
     }
 }
