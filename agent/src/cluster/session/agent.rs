@@ -130,6 +130,8 @@ impl AgentSession {
     /// Asks managers until one opens a session. `None` if the node loop has ended.
     async fn find_leader(&mut self) -> Option<OpenSession> {
         let mut asking = BTreeSet::new();
+        // The node goes on asking, and logs each reason once.
+        let mut refusals = BTreeSet::new();
         let mut answers: FuturesUnordered<BoxFuture<'static, (PeerAddress, HandshakeResult)>> =
             FuturesUnordered::new();
         let mut local_status = (self.config.local_dispatcher.as_ref()).map(Dispatcher::raft_status);
@@ -164,7 +166,9 @@ impl AgentSession {
                         }
                         HandshakeResult::NotLeader(_) | HandshakeResult::NoAnswer => {}
                         HandshakeResult::Refused(reason) => {
-                            warn!(manager = %peer.node, reason, "manager refused the session");
+                            if refusals.insert(reason.clone()) {
+                                warn!(manager = %peer.node, reason, "manager refused the session");
+                            }
                         }
                     }
                 }
@@ -224,6 +228,12 @@ impl AgentSession {
                     }) if status == StatusCode::UPGRADE_REQUIRED.as_u16() => {
                         HandshakeResult::Refused(message)
                     }
+                    // The node was removed, or another one has its id.
+                    Err(PeerError::Refused {
+                        status, message, ..
+                    }) if status == StatusCode::FORBIDDEN.as_u16() => HandshakeResult::Refused(
+                        format!("{message}: run `wharfie leave` here, and join again"),
+                    ),
                     Err(error) => {
                         debug!(manager = %peer.node, %error, "cannot open session");
                         HandshakeResult::NoAnswer
