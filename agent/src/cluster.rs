@@ -385,11 +385,13 @@ impl Membership {
         let managers = advertise::resolve_managers(&request.managers).await?;
         let options =
             AddressOptions::parse(request.listen.as_deref(), request.advertise.as_deref())?;
-        // Checks a given address now; without one, the connection to the manager will show it.
-        options.resolve_for_join(options.listen().ip())?;
+        // Checks a given address now. Without one, the connection to a manager will show it: until then a manager's address
+        // stands for its family, and IPv4 sorts first.
+        let family = managers.iter().min().ok_or(ClusterError::NoManagerGiven)?;
+        let expected = options.resolve_for_join(family.ip())?;
         ensure_no_workloads(&manager.state())?;
         // A manager connects to this port before it accepts a new manager.
-        let listener = peer::bind(options.listen()).await?;
+        let listener = peer::bind(options.listen_for(expected.ip())).await?;
         let key = self.store.joining_key()?;
         let node = join::JoiningNode {
             node: &self.node,
@@ -400,7 +402,8 @@ impl Membership {
         };
         let issued = join::request_join(&token, &managers, &node).await?;
         drop(listener);
-        let response = self.save_new_identity(issued, &key, options.listen())?;
+        let listen = options.listen_for(issued.address.ip());
+        let response = self.save_new_identity(issued, &key, listen)?;
         info!(cluster = response.cluster, role = %response.role, "joined cluster: restarting node");
         self.restart.cancel();
         Ok(response)

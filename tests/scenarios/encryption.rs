@@ -148,3 +148,41 @@ fn a_worker_behind_a_nat_is_on_an_encrypted_network() {
     });
     remove(&cluster);
 }
+
+#[test]
+fn a_cluster_on_ipv6_encrypts_and_a_removed_node_learns_of_it() {
+    let cluster = Cluster::nodes(2);
+    let (manager, worker) = (cluster.host(0), cluster.host(1));
+    for (host, number) in [(manager, 1), (worker, 2)] {
+        host.shell(&format!(
+            "ip address add fd77::{number}/64 dev cable0 nodad"
+        ))
+        .succeeds();
+    }
+    manager
+        .wharfie("cluster init --advertise-addr fd77::1")
+        .succeeds();
+    let token = manager
+        .wharfie("cluster join-token -q worker")
+        .succeeds()
+        .stdout;
+    worker
+        .wharfie(&format!("join --token {} [fd77::1]:2377", token.trim()))
+        .succeeds();
+    cluster.wait_until_ready();
+    let image = crate::support::image("busybox");
+    manager
+        .wharfie(&format!("image import {} busybox:1.35", image.display()))
+        .succeeds();
+    let client = deploy(&cluster, ENCRYPTED);
+    eventually("the server answers", || fetch(manager, client));
+    remove(&cluster);
+
+    manager.wharfie("node rm --force node1").succeeds();
+    eventually("the worker knows why it has no session", || {
+        let log = worker.agent_log();
+        log.contains("was removed from the cluster")
+            .then_some(())
+            .ok_or(log)
+    });
+}

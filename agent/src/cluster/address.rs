@@ -50,9 +50,9 @@ impl NodeAddresses {
             Some(config.listen.as_deref().unwrap_or(&stored_listen)),
             config.advertise.as_deref(),
         )?;
-        updated.listen = options.listen();
+        updated.listen = options.listen_for(self.advertise.ip());
         if config.advertise.is_some() {
-            updated.advertise = options.resolve(host)?.1;
+            (updated.listen, updated.advertise) = options.resolve(host)?;
         } else if interface_of(self.advertise.ip(), host).is_none() {
             updated.follow_interface(host);
         }

@@ -1,7 +1,7 @@
 //! Chooses the address at which other nodes reach this one, as Swarm does: the given one, or the only one that the host
 //! has. It never guesses among several.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -55,7 +55,11 @@ impl AddressOptions {
         Ok(Self { listen, advertise })
     }
 
-    pub fn listen(&self) -> SocketAddr {
+    /// The address to listen on for a node that advertises this one. As in Swarm, `0.0.0.0` also stands for IPv6.
+    pub fn listen_for(&self, advertise: IpAddr) -> SocketAddr {
+        if self.listen.ip().is_unspecified() && advertise.is_ipv6() {
+            return SocketAddr::from((Ipv6Addr::UNSPECIFIED, self.listen.port()));
+        }
         self.listen
     }
 
@@ -89,7 +93,7 @@ impl AddressOptions {
                 SocketAddr::new(only_address(addresses)?, listen_port)
             }
         };
-        Ok((self.listen, advertise))
+        Ok((self.listen_for(advertise.ip()), advertise))
     }
 
     /// Returns the address at which other nodes reach a node that joins. Without options it is `local`, the address from
@@ -295,7 +299,7 @@ mod tests {
             Some("0.0.0.0:99"),
             Some("[2001:db8::1]:7"),
             &[],
-            "0.0.0.0:99 as [2001:db8::1]:7",
+            "[::]:99 as [2001:db8::1]:7",
         );
         check(
             Some("eth0"),
