@@ -25,6 +25,7 @@
 //! | [`selection`] | the files that a `COPY` means |
 //! | [`copy`], [`run`], [`fetch`] | execute one step |
 //! | [`transfer`], [`chmod`] | hand files from a source to a step, with the owner and mode that they get |
+//! | [`vacant`] | the targets to which a copy may bypass the overlay |
 //! | [`source_date_epoch`] | gives a layer reproducible times |
 //! | [`unchanged`] | removes from a layer what does not differ from those below |
 //! | [`sandbox`], [`step_network`], [`cache_mount`], [`ssh_agent`] | where steps run, and what they share |
@@ -95,6 +96,7 @@ mod ssh_agent;
 mod step_network;
 mod transfer;
 mod unchanged;
+mod vacant;
 
 pub use attestation::{AttestationOptions, ProvenanceMode};
 pub(crate) use cache_mount::CacheMount;

@@ -61,6 +61,29 @@ fn dockerfiles_give_what_their_users_expect() {
     host.leaves_nothing();
 }
 
+/// Their contents are written while the layer is hashed.
+#[test]
+fn large_files_of_a_context_reach_steps_and_archives_whole() {
+    let (host, other) = (Host::new(), Host::new());
+    let context = host.path("context");
+    fs::create_dir(&context).unwrap();
+    let content: String = (0..400_000).map(|line| format!("{line}\n")).collect();
+    fs::write(context.join("large"), &content).unwrap();
+    let text = "FROM busybox:1.35\nCOPY large /copied\nRUN --mount=source=large,target=/mounted cmp /mounted /copied\n";
+    fs::write(context.join("Dockerfile"), text).unwrap();
+    host.wharfie(&format!("image build -t large:1 {}", context.display()))
+        .succeeds();
+    let archive = host.path("large.tar");
+    host.wharfie(&format!("image save -o {} large:1", archive.display()))
+        .succeeds();
+    other
+        .wharfie(&format!("image load -i {}", archive.display()))
+        .succeeds();
+    let copied = other.wharfie("container run --rm --network none large:1 cat /copied");
+    assert!(copied.succeeds().stdout == content);
+    host.leaves_nothing();
+}
+
 const SHOP: &str = "\
 services:
   web:

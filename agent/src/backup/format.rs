@@ -286,12 +286,6 @@ pub(crate) struct VolumeFiles<'a, 'b> {
     is_over: bool,
 }
 
-impl Read for VolumeFiles<'_, '_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.archive.read(buffer)
-    }
-}
-
 impl Archive for VolumeFiles<'_, '_> {
     fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         if self.is_over {
@@ -393,10 +387,9 @@ mod tests {
         let mut found = Vec::new();
         let (manifest, state) = read(archive.as_slice(), |volume, files| {
             while let Some(entry) = Archive::next(files)? {
-                let mut content = Vec::new();
-                files.read_to_end(&mut content)?;
+                let length = files.copy_content(&mut tempfile::tempfile()?)?;
                 let name = String::from_utf8(entry.name).unwrap();
-                found.push(format!("{volume} {name} {}", content.len()));
+                found.push(format!("{volume} {name} {length}"));
             }
             Ok(())
         })

@@ -2,7 +2,8 @@
 //!
 //!     source's root ─► open files (`transfer`) ─► root of the sandbox
 //!
-//! Source and target are mounted by different threads, which see only their own one.
+//! Source and target are mounted by different threads, which see only their own one. Files that replace nothing bypass the
+//! overlay ([`vacant`]), and the large ones among them get their contents while the layer is hashed ([`DeferredContents`]).
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -29,11 +30,13 @@ use super::large_context::{Notice, SizeWatch};
 use super::sandbox::Sandbox;
 use super::selection::{Found, Selected, select, visit};
 use super::transfer::{self, Attributes, link_target, reopen};
+use super::vacant;
 use crate::drivers::container::ContainerError;
 use crate::drivers::container::files::path::{ContainerPath, file_type};
 use crate::drivers::container::files::unpack::{self, Archive, UnpackError, UnpackOptions};
-use crate::drivers::container::files::{Root, with_layers};
+use crate::drivers::container::files::{Root, with_host_directory, with_layers};
 use crate::drivers::container::user::{self, UserFiles};
+use crate::drivers::image::DeferredContents;
 use crate::drivers::image::decompress::decompress;
 use crate::system::error_chain::ErrorChain;
 use crate::system::tarball::Tarball;
@@ -192,12 +195,12 @@ struct Transfer {
     parents: Vec<(PathBuf, PathBuf)>,
 }
 
-/// Copies files into a sandbox.
+/// Copies files into a sandbox. The contents of large files may still have to be written.
 pub(super) async fn copy(
     sandbox: &Sandbox,
     step: &CopyStep,
     sources: &[Source],
-) -> Result<(), BuildError> {
+) -> Result<DeferredContents, BuildError> {
     sandbox.prepare_files().await?;
     let destination = Destination::find(sandbox, &step.destination).await?;
     let attributes = Attributes {
@@ -233,6 +236,7 @@ pub(super) async fn copy(
         );
     }
     let mut is_directory = destination.is_directory;
+    let mut deferred = DeferredContents::default();
     for (source, path, unpack, selected) in found {
         let unpacked = unpack && !selected.is_directory && {
             let selected = selected.path.clone();
@@ -274,9 +278,11 @@ pub(super) async fn copy(
             parents,
         };
         if transfer.unpacked {
+            write_deferred(sandbox, &mut deferred).await?;
             unpack_archive(source, sandbox, transfer, attributes.owner).await?;
         } else {
-            send(source, sandbox, transfer, &attributes, &step.excludes).await?;
+            let excludes = &step.excludes;
+            deferred = send(source, sandbox, transfer, &attributes, excludes, deferred).await?;
         }
     }
     for item in &step.items {
@@ -287,10 +293,24 @@ pub(super) async fn copy(
                 destination.path.clone()
             };
             make_parents(sandbox, target.parent(), &attributes).await?;
+            write_deferred(sandbox, &mut deferred).await?;
             write_inline(sandbox, target, content.clone(), &attributes).await?;
         }
     }
-    Ok(())
+    Ok(deferred)
+}
+
+/// Completes the copied files. That must happen before anything reads or replaces them.
+pub(super) async fn write_deferred(
+    sandbox: &Sandbox,
+    deferred: &mut DeferredContents,
+) -> Result<(), BuildError> {
+    if deferred.is_empty() {
+        return Ok(());
+    }
+    let (deferred, layer) = (std::mem::take(deferred), sandbox.changes());
+    let written = tasks::blocking(move || deferred.write(&layer)).await;
+    written.map_err(|error: io::Error| BuildError::Other(error.to_string()))
 }
 
 /// Makes missing directories above the copied files. They get the owner, and an octal mode, of the files.
@@ -445,21 +465,36 @@ fn is_archive(root: &Root, path: &Path) -> bool {
 async fn send(
     source: &Source,
     sandbox: &Sandbox,
-    transfer: Transfer,
+    mut transfer: Transfer,
     attributes: &Attributes,
     excludes: &[String],
-) -> Result<(), BuildError> {
+    mut deferred: DeferredContents,
+) -> Result<DeferredContents, BuildError> {
     let mut attributes = attributes.clone();
     if matches!(source, Source::Directory { .. }) {
         attributes.owner.get_or_insert((0, 0));
     }
-    let (mut sender, files) = transfer::channel(attributes);
+    let (target, is_directory) = (transfer.target.clone(), transfer.selected.is_directory);
+    let vacant = if transfer.parents.is_empty() {
+        let resolve = move |root: &Root| vacant::resolve(root, &target, is_directory);
+        sandbox.with_root(resolve).await?
+    } else {
+        None
+    };
+    let (route, deferred) = match vacant {
+        Some(resolved) => {
+            transfer.target = resolved;
+            (Route::WritableLayer, Some(deferred))
+        }
+        None => {
+            write_deferred(sandbox, &mut deferred).await?;
+            (Route::Overlay, None)
+        }
+    };
+    let (mut sender, files) = transfer::channel(attributes, deferred);
     let excludes = patterns(excludes);
-    let directory = transfer
-        .selected
-        .is_directory
-        .then(|| transfer.target.clone());
-    let finding = source.with_root(move |root, ignored| -> io::Result<i64> {
+    let directory = is_directory.then(|| transfer.target.clone());
+    let finding = source.with_root(move |root, ignored| {
         for (source, target) in &transfer.parents {
             let file = root.open(&Path::new("/").join(source), OFlag::O_PATH)?;
             let stat = fstat(&file)?;
@@ -477,21 +512,47 @@ async fn send(
             }
             sender.send(found, &transfer.target)
         })?;
-        Ok(modified)
+        Ok((modified, sender.finish()?))
     });
-    let writing = write(sandbox, PathBuf::from("/"), files, None);
+    let writing = write(sandbox, route, PathBuf::from("/"), files, None);
     let (read, written) = tokio::join!(finding, writing);
-    let modified = finish(read, written)?;
-    match directory {
-        Some(directory) => set_time(sandbox, directory, modified).await,
-        None => Ok(()),
+    let (modified, deferred) = finish(read, written)?;
+    if let Some(directory) = directory {
+        set_time(sandbox, route, directory, modified).await?;
+    }
+    Ok(deferred.unwrap_or_default())
+}
+
+/// The way by which files get into a sandbox.
+#[derive(Clone, Copy)]
+enum Route {
+    Overlay,
+    /// Only for a [`vacant`] target.
+    WritableLayer,
+}
+
+impl Route {
+    async fn with_root<T: Send + 'static>(
+        self,
+        sandbox: &Sandbox,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        match self {
+            Self::Overlay => sandbox.with_root(work).await,
+            Self::WritableLayer => with_host_directory(sandbox.changes(), work).await,
+        }
     }
 }
 
 /// The directory that gets the files of another one gets its time as well. Otherwise equal files would give another layer
 /// each time.
-async fn set_time(sandbox: &Sandbox, path: PathBuf, modified: i64) -> Result<(), BuildError> {
-    let set = sandbox.with_root(move |root| {
+async fn set_time(
+    sandbox: &Sandbox,
+    route: Route,
+    path: PathBuf,
+    modified: i64,
+) -> Result<(), BuildError> {
+    let set = route.with_root(sandbox, move |root| {
         let directory = root.open(&path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
         let time = TimeSpec::new(modified, 0);
         futimens(&directory, &time, &time)
@@ -517,13 +578,20 @@ async fn unpack_archive(
         let file = root.open(&path, OFlag::O_RDONLY)?;
         io::copy(&mut decompress(File::from(file))?, &mut writer).map(drop)
     });
-    let writing = write(sandbox, transfer.target, Tarball::new(reader), owner);
+    let writing = write(
+        sandbox,
+        Route::Overlay,
+        transfer.target,
+        Tarball::new(reader),
+        owner,
+    );
     let (read, written) = tokio::join!(reading, writing);
     finish(read, written)
 }
 
 async fn write(
     sandbox: &Sandbox,
+    route: Route,
     into: PathBuf,
     files: impl Archive + Send + 'static,
     owner: Option<(u32, u32)>,
@@ -541,7 +609,7 @@ async fn write(
             options,
         )
     };
-    sandbox.with_root(write).await
+    route.with_root(sandbox, write).await
 }
 
 /// The result of both sides. If writing failed, the source's error only follows from that.

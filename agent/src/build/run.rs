@@ -480,7 +480,8 @@ async fn files(
                 parents: false,
                 link: false,
             };
-            copy::copy(&copied, &step, std::slice::from_ref(context)).await?;
+            let mut deferred = copy::copy(&copied, &step, std::slice::from_ref(context)).await?;
+            copy::write_deferred(&copied, &mut deferred).await?;
             let changes = copied.changes();
             contexts.push(copied);
             vec![changes]

@@ -1,17 +1,19 @@
 //! Hands files from the thread that finds them to the thread that writes them.
 //!
-//!     source: visit ─► entry, open file ─► channel ─► sandbox: create, copy the content, set owner, mode and time
+//!     source: visit, read small files ─► batches of entries ─► sandbox: create, write the content, set owner, mode and time
 //!
-//! The threads have different mounts, but open files work in both. The kernel copies the contents, and shares them where
-//! the file system can.
+//! The threads have different mounts, but open files work in both. Creating files is the slower side, so the sender does
+//! all that it can.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read, Take};
+use std::io::{self, Read as _, Take, Write as _};
+use std::iter::Flatten;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{self, SyncSender, sync_channel};
 
 use nix::sys::stat::{FileStat, SFlag, major, minor};
 
@@ -19,10 +21,15 @@ use super::chmod::changed_mode;
 use super::selection::Found;
 use crate::drivers::container::files::path::file_type;
 use crate::drivers::container::files::unpack::{Archive, UnpackError};
+use crate::drivers::image::DeferredContents;
 use crate::system::tarball::{TarEntry, TarKind};
 
-/// Files that are open at the same time.
-const QUEUE_LEN: usize = 32;
+/// A thread wakes the other one once for so many entries.
+const BATCH_LEN: usize = 32;
+/// Batches that wait. Their files are open or in memory.
+const QUEUE_LEN: usize = 2;
+/// The sender reads files up to this size.
+const SMALL_FILE_BYTES: u64 = 32 << 10;
 const CAPABILITY: &str = "security.capability";
 
 /// The owner and mode that copied files get (`--chown`, `--chmod`).
@@ -32,27 +39,45 @@ pub(super) struct Attributes {
     pub(super) mode: Option<String>,
 }
 
-struct OpenEntry {
-    entry: TarEntry,
-    content: Option<Take<File>>,
+type Batch = Vec<(TarEntry, Content)>;
+
+enum Content {
+    Bytes(Vec<u8>),
+    Open(Take<File>),
+    /// A hole of this size holds the place of the content.
+    Deferred(u64),
 }
 
-pub(super) fn channel(attributes: Attributes) -> (Sender, SentFiles) {
-    let (entry_tx, entry_rx) = sync_channel(QUEUE_LEN);
+impl Default for Content {
+    fn default() -> Self {
+        Self::Bytes(Vec::new())
+    }
+}
+
+/// With `deferred`, large files are added to it. Their targets must then lead through no link.
+pub(super) fn channel(
+    attributes: Attributes,
+    deferred: Option<DeferredContents>,
+) -> (Sender, SentFiles) {
+    let (batch_tx, batch_rx) = sync_channel(QUEUE_LEN);
     let sender = Sender {
-        entry_tx,
+        batch_tx,
+        batch: Vec::new(),
+        deferred,
         attributes,
         links: HashMap::new(),
     };
     let files = SentFiles {
-        entry_rx,
-        content: None,
+        entries: batch_rx.into_iter().flatten(),
+        content: Content::default(),
     };
     (sender, files)
 }
 
 pub(super) struct Sender {
-    entry_tx: SyncSender<OpenEntry>,
+    batch_tx: SyncSender<Batch>,
+    batch: Batch,
+    deferred: Option<DeferredContents>,
     attributes: Attributes,
     /// Files with several names, by device and inode, and the name that was sent first.
     links: HashMap<(u64, u64), Vec<u8>>,
@@ -70,7 +95,7 @@ impl Sender {
         };
         let name = path.into_os_string().into_vec();
         let kind = file_type(&found.stat);
-        let mut content = None;
+        let mut file = None;
         let kind = match kind {
             SFlag::S_IFDIR if is_top => return Ok(()),
             SFlag::S_IFDIR => TarKind::Directory,
@@ -81,11 +106,17 @@ impl Sender {
                 Some(target) => TarKind::HardLink { target },
                 None => {
                     let size = u64::try_from(found.stat.st_size).unwrap_or(0);
-                    content = Some(reopen(found)?.take(size));
+                    file = Some(reopen(found)?.take(size));
                     TarKind::File { size }
                 }
             },
             SFlag::S_IFIFO => TarKind::Fifo,
+            SFlag::S_IFCHR if found.stat.st_rdev == 0 => {
+                let name = String::from_utf8_lossy(&name);
+                let reason =
+                    format!("{name:?} is the device 0:0, which means a removed file in a layer");
+                return Err(io::Error::other(reason));
+            }
             SFlag::S_IFCHR => {
                 let (major, minor) = device(&found.stat);
                 TarKind::CharDevice { major, minor }
@@ -97,8 +128,8 @@ impl Sender {
             // A socket is useless without its process.
             _ => return Ok(()),
         };
-        let capability = match &content {
-            Some(content) => xattr::FileExt::get_xattr(content.get_ref(), CAPABILITY)?,
+        let capability = match &file {
+            Some(file) => xattr::FileExt::get_xattr(file.get_ref(), CAPABILITY)?,
             None => None,
         };
         let is_directory = matches!(kind, TarKind::Directory);
@@ -120,9 +151,50 @@ impl Sender {
                 .into_iter()
                 .collect(),
         };
+        let content = file.map(|file| self.content(file, &entry, &found.stat));
+        self.batch
+            .push((entry, content.transpose()?.unwrap_or_default()));
+        if self.batch.len() == BATCH_LEN {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Sends the last entries, and returns what was deferred.
+    pub(super) fn finish(mut self) -> io::Result<Option<DeferredContents>> {
+        self.flush()?;
+        Ok(self.deferred)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
         // The error of a receiver that is gone is reported there.
-        let sent = self.entry_tx.send(OpenEntry { entry, content });
+        let sent = self.batch_tx.send(std::mem::take(&mut self.batch));
         sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn content(
+        &mut self,
+        mut file: Take<File>,
+        entry: &TarEntry,
+        stat: &FileStat,
+    ) -> io::Result<Content> {
+        let size = file.limit();
+        if size <= SMALL_FILE_BYTES {
+            let mut bytes = Vec::with_capacity(size as usize);
+            file.read_to_end(&mut bytes)?;
+            return Ok(Content::Bytes(bytes));
+        }
+        let has_set_id = entry.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
+        let is_plain = stat.st_nlink == 1 && !has_set_id && entry.xattrs.is_empty();
+        match &mut self.deferred {
+            Some(deferred) if is_plain && deferred.has_room_for(size) => {
+                let path = Path::new(OsStr::from_bytes(&entry.name));
+                let name = path.strip_prefix("/").unwrap_or(path);
+                deferred.insert(name.to_owned(), file.into_inner());
+                Ok(Content::Deferred(size))
+            }
+            Some(_) | None => Ok(Content::Open(file)),
+        }
     }
 
     fn first_name(&mut self, found: &Found<'_>, name: &[u8]) -> Option<Vec<u8>> {
@@ -155,33 +227,25 @@ pub(super) fn link_target(found: &Found<'_>) -> io::Result<PathBuf> {
 
 /// The files of a [`Sender`], to be written.
 pub(super) struct SentFiles {
-    entry_rx: Receiver<OpenEntry>,
-    content: Option<Take<File>>,
+    entries: Flatten<mpsc::IntoIter<Batch>>,
+    content: Content,
 }
 
 impl Archive for SentFiles {
     fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         // The sender reports its own errors.
-        let Ok(sent) = self.entry_rx.recv() else {
+        let Some((entry, content)) = self.entries.next() else {
             return Ok(None);
         };
-        self.content = sent.content;
-        Ok(Some(sent.entry))
+        self.content = content;
+        Ok(Some(entry))
     }
 
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
-        match &mut self.content {
-            Some(content) => io::copy(content, file),
-            None => Ok(0),
-        }
-    }
-}
-
-impl Read for SentFiles {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match &mut self.content {
-            Some(content) => content.read(buffer),
-            None => Ok(0),
+        match std::mem::take(&mut self.content) {
+            Content::Bytes(bytes) => file.write_all(&bytes).map(|()| bytes.len() as u64),
+            Content::Open(mut source) => io::copy(&mut source, file),
+            Content::Deferred(size) => file.set_len(size).map(|()| size),
         }
     }
 }
@@ -216,10 +280,13 @@ mod tests {
         let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(1_700_000_000_250);
         File::open(&file).unwrap().set_modified(time).unwrap();
 
-        let (mut sender, files) = channel(Attributes {
-            owner: Some((5, 6)),
-            mode: Some("g+w".into()),
-        });
+        let (mut sender, files) = channel(
+            Attributes {
+                owner: Some((5, 6)),
+                mode: Some("g+w".into()),
+            },
+            None,
+        );
         let root = Root::of_host(source.path()).unwrap();
         let all = Selected {
             path: PathBuf::new(),
@@ -229,7 +296,8 @@ mod tests {
             let none = Patterns::default();
             visit(&root, &all, &none, &none, &mut |found| {
                 sender.send(found, Path::new("/into"))
-            })
+            })?;
+            sender.finish()
         });
         let root = Root::of_host(target.path()).unwrap();
         let options = UnpackOptions::default();

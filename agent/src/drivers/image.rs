@@ -67,6 +67,7 @@ pub use digest::Digest;
 pub use error::{ErrorKind, ImageError};
 pub(crate) use index::Attestation;
 pub use layer::LayerError;
+pub(crate) use layer::deferred::DeferredContents;
 pub use manifest::ManifestError;
 pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerPullError, PeerSources};
 pub use platform::Platform;

@@ -80,6 +80,12 @@ pub(crate) fn start_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
+/// The same for the whole file system that a file is on: one pass writes many small files faster than a call for each.
+pub(crate) fn start_file_system_writeback(file: File) {
+    // Without the thread, the later sync does all the work.
+    let _ = std::thread::Builder::new().spawn(move || nix::unistd::syncfs(file));
+}
+
 /// The reason why a record cannot be read.
 #[derive(Debug)]
 pub(crate) enum ReadError {

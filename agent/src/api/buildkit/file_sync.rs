@@ -236,6 +236,10 @@ impl Archive for SyncedFiles {
         }
         Ok(Some(entry))
     }
+
+    fn copy_content(&mut self, file: &mut std::fs::File) -> io::Result<u64> {
+        io::copy(self, file)
+    }
 }
 
 impl Read for SyncedFiles {

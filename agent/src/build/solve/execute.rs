@@ -13,7 +13,7 @@ use crate::build::copy::{self, Source};
 use crate::build::key::{Keys, reads};
 use crate::build::large_context::Notice;
 use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
-use crate::drivers::image::{CachedStep, Digest, Durability};
+use crate::drivers::image::{CachedStep, DeferredContents, Digest, Durability};
 use crate::system::clock::wall_time;
 use crate::system::tasks::blocking;
 use crate::system::time_format;
@@ -133,6 +133,7 @@ impl Solver<'_> {
         self.fetch_layers(below).await?;
         let (images, number) = (&self.builder.images, id.index() + 1);
         let sandbox = self.builder.sandboxes.create(images.layer_paths(below))?;
+        let mut deferred = DeferredContents::default();
         match &step.operation {
             Operation::Run(run) => {
                 let mut output = |bytes: &[u8]| {
@@ -150,7 +151,7 @@ impl Solver<'_> {
                 )
                 .await?;
             }
-            Operation::Copy(copy) => copy::copy(&sandbox, copy, sources).await?,
+            Operation::Copy(copy) => deferred = copy::copy(&sandbox, copy, sources).await?,
             Operation::Workdir { path, user } => copy::make_workdir(&sandbox, path, user).await?,
             _ => {}
         }
@@ -165,7 +166,7 @@ impl Solver<'_> {
         cleaned.await.map_err(|error: std::io::Error| {
             BuildError::Other(format!("cannot read the files of the step: {error}"))
         })?;
-        Ok(images.add_layer(sandbox.changes()).await?)
+        Ok(images.add_layer(sandbox.changes(), deferred).await?)
     }
 
     /// The keys of a step, without those of the files below an independent one.

@@ -10,14 +10,14 @@ use scheduler::dockerfile::image::ImageDocument;
 
 use super::annotations::annotate;
 use super::archive::oci_manifest;
-use super::digest::Hashing;
-use super::layer::pack::pack;
+use super::digest::{BackgroundHash, Hashing};
+use super::layer::pack::{pack, pack_new};
 use super::manifest::Descriptor;
 use super::metadata::{LayerRecord, MetadataStore, StepRecord};
 use super::pull::now;
 use super::push::manifest_type;
 use super::store::failed;
-use super::{Digest, Durability, Image, ImageError, Images, Reference};
+use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
 use crate::system::tasks::blocking;
 
 /// The media type of a layer that is not compressed.
@@ -171,13 +171,18 @@ impl Images {
     /// Makes a layer of a directory in the form that overlayfs writes, and moves it into the store. Returns its diff id.
     ///
     /// The caller keeps it from garbage collection until an image or the cache has it: see [`Self::keep_layers`].
-    pub(crate) async fn add_layer(&self, directory: PathBuf) -> Result<Digest, ImageError> {
+    pub(crate) async fn add_layer(
+        &self,
+        directory: PathBuf,
+        deferred: DeferredContents,
+    ) -> Result<Digest, ImageError> {
         let store = self.store.clone();
         let (diff_id, record) = blocking::<_, ImageError>(move || {
             // Only its digest is needed now: see `ContentStore::layer_blob`.
-            let archive = pack(&directory, Hashing::new(std::io::sink()));
-            let (archive, size) = archive.map_err(|error| failed("pack", &directory, error))?;
-            let (digest, bytes, _) = archive.finish();
+            let packed = pack_new(&directory, deferred, BackgroundHash::default());
+            let hashed = packed.and_then(|(hash, size)| Ok((hash.finish()?, size)));
+            let ((digest, bytes), size) =
+                hashed.map_err(|error| failed("pack", &directory, error))?;
             let path = store.layer_path(&digest);
             match std::fs::rename(&directory, &path) {
                 // The same files exist already.

@@ -3,6 +3,8 @@
 //! Upper case, short forms and other algorithms are refused, so that two different strings never name
 //! the same content, and no digest can be a path.
 
+mod background;
+
 use std::fmt;
 use std::io;
 use std::str::FromStr;
@@ -10,6 +12,8 @@ use std::str::FromStr;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+pub(super) use self::background::BackgroundHash;
 
 /// A SHA-256 digest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

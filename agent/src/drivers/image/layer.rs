@@ -25,6 +25,7 @@ use super::decompress::{Format, layer_content, read_ahead};
 use super::digest::{Digest, Hashing};
 use crate::system::tarball::{TarError, TarKind, Tarball};
 
+pub(super) mod deferred;
 pub(super) mod pack;
 mod tree;
 

@@ -45,15 +45,13 @@ pub(crate) enum UnpackError {
     Write { name: String, source: io::Error },
 }
 
-/// Entries with their contents. [`Read`] returns the content of the current one.
-pub(crate) trait Archive: Read {
+/// Entries with their contents.
+pub(crate) trait Archive {
     /// The next entry; `None` at the end.
     fn next(&mut self) -> Result<Option<TarEntry>, UnpackError>;
 
     /// Writes the content of the current entry to a file.
-    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
-        io::copy(self, file)
-    }
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64>;
 }
 
 impl<R: Read> Archive for Tarball<R> {

@@ -17,7 +17,7 @@ async fn step(images: &Images, root: &Path, name: &str, below: &[Digest]) -> Cac
     let files = root.join(name);
     std::fs::create_dir(&files).unwrap();
     std::fs::write(files.join(name), name).unwrap();
-    let own = images.add_layer(files).await.unwrap();
+    let own = images.add_layer(files, Default::default()).await.unwrap();
     CachedStep {
         diff_ids: below.iter().copied().chain([own]).collect(),
         created: "2026-01-02T03:04:05Z".into(),

@@ -10,41 +10,72 @@
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
-use std::io::{self, Write};
+use std::io::{self, Read as _, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{major, minor};
 use tar::{Builder, EntryType, Header};
+use xattr::FileExt as _;
 
+use super::deferred::DeferredContents;
 use crate::system::durable;
 use crate::system::xattrs::overlay_opaque;
 
 const CAPABILITY: &str = "security.capability";
+
+/// With so many files, the disk begins to write a new layer while it is packed.
+const WRITEBACK_FILES: u64 = 1000;
 
 /// Returns the writer, and the bytes of all files.
 pub(in crate::drivers::image) fn pack<W: Write>(
     directory: &Path,
     writer: W,
 ) -> io::Result<(W, u64)> {
-    let mut packer = Packer {
-        archive: Builder::new(writer),
-        links: HashMap::new(),
-        size: 0,
-    };
-    packer.directory(directory, Path::new(""))?;
-    Ok((packer.archive.into_inner()?, packer.size))
+    Packer::new(directory, None, writer).finish()
 }
 
-struct Packer<W: Write> {
+/// Like [`pack`], for files that were just written: it completes them, and lets the disk begin with them.
+pub(in crate::drivers::image) fn pack_new<W: Write>(
+    directory: &Path,
+    deferred: DeferredContents,
+    writer: W,
+) -> io::Result<(W, u64)> {
+    Packer::new(directory, Some(deferred), writer).finish()
+}
+
+struct Packer<'a, W: Write> {
+    root: &'a Path,
+    /// Set for a new layer.
+    deferred: Option<DeferredContents>,
+    files: u64,
     archive: Builder<W>,
     /// Files with several names, by device and inode, and the name that was packed first.
     links: HashMap<(u64, u64), PathBuf>,
     size: u64,
 }
 
-impl<W: Write> Packer<W> {
+impl<'a, W: Write> Packer<'a, W> {
+    fn new(root: &'a Path, deferred: Option<DeferredContents>, writer: W) -> Self {
+        Self {
+            root,
+            deferred,
+            files: 0,
+            archive: Builder::new(writer),
+            links: HashMap::new(),
+            size: 0,
+        }
+    }
+
+    fn finish(mut self) -> io::Result<(W, u64)> {
+        self.directory(self.root, Path::new(""))?;
+        if self.deferred.is_some_and(|deferred| !deferred.is_empty()) {
+            return Err(io::Error::other("a copied file is missing"));
+        }
+        Ok((self.archive.into_inner()?, self.size))
+    }
+
     fn directory(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
         let mut names: Vec<OsString> = fs::read_dir(directory)?
             .map(|entry| Ok(entry?.file_name()))
@@ -91,20 +122,7 @@ impl<W: Write> Packer<W> {
                 .append_link(&mut header, name, fs::read_link(path)?);
         }
         if kind.is_file() {
-            self.size += metadata.len();
-            if let Some(value) = xattr::get(path, CAPABILITY)? {
-                let key = format!("SCHILY.xattr.{CAPABILITY}");
-                let extensions = [(key.as_str(), value.as_slice())];
-                self.archive.append_pax_extensions(extensions)?;
-            }
-            header.set_entry_type(EntryType::Regular);
-            header.set_size(metadata.len());
-            let file = File::open(path)?;
-            if metadata.len() >= durable::WRITEBACK_BYTES {
-                // The disk takes the file of a new layer while it is hashed.
-                durable::start_writeback(&file);
-            }
-            return self.archive.append_data(&mut header, name, file);
+            return self.file(path, name, header, metadata.len());
         }
         if kind.is_fifo() {
             header.set_entry_type(EntryType::Fifo);
@@ -123,6 +141,35 @@ impl<W: Write> Packer<W> {
             return Ok(());
         }
         self.archive.append_data(&mut header, name, io::empty())
+    }
+
+    fn file(&mut self, path: &Path, name: &Path, mut header: Header, size: u64) -> io::Result<()> {
+        self.size += size;
+        self.files += 1;
+        // A new time of access would have to be written to the disk as well.
+        let file = File::options()
+            .read(true)
+            .custom_flags(libc::O_NOATIME)
+            .open(path)?;
+        if let Some(value) = file.get_xattr(CAPABILITY)? {
+            let key = format!("SCHILY.xattr.{CAPABILITY}");
+            let extensions = [(key.as_str(), value.as_slice())];
+            self.archive.append_pax_extensions(extensions)?;
+        }
+        header.set_entry_type(EntryType::Regular);
+        header.set_size(size);
+        if let Some(deferred) = &mut self.deferred {
+            if self.files == WRITEBACK_FILES {
+                durable::start_file_system_writeback(file.try_clone()?);
+            }
+            if let Some(content) = deferred.take(self.root, name) {
+                return self.archive.append_data(&mut header, name, content?);
+            }
+            if size >= durable::WRITEBACK_BYTES {
+                durable::start_writeback(&file);
+            }
+        }
+        self.archive.append_data(&mut header, name, file.take(size))
     }
 
     /// An empty file that hides one of the layers below. `prefix` is the whole name for an opaque directory.
