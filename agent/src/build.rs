@@ -58,6 +58,7 @@ use self::request::{options, parse_names};
 use self::running_steps::RunningSteps;
 use self::solve::{Solved, Solver};
 use crate::distribution::puller::{self, Puller};
+use crate::drivers::container::KeptShimCgroup;
 use crate::drivers::image::{
     Digest, Durability, Image, ImageError, Images, LayerRecords, Platform, Reference,
 };
@@ -273,6 +274,7 @@ impl Builder {
             report_findings(&file, &first.plan, &reporter)?;
         }
         let _network = self.sandboxes.network.begin_build();
+        let _cgroup = KeptShimCgroup::new();
         let imports = self.import_caches(&request, &reporter).await?;
         let mut solving = Vec::new();
         for build in &builds {

@@ -3,7 +3,7 @@
 //! | workload | shows |
 //! |---|---|
 //! | an application of 500 files, 5 instructions | all anew; nothing changed; one source file changed |
-//! | 30 × `RUN true` | what a step costs that does nothing |
+//! | 1 and 30 × `RUN true` | by their difference, what a step costs that does nothing |
 //! | 8 stages that sleep for a second | what runs at the same time |
 //! | `COPY` of 20,000 files of 1 KiB, and of 1 GB in 4 files | beside `cp -a` and SHA-256 of the same files |
 //!
@@ -49,11 +49,17 @@ pub(crate) fn measure(engines: &Engines, table: &mut Table) {
         "the same, one source file changed",
         &builders.contenders(&app, "", &change),
     );
-    let steps = context(contexts.path(), "run", &"RUN true\n".repeat(30));
-    table.measure(
-        "30 × `RUN true`",
-        &builders.contenders(&steps, ANEW, &|| {}),
-    );
+    for count in [1, 30] {
+        let steps = context(
+            contexts.path(),
+            &format!("run{count}"),
+            &"RUN true\n".repeat(count),
+        );
+        table.measure(
+            &format!("{count} × `RUN true`"),
+            &builders.contenders(&steps, ANEW, &|| {}),
+        );
+    }
     let stages = stages(contexts.path());
     table.measure(
         "8 stages of `sleep 1`",

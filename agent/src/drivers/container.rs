@@ -47,6 +47,7 @@ mod spawner;
 mod sysctl;
 mod user_namespace;
 
+pub(crate) use cgroup::shims::KeptShimCgroup;
 pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_limits};
 pub use cgroup_probe::unsupported_limits;
 pub use cpus::{too_many_cpus, unavailable_cpuset};

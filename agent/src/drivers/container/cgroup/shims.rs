@@ -5,6 +5,7 @@
 
 use std::os::fd::AsFd as _;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nix::errno::Errno;
 
@@ -65,8 +66,32 @@ fn cgroup_was_removed(error: &RuntimeError) -> bool {
     [Errno::ENOENT, Errno::ENODEV].contains(&Errno::from_raw(error.errno))
 }
 
-/// Removes the shims' cgroup if no shim is left in it.
+/// The number of [`KeptShimCgroup`]s.
+static KEEPERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Keeps the shims' cgroup between containers that run one after the other, as the steps of a build do. On cgroup v1,
+/// it has to be removed and created in each of about ten hierarchies.
+pub(crate) struct KeptShimCgroup(());
+
+impl KeptShimCgroup {
+    pub(crate) fn new() -> Self {
+        KEEPERS.fetch_add(1, Ordering::SeqCst);
+        Self(())
+    }
+}
+
+impl Drop for KeptShimCgroup {
+    fn drop(&mut self) {
+        KEEPERS.fetch_sub(1, Ordering::SeqCst);
+        remove_if_empty();
+    }
+}
+
+/// Removes the shims' cgroup if no shim is left in it, and nothing keeps it.
 pub(in crate::drivers::container) fn remove_if_empty() {
+    if KEEPERS.load(Ordering::SeqCst) > 0 {
+        return;
+    }
     let Ok((layout, unified)) = CgroupLayout::detect_all() else {
         return;
     };
