@@ -334,9 +334,10 @@ impl Builder {
             } else {
                 Durability::Now
             };
-            self.images
-                .cache_steps(solver.finished(), build.layers.records(), durability)
-                .await?;
+            let (steps, layers) = (solver.finished(), build.layers.records());
+            let cached = self.images.cache_steps(steps, layers, durability).await;
+            // The step's own error says more, as on a full disk.
+            let solved = solved.and_then(|diff_ids| Ok(cached.map(|()| diff_ids)?));
             let (created, exported) = (solver.created(), solver.exported());
             drop(solver);
             match solved {
