@@ -15,6 +15,7 @@
 //! | [`export`] | makes the image of the last step's files |
 //! | [`attestation`], [`sbom`] | what is said about an image |
 //! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
+//! | [`source_digest`] | identifies the files that a step reads, and notices when they change meanwhile |
 //! | [`file_digests`] | what is known of files that have not changed |
 //! | [`reporter`] | sends the progress, of several platforms as one |
 //! | [`result_files`] | reads the files of a result |
@@ -93,6 +94,7 @@ mod selection;
 mod sent_context;
 mod solve;
 mod source_date_epoch;
+mod source_digest;
 mod ssh_agent;
 mod step_network;
 mod transfer;

@@ -84,6 +84,40 @@ fn large_files_of_a_context_reach_steps_and_archives_whole() {
     host.leaves_nothing();
 }
 
+#[test]
+fn a_step_whose_files_change_meanwhile_is_not_cached() {
+    let host = Host::new();
+    let context = context(&host);
+    // The step waits until the test has changed the file that it has mounted.
+    let text = "FROM busybox:1.35\nRUN --mount=source=f,target=/f --mount=type=cache,target=/cache \
+                touch /cache/begun; for i in $(seq 1200); do [ -e /cache/changed ] && break; sleep 0.1; done\n";
+    fs::write(context.join("Dockerfile"), text).unwrap();
+    let build = || {
+        host.wharfie(&format!(
+            "--progress plain image build {}",
+            context.display()
+        ))
+        .succeeds()
+    };
+    let caches = host.path("data/build/cache");
+    let first = std::thread::scope(|scope| {
+        let building = scope.spawn(build);
+        let begun = eventually("the step has begun", || {
+            let found = host.run("find", &[caches.to_str().unwrap(), "-name", "begun"]);
+            let path = found.stdout.lines().next().map(std::path::PathBuf::from);
+            path.ok_or(found.to_string())
+        });
+        fs::write(context.join("f"), "F\n").unwrap();
+        fs::write(begun.with_file_name("changed"), "").unwrap();
+        building.join().unwrap()
+    });
+    first.says("has changed during step");
+    fs::write(context.join("f"), "f\n").unwrap();
+    build().never_says("CACHED");
+    build().says("CACHED");
+    host.leaves_nothing();
+}
+
 const SHOP: &str = "\
 services:
   web:

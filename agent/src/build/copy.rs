@@ -7,10 +7,8 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -19,17 +17,13 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, fchown};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::plan::{CopyItem, CopyStep};
-use scheduler::sha256::Sha256;
 use tar::{Builder, EntryType, Header};
-use tokio_util::sync::CancellationToken;
 
 use super::BuildError;
 use super::chmod::changed_mode;
-use super::file_digests::FileDigests;
-use super::large_context::{Notice, SizeWatch};
 use super::sandbox::Sandbox;
 use super::selection::{Found, Selected, select, visit};
-use super::transfer::{self, Attributes, link_target, reopen};
+use super::transfer::{self, Attributes};
 use super::vacant;
 use crate::drivers::container::ContainerError;
 use crate::drivers::container::files::path::{ContainerPath, file_type};
@@ -90,42 +84,9 @@ impl Source {
             }
         }
     }
-
-    /// The digest of the files that an item copies: names, contents, modes and links. Times do not count, nor the
-    /// owners of a directory of the host. `notice` is told if there is very much to read.
-    pub(super) async fn digest(
-        &self,
-        path: &str,
-        excludes: &[String],
-        digests: &Arc<FileDigests>,
-        notice: Option<Notice>,
-    ) -> Result<String, BuildError> {
-        // The files of layers have other device numbers each time.
-        let digests = match self {
-            Self::Directory { .. } => Some(digests.clone()),
-            Self::Layers(_) => None,
-        };
-        let (wanted, excludes) = (path.to_owned(), patterns(excludes));
-        let cancel = CancellationToken::new();
-        let _cancel_on_drop = cancel.clone().drop_guard();
-        let hashed = self.with_root(move |root, ignored| {
-            let (mut hash, mut size) = (Sha256::new(), SizeWatch::new(notice));
-            for selected in select(root, &wanted, ignored)? {
-                hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
-                visit(root, &selected, ignored, &excludes, &mut |found| {
-                    if size.is_large_now(found) {
-                        size.warn(root, &selected, ignored, &excludes)?;
-                    }
-                    add(&mut hash, found, digests.as_deref(), &cancel)
-                })?;
-            }
-            Ok::<_, io::Error>(hex::encode(hash.finalize()))
-        });
-        hashed.await?.map_err(|error| missing(path, &error))
-    }
 }
 
-fn missing(path: &str, error: &io::Error) -> BuildError {
+pub(super) fn missing(path: &str, error: &io::Error) -> BuildError {
     if error.kind() == io::ErrorKind::NotFound {
         let path = format!("/{}", path.trim_start_matches('/'));
         return BuildError::Other(format!("failed to compute cache key: {path:?}: not found"));
@@ -133,56 +94,8 @@ fn missing(path: &str, error: &io::Error) -> BuildError {
     BuildError::Other(format!("cannot read {path}: {error}"))
 }
 
-fn patterns(excludes: &[String]) -> Patterns {
+pub(super) fn patterns(excludes: &[String]) -> Patterns {
     Patterns::new(excludes.iter().map(String::as_str))
-}
-
-/// Adds a file to a digest. The owners count in layers, of which no digests are known.
-fn add(
-    hash: &mut Sha256,
-    found: &Found<'_>,
-    digests: Option<&FileDigests>,
-    cancel: &CancellationToken,
-) -> io::Result<()> {
-    let kind = file_type(&found.stat);
-    hash.update(found.path.as_os_str().as_bytes());
-    hash.update([0]);
-    // The mode of the copied directory itself is not copied.
-    if !(found.path.as_os_str().is_empty() && kind == SFlag::S_IFDIR) {
-        hash.update(found.stat.st_mode.to_le_bytes());
-    }
-    if digests.is_none() {
-        hash.update(found.stat.st_uid.to_le_bytes());
-        hash.update(found.stat.st_gid.to_le_bytes());
-    }
-    match kind {
-        SFlag::S_IFREG => {
-            let read = || content_digest(found, cancel);
-            hash.update(match digests {
-                Some(digests) => digests.get(&found.stat, SystemTime::now(), read)?,
-                None => read()?,
-            });
-        }
-        SFlag::S_IFLNK => hash.update(link_target(found)?.as_os_str().as_bytes()),
-        SFlag::S_IFCHR | SFlag::S_IFBLK => hash.update(found.stat.st_rdev.to_le_bytes()),
-        _ => {}
-    }
-    Ok(())
-}
-
-/// Not SHA-256, which would take longer than the copy. The digest never leaves the host.
-fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
-    /// A cancelled build ends after one such piece.
-    const PIECE_BYTES: u64 = 16 << 20;
-    let (file, mut content) = (reopen(found)?, blake3::Hasher::new());
-    while !cancel.is_cancelled() {
-        let mut piece = (&file).take(PIECE_BYTES);
-        content.update_reader(&mut piece)?;
-        if piece.limit() > 0 {
-            return Ok(*content.finalize().as_bytes());
-        }
-    }
-    Err(io::Error::other("the build was cancelled"))
 }
 
 /// One file or directory, and the path that it gets.

@@ -82,7 +82,7 @@ pub(super) struct Solver<'a> {
     exported: Mutex<CachedSteps>,
     /// Set if a cache is imported or exported.
     buildkit_keys: OnceLock<BuildKitKeys>,
-    /// The result of each step, for an exported cache.
+    /// The result of each step, which an exported cache has under BuildKit's keys.
     results: Mutex<HashMap<StepId, CachedStep>>,
     /// The times at which steps ran, perhaps in an earlier build.
     created: Mutex<BTreeMap<StepId, String>>,
@@ -155,6 +155,7 @@ impl<'a> Solver<'a> {
     /// Returns the layers of the result, the lowest first.
     pub(super) async fn solve(&self) -> Result<Vec<Digest>, BuildError> {
         let graph = &self.plan.graph;
+        let versions = self.context_versions().await;
         let known = self.known_results().await;
         let selected = self.select(&known);
         let mut done: HashMap<StepId, Files> = HashMap::new();
@@ -177,6 +178,9 @@ impl<'a> Solver<'a> {
                 }
                 None => break,
             }
+        }
+        if self.context_versions().await != versions {
+            lock(&self.results).clear();
         }
         match self.plan.result.and_then(|result| done.remove(&result)) {
             Some(Files {

@@ -10,8 +10,9 @@ use scheduler::dockerfile::plan::{Operation, Step, StepId};
 use super::tail::Tail;
 use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
 use crate::build::copy::{self, Source};
-use crate::build::key::{Keys, reads};
+use crate::build::key::{Keys, Read, reads};
 use crate::build::large_context::Notice;
+use crate::build::source_digest::SourceDigest;
 use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
 use crate::drivers::image::{CachedStep, DeferredContents, Digest, Durability};
 use crate::system::clock::wall_time;
@@ -20,6 +21,9 @@ use crate::system::time_format;
 
 /// The result of a step that took so long is written to disk at once.
 const WORTH_KEEPING: Duration = Duration::from_secs(1);
+
+/// The files that a step reads, each with its source.
+type Reads<'a> = [(Read<'a>, &'a Source)];
 
 impl Solver<'_> {
     /// The files of an operation that has no layer of its own; `None` for all others.
@@ -63,9 +67,13 @@ impl Solver<'_> {
         for files in &inputs.sources {
             sources.push(self.source(files).await?);
         }
-        let own_keys = self.keys(step, &inputs, &sources).await?;
+        let reads: Vec<_> = (reads(&step.operation).into_iter())
+            .filter_map(|read| Some((read, sources.get(read.source)?)))
+            .collect();
+        let digests = self.digests(&reads).await?;
+        let own_keys = self.keys(step, &inputs, &reads, &digests);
         let is_independent = is_independent(&step.operation);
-        let keys = match &inputs.root {
+        let with_root = |own_keys: &Keys| match &inputs.root {
             Some(root) if is_independent => own_keys.on(&root.keys),
             _ => own_keys.clone(),
         };
@@ -85,7 +93,7 @@ impl Solver<'_> {
                     created,
                 },
             );
-            Some((Files::layers(keys.clone(), diff_ids), true))
+            Some((Files::layers(with_root(&own_keys), diff_ids), true))
         };
         let may_be_cached =
             !self.skips_cache(step) || matches!(step.operation, Operation::Workdir { .. });
@@ -108,7 +116,21 @@ impl Solver<'_> {
             diff_ids: base.iter().copied().chain([own]).collect(),
             created: time_format::rfc3339(wall_time()),
         };
-        *first = Some(result.clone());
+        let own_keys = if let Some(path) = first_changed(&reads, &digests).await {
+            let text = format!(
+                "{path:?} has changed during step {}, so the next build runs it again",
+                id.index() + 1
+            );
+            self.send(BuildEvent::Warning { text });
+            // No later build asks for this key, nor for those of the steps above.
+            Keys {
+                content: self.key(&step.operation, Some(&own_keys.content), &[own.to_string()]),
+                definition: None,
+            }
+        } else {
+            *first = Some(result.clone());
+            own_keys
+        };
         self.finish(id, &own_keys, result);
         if began.elapsed() > WORTH_KEEPING {
             // The node may be killed before the build ends.
@@ -118,7 +140,7 @@ impl Solver<'_> {
                 .await?;
         }
         let diff_ids = below.into_iter().chain([own]).collect();
-        Ok((Files::layers(keys, diff_ids), false))
+        Ok((Files::layers(with_root(&own_keys), diff_ids), false))
     }
 
     /// Runs a step in a sandbox, and makes a layer of what it has changed.
@@ -169,25 +191,25 @@ impl Solver<'_> {
         Ok(images.add_layer(sandbox.changes(), deferred).await?)
     }
 
+    async fn digests(&self, reads: &Reads<'_>) -> Result<Vec<SourceDigest>, BuildError> {
+        let mut digests = Vec::new();
+        for (read, source) in reads {
+            let events = self.events.clone();
+            let notice: Notice = Box::new(move |text| events.send(BuildEvent::Warning { text }));
+            digests.push(source.digest(*read, &self.builder.digests, Some(notice)));
+        }
+        try_join_all(digests).await
+    }
+
     /// The keys of a step, without those of the files below an independent one.
-    async fn keys(
+    fn keys(
         &self,
         step: &Step,
         inputs: &Inputs,
-        sources: &[Source],
-    ) -> Result<Keys, BuildError> {
-        let reads: Vec<_> = (reads(&step.operation).into_iter())
-            .filter_map(|read| Some((read, sources.get(read.source)?)))
-            .collect();
-        let digests = &self.builder.digests;
-        let mut contents = Vec::new();
-        for (read, source) in &reads {
-            let events = self.events.clone();
-            let notice = move |text| events.send(BuildEvent::Warning { text });
-            let notice: Notice = Box::new(notice);
-            contents.push(source.digest(read.path, read.excludes, digests, Some(notice)));
-        }
-        let contents = try_join_all(contents).await?;
+        reads: &Reads<'_>,
+        digests: &[SourceDigest],
+    ) -> Keys {
+        let contents = Vec::from_iter(digests.iter().map(|digest| digest.content.clone()));
         let below = inputs.root.as_ref().map(|root| &root.keys);
         let below = below.filter(|_| !is_independent(&step.operation));
         let unread = reads.iter().zip(&contents).map(|((read, _), content)| {
@@ -204,10 +226,10 @@ impl Solver<'_> {
             (None, _) => None,
         };
         let below = below.map(|below| below.content.as_str());
-        Ok(Keys {
+        Keys {
             content: self.key(&step.operation, below, &contents),
             definition,
-        })
+        }
     }
 
     async fn source(&self, files: &Files) -> Result<Source, BuildError> {
@@ -234,6 +256,16 @@ impl Solver<'_> {
             BuildError::Other(format!("cannot create a temporary directory: {error}"))
         })
     }
+}
+
+/// The first path whose files are not those any more that the digests were made of.
+async fn first_changed<'a>(reads: &Reads<'a>, digests: &[SourceDigest]) -> Option<&'a str> {
+    for ((read, source), digest) in reads.iter().zip(digests) {
+        if source.version(*read).await != digest.version {
+            return Some(read.path);
+        }
+    }
+    None
 }
 
 fn fetched(path: PathBuf, temporary: tempfile::TempDir) -> Files {

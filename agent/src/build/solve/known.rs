@@ -11,6 +11,7 @@ use super::{Files, Inputs, Solver, is_independent, unread};
 use crate::build::buildkit_keys::{BuildKitKeys, Sources};
 use crate::build::key::{Keys, reads};
 use crate::build::lookup::{self, Known, Origin};
+use crate::build::source_digest::SourceVersion;
 use crate::build::{BuildError, BuildEvent, source_date_epoch};
 use crate::drivers::image::CachedStep;
 
@@ -77,6 +78,28 @@ impl Solver<'_> {
         known
     }
 
+    /// The versions of all that steps read of contexts, if a cache is exported. BuildKit's keys are computed at the start, so
+    /// they hold only if nothing of that changes until the end.
+    pub(super) async fn context_versions(&self) -> Vec<Option<SourceVersion>> {
+        let (graph, mut versions) = (&self.plan.graph, Vec::new());
+        if !self.exports_cache() {
+            return versions;
+        }
+        for edge in graph.raw_edges() {
+            let (source, step) = (&graph[edge.source()], &graph[edge.target()]);
+            if let Operation::Context { name } = &source.operation
+                && let Ok(files) = self.context(name.as_deref())
+            {
+                for read in reads(&step.operation) {
+                    if edge.weight == Use::Source(read.source) {
+                        versions.push(files.version(read).await);
+                    }
+                }
+            }
+        }
+        versions
+    }
+
     /// No step has such a key if the request changes steps in a way that these keys leave out.
     async fn read_buildkit_keys(&self) -> BuildKitKeys {
         let request = self.request;
@@ -121,8 +144,7 @@ impl Solver<'_> {
                     let files = self.context(name.as_deref()).ok()?;
                     let digests = &self.builder.digests;
                     // A missing file is reported by the step itself.
-                    let content = files.digest(read.path, read.excludes, digests, None).await;
-                    content.ok()?
+                    files.digest(read, digests, None).await.ok()?.content
                 }
                 _ => unread(definitions.get(&source.source())?, read.path),
             });

@@ -1,0 +1,198 @@
+//! Identifies the files that a step reads: by their content for its cache key, and by their version for the time of the step.
+//!
+//!     digest, version ─► key ─► not in the cache ─► the step reads the files again ─► the same version? ─► cached under the key
+//!
+//! A context is read in place, so its user may change it between the two readings. The key would then name other contents than
+//! the layer has.
+
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use nix::sys::stat::SFlag;
+use scheduler::sha256::Sha256;
+use tokio_util::sync::CancellationToken;
+
+use super::BuildError;
+use super::copy::{Source, missing, patterns};
+use super::file_digests::FileDigests;
+use super::key::Read;
+use super::large_context::{Notice, SizeWatch};
+use super::selection::{Found, select, visit};
+use super::transfer::{link_target, reopen};
+use crate::drivers::container::files::path::file_type;
+
+pub(super) struct SourceDigest {
+    /// Of names, contents, modes and links. Times do not count, nor the owners of a directory of the host.
+    pub(super) content: String,
+    /// As [`Source::version`] returns it.
+    pub(super) version: Option<SourceVersion>,
+}
+
+/// Changes with every change of the files, also with one that is undone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SourceVersion(blake3::Hash);
+
+impl Source {
+    /// Reads the files, as far as `digests` does not know them. `notice` is told if there is very much to read.
+    pub(super) async fn digest(
+        &self,
+        read: Read<'_>,
+        digests: &Arc<FileDigests>,
+        notice: Option<Notice>,
+    ) -> Result<SourceDigest, BuildError> {
+        // The files of layers have other device numbers each time.
+        let digests = self.can_change().then(|| digests.clone());
+        let (wanted, excludes) = (read.path.to_owned(), patterns(read.excludes));
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let hashed = self.with_root(move |root, ignored| {
+            let (mut hash, mut size) = (Sha256::new(), SizeWatch::new(notice));
+            let mut version = blake3::Hasher::new();
+            for selected in select(root, &wanted, ignored)? {
+                hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
+                visit(root, &selected, ignored, &excludes, &mut |found| {
+                    if size.is_large_now(found) {
+                        size.warn(root, &selected, ignored, &excludes)?;
+                    }
+                    add_version(&mut version, found);
+                    add_content(&mut hash, found, digests.as_deref(), &cancel)
+                })?;
+            }
+            Ok::<_, io::Error>(SourceDigest {
+                content: hex::encode(hash.finalize()),
+                version: digests.map(|_| SourceVersion(version.finalize())),
+            })
+        });
+        hashed.await?.map_err(|error| missing(read.path, &error))
+    }
+
+    /// Reads no content. `None` for layers, and for files that are missing.
+    pub(super) async fn version(&self, read: Read<'_>) -> Option<SourceVersion> {
+        if !self.can_change() {
+            return None;
+        }
+        let (wanted, excludes) = (read.path.to_owned(), patterns(read.excludes));
+        let version = self.with_root(move |root, ignored| {
+            let mut version = blake3::Hasher::new();
+            for selected in select(root, &wanted, ignored).ok()? {
+                let mut add = |found: &Found<'_>| {
+                    add_version(&mut version, found);
+                    Ok(())
+                };
+                visit(root, &selected, ignored, &excludes, &mut add).ok()?;
+            }
+            Some(SourceVersion(version.finalize()))
+        });
+        version.await.ok()?
+    }
+
+    fn can_change(&self) -> bool {
+        matches!(self, Self::Directory { .. })
+    }
+}
+
+/// The times and sizes of directories do not count: files that the context ignores change them too.
+fn add_version(version: &mut blake3::Hasher, found: &Found<'_>) {
+    let stat = &found.stat;
+    version.update(found.path.as_os_str().as_bytes());
+    version.update(&[0]).update(&stat.st_mode.to_le_bytes());
+    if file_type(stat) != SFlag::S_IFDIR {
+        version.update(&stat.st_ino.to_le_bytes());
+        for number in [
+            stat.st_size,
+            stat.st_mtime,
+            stat.st_mtime_nsec,
+            stat.st_ctime,
+            stat.st_ctime_nsec,
+        ] {
+            version.update(&number.to_le_bytes());
+        }
+    }
+}
+
+/// Adds a file to a digest. The owners count in layers, of which no digests are known.
+fn add_content(
+    hash: &mut Sha256,
+    found: &Found<'_>,
+    digests: Option<&FileDigests>,
+    cancel: &CancellationToken,
+) -> io::Result<()> {
+    let kind = file_type(&found.stat);
+    hash.update(found.path.as_os_str().as_bytes());
+    hash.update([0]);
+    // The mode of the copied directory itself is not copied.
+    if !(found.path.as_os_str().is_empty() && kind == SFlag::S_IFDIR) {
+        hash.update(found.stat.st_mode.to_le_bytes());
+    }
+    if digests.is_none() {
+        hash.update(found.stat.st_uid.to_le_bytes());
+        hash.update(found.stat.st_gid.to_le_bytes());
+    }
+    match kind {
+        SFlag::S_IFREG => {
+            let read = || content_digest(found, cancel);
+            hash.update(match digests {
+                Some(digests) => digests.get(&found.stat, SystemTime::now(), read)?,
+                None => read()?,
+            });
+        }
+        SFlag::S_IFLNK => hash.update(link_target(found)?.as_os_str().as_bytes()),
+        SFlag::S_IFCHR | SFlag::S_IFBLK => hash.update(found.stat.st_rdev.to_le_bytes()),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Not SHA-256, which would take longer than the copy. The digest never leaves the host.
+fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
+    /// A cancelled build ends after one such piece.
+    const PIECE_BYTES: u64 = 16 << 20;
+    let (file, mut content) = (reopen(found)?, blake3::Hasher::new());
+    while !cancel.is_cancelled() {
+        let mut piece = (&file).take(PIECE_BYTES);
+        content.update_reader(&mut piece)?;
+        if piece.limit() > 0 {
+            return Ok(*content.finalize().as_bytes());
+        }
+    }
+    Err(io::Error::other("the build was cancelled"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use scheduler::dockerfile::ignore::Patterns;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_version_shows_an_undone_change_but_no_ignored_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+        let source = Source::Directory {
+            path: directory.path().to_owned(),
+            ignored: Arc::new(Patterns::new(["*.log"])),
+            temporary: None,
+        };
+        let all = Read {
+            source: 0,
+            path: ".",
+            excludes: &[],
+        };
+        let digest = async || source.digest(all, &Arc::default(), None).await.unwrap();
+        write("file", "A");
+        let first = digest().await;
+        write("build.log", "text");
+        assert!(first.version.is_some());
+        assert_eq!(source.version(all).await, first.version);
+        // The kernel's clock for files has ticks of up to 10 ms.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        write("file", "B");
+        write("file", "A");
+        assert_eq!(digest().await.content, first.content);
+        assert_ne!(source.version(all).await, first.version);
+    }
+}
