@@ -228,7 +228,11 @@ fn the_dashboard_shows_a_log_and_scales_a_service() {
         binary()
     );
     host.shell(&session).succeeds().says("HOSTNAME");
-    assert_eq!(host.wharfie("-p app ps -q").stdout.lines().count(), 2);
+    // The dashboard shows a container before it runs.
+    eventually("both containers run", || {
+        let running = host.wharfie("-p app ps -q").stdout;
+        (running.lines().count() == 2).then_some(()).ok_or(running)
+    });
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
