@@ -49,7 +49,8 @@ impl AssignmentPublisher {
     /// last call.
     pub fn pending_updates(&mut self, state: &State, dirty: DirtyNodes) -> BTreeSet<NodeId> {
         let before = self.published_assignments.source.clone();
-        let updated = if self.has_published && !dirty.all {
+        let known = self.published_assignments.generations.clone();
+        let mut updated = if self.has_published && !dirty.all {
             let updated = self.compare(state, &before, dirty);
             #[cfg(debug_assertions)]
             assert_none_missed(state, &before, &updated);
@@ -64,6 +65,8 @@ impl AssignmentPublisher {
             let generations = &mut self.published_assignments.generations;
             generations.insert(node.clone(), state.version);
         }
+        // An entry that changes only raft's members leaves the version as it is. A node would not confirm the same number again.
+        updated.retain(|node| known.get(node) != Some(&state.version));
         updated
     }
 

@@ -145,6 +145,25 @@ fn publish(publisher: &mut AssignmentPublisher, state: &mut State, change: Chang
     nodes.join(" ")
 }
 
+/// Otherwise the leader would wait for the node's confirmation for good, and every drain in the cluster for its timeout.
+#[test]
+fn the_same_version_is_no_news_for_a_node_that_has_it() {
+    let mut world = World::new();
+    world.up("web v1").unwrap();
+    let (state, mut publisher) = (world.plane.state(), AssignmentPublisher::default());
+    assert_eq!(publisher.pending_updates(state, DirtyNodes::all()).len(), 1);
+    assert!(
+        publisher
+            .pending_updates(state, DirtyNodes::all())
+            .is_empty()
+    );
+    let number = publisher.assignments().number(&NodeId::new("n1"));
+    assert_eq!(
+        number.map(|(_, generation)| generation),
+        Some(state.version)
+    );
+}
+
 #[test]
 fn updates_only_affected_nodes() {
     let mut world = World::new();
