@@ -144,7 +144,7 @@ fn has_chunks(splitter: &FrameSplitter) -> bool {
     !splitter.is_free(Lane::Urgent) || !splitter.is_free(Lane::Bulk)
 }
 
-/// Encodes a frame as JSON; one of several chunks on a thread for blocking work. Returns false if that is not possible.
+/// Encodes a frame as JSON, on a thread for blocking work if it needs several chunks. Returns false if that is not possible.
 async fn encode<Out: Serialize + Send + 'static>(
     splitter: &mut FrameSplitter,
     lane: Lane,

@@ -408,7 +408,7 @@ mod tests {
     use crate::cluster::manager::{self, ManagerConfig, StartMode};
     use crate::system::encryption::NodeKey;
 
-    /// With a short `--dispatcher-heartbeat`, a node would otherwise take its leader for silent.
+    /// With a short heartbeat interval, a node would otherwise take its leader for silent.
     #[tokio::test]
     async fn the_leader_answers_each_heartbeat() {
         let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::new("n1"));

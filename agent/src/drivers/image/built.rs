@@ -169,6 +169,7 @@ impl Images {
     }
 
     /// Makes a layer of a directory in the form that overlayfs writes, and moves it into the store. Returns its diff id.
+    /// The `deferred` contents are written meanwhile.
     ///
     /// The caller keeps it from garbage collection until an image or the cache has it: see [`Self::keep_layers`].
     pub(crate) async fn add_layer(

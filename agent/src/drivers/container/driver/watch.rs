@@ -160,7 +160,7 @@ pub(super) fn unknown_exit() -> Exit {
     }
 }
 
-/// Waits until a shim has exited, and removes the shims' cgroup if it was the last one.
+/// Waits until a shim has exited, and removes the shims' cgroup if it was the last one and no build keeps it.
 pub(super) async fn wait_for_shim(shim: OwnedFd) {
     let Ok(pidfd) = kernel::async_fd(shim, Interest::READABLE) else {
         return;

@@ -3,6 +3,8 @@
 //!     TUN interface ─► a thread that encrypts ─► UDP          node ─► the whole configuration ─► main thread, timers
 //!     TUN interface ◄─ a thread that decrypts ◄─ UDP
 //!
+//! Both threads move packets in batches: see [`segments`] for UDP GSO and GRO.
+//!
 //! The process ends when its interface is deleted. The interface outlives the process, so that the next one finds its address
 //! and route.
 
