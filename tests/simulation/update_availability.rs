@@ -100,7 +100,11 @@ fn is_serving(task: &Task) -> bool {
 fn slots_empty_for_update(state: &State, service: &Service) -> BTreeSet<u32> {
     let tasks = || state.service_tasks(&service.id);
     let is_starting = |task: &Arc<Task>| {
-        task.failures == 0 && task.restarts == 0 && task.status.state < TaskState::Running
+        // After a rollback, a task that an earlier update has dismissed has the current version again.
+        task.desired <= DesiredState::Running
+            && task.failures == 0
+            && task.restarts == 0
+            && task.status.state < TaskState::Running
     };
     let has_first_new_task = |slot: u32| {
         let mut new = tasks().filter(|task| task.slot == slot && task.version == service.version);
