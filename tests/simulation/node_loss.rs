@@ -1,7 +1,9 @@
 //! Permanent losses: workers that leave or are removed, and a majority of managers that does not come back.
 
 use scheduler::control_plane::command::{Command, Force};
-use scheduler::model::task::TaskState;
+use scheduler::model::service::Service;
+use scheduler::model::task::{Task, TaskState};
+use scheduler::state::State;
 
 use crate::commands::{self, node};
 use crate::world::World;
@@ -93,9 +95,9 @@ pub(crate) fn deploy_valid_stack(world: &mut World) -> bool {
     is_idle
 }
 
-/// True if a node has rejected a container of the stack. The client then deploys it again: the node may report it after
-/// all faults are repaired.
-pub(crate) fn has_rejected_tasks(world: &World) -> bool {
+/// True if a container of the stack has failed by a fault. The client then deploys the stack again: the node may report the
+/// failure after all faults are repaired.
+pub(crate) fn has_failed_deployment(world: &World) -> bool {
     let leader = world.leader();
     let Some(control_plane) = leader.and_then(|leader| world.control_plane(leader)) else {
         return false;
@@ -105,8 +107,20 @@ pub(crate) fn has_rejected_tasks(world: &World) -> bool {
         .services
         .values()
         .filter(|service| !service.is_standalone())
-        .flat_map(|service| state.slots(&service.id).values())
-        .any(|task| task.status.state == TaskState::Rejected)
+        .any(|service| has_rejected_task(state, service) || is_paused_by_own_task(state, service))
+}
+
+fn has_rejected_task(state: &State, service: &Service) -> bool {
+    let mut tasks = state.slots(&service.id).values();
+    tasks.any(|task| task.status.state == TaskState::Rejected)
+}
+
+/// A task of the update has ended with its host's power. Any other pause is a mistake, and does not converge.
+fn is_paused_by_own_task(state: &State, service: &Service) -> bool {
+    let is_own = |task: &Task| task.id.number() > service.rollout.tasks_before;
+    service.rollout.is_paused()
+        && (state.service_tasks(&service.id))
+            .any(|task| is_own(task) && task.status.state == TaskState::Failed)
 }
 
 /// Removes lost nodes from the cluster, one after the other.

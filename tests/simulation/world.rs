@@ -336,7 +336,7 @@ impl World {
             self.run_until(self.now + SECOND / 2)?;
             self.promote_demoted();
             node_loss::remove_lost_nodes(self);
-            is_valid = is_valid && !node_loss::has_rejected_tasks(self)
+            is_valid = is_valid && !node_loss::has_failed_deployment(self)
                 || node_loss::deploy_valid_stack(self);
             let Err(reason) = self.check_convergence() else {
                 break;
