@@ -233,11 +233,11 @@ impl<H: Host> NodeLoop<H> {
         self.host.announce(&wanted.assignment).await;
         self.wanted = Some(wanted);
         self.reported_removals.clear();
-        self.begin_draining();
         self.cancel_unwanted();
     }
 
-    /// Notes since when containers get no new connections.
+    /// Notes since when containers get no new connections. One that was still starting when its assignment came counts from
+    /// now: the balancers may have it from its run before.
     fn begin_draining(&mut self) {
         let (Some(wanted), now) = (&self.wanted, self.clock.now()) else {
             return;
@@ -327,6 +327,7 @@ impl<H: Host> NodeLoop<H> {
     fn reconcile(&mut self) -> Option<Timestamp> {
         let now = self.clock.now();
         let mut wake_at = self.restart_offline(now);
+        self.begin_draining();
         let wanted = self.wanted.as_ref()?;
         let plan = plan(wanted, &self.observed, now);
         if let Some(at) = plan.wake_at {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use scheduler::assignment::Assignment;
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::time::Timestamp;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::{Done, Host, HostEvent, Observed, Op, OpError};
 use crate::drivers::container::Exit;
@@ -14,6 +14,8 @@ use crate::drivers::container::Exit;
 pub struct SimulatedHost {
     observed: Observed,
     script: Mutex<Script>,
+    /// Starts wait while a test holds it.
+    start_gate: Arc<tokio::sync::Mutex<()>>,
     event_tx: mpsc::Sender<HostEvent>,
 }
 
@@ -36,6 +38,7 @@ impl SimulatedHost {
             Self {
                 observed,
                 script: Mutex::default(),
+                start_gate: Arc::default(),
                 event_tx,
             },
             event_rx,
@@ -50,6 +53,11 @@ impl SimulatedHost {
 
     pub fn never_finish_image(&self, image: &str) {
         self.script().endless_images.push(image.to_owned());
+    }
+
+    /// No start finishes until the guard is dropped.
+    pub async fn hold_starts(&self) -> OwnedMutexGuard<()> {
+        self.start_gate.clone().lock_owned().await
     }
 
     /// Lets the operation with this name fail so many times.
@@ -118,6 +126,9 @@ impl Host for SimulatedHost {
                 reason: "simulated failure".to_owned(),
                 exit_code: None,
             });
+        }
+        if matches!(op, Op::Start(_)) {
+            drop(self.start_gate.lock().await);
         }
         let done = match op {
             Op::Prepare(run) => {

@@ -221,26 +221,28 @@ async fn a_failed_kill_is_repeated() {
 /// A node that runs `web:1` on a network, and must drain it with its assignment 2.
 async fn draining() -> Bench {
     let mut bench = Bench::new(Observed::default());
-    let assign = |generation, desired| {
-        let drain = (desired > DesiredState::Running).then_some(DRAIN_TIMEOUT);
-        let stop = StopRequest {
-            drain,
-            ..StopRequest::default()
-        };
-        let task = AssignedTask {
-            stop: Some(stop),
-            interfaces: vec![shorthand::interface("net")],
-            ..shorthand::task("web:1", desired)
-        };
-        Assignment {
-            networks: vec![shorthand::network("net")],
-            ..assignment(generation, task)
-        }
-    };
-    bench.assigns(assign(1, DesiredState::Running));
+    bench.assigns(on_network(1, DesiredState::Running));
     bench.reports(TaskState::Running).await;
-    bench.assigns(assign(2, DesiredState::Shutdown));
+    bench.assigns(on_network(2, DesiredState::Shutdown));
     bench
+}
+
+/// An assignment whose container is drained before it stops.
+fn on_network(generation: u64, desired: DesiredState) -> Assignment {
+    let drain = (desired > DesiredState::Running).then_some(DRAIN_TIMEOUT);
+    let stop = StopRequest {
+        drain,
+        ..StopRequest::default()
+    };
+    let task = AssignedTask {
+        stop: Some(stop),
+        interfaces: vec![shorthand::interface("net")],
+        ..shorthand::task("web:1", desired)
+    };
+    Assignment {
+        networks: vec![shorthand::network("net")],
+        ..assignment(generation, task)
+    }
 }
 
 const DRAINED: &str = "Container(web) drain a container";
@@ -260,6 +262,20 @@ async fn a_container_is_stopped_when_no_balancer_leads_to_it_any_more() {
     let log = bench.host.log();
     let position = |line: &str| log.iter().position(|done| done == line);
     assert!(position(DRAINED) < position(SIGNALLED), "{log:?}");
+}
+
+#[tokio::test]
+async fn a_container_that_must_leave_during_its_start_is_drained_too() {
+    let mut bench = Bench::new(Observed::default());
+    let start = bench.host.hold_starts().await;
+    bench.assigns(on_network(1, DesiredState::Running));
+    bench.reports(TaskState::Starting).await;
+    bench.assigns(on_network(2, DesiredState::Shutdown));
+    while bench.next_report().await.balancers_applied != Some((0, 2)) {}
+    drop(start);
+    bench.balancers_applied_tx.send_replace((0, 2));
+    bench.executes(SIGNALLED, 1).await;
+    bench.executes(DRAINED, 1).await;
 }
 
 #[tokio::test]
