@@ -57,6 +57,7 @@ use self::remote_cache::Imports;
 use self::reporter::Reporter;
 use self::request::{options, parse_names};
 use self::running_steps::RunningSteps;
+use self::sandbox::UsedSandboxes;
 use self::solve::{Solved, Solver};
 use crate::distribution::puller::{self, Puller};
 use crate::drivers::container::KeptShimCgroup;
@@ -218,6 +219,7 @@ struct PlatformBuild {
     request: BuildRequest,
     plan: Plan,
     layers: UsedLayers,
+    used_sandboxes: UsedSandboxes,
     events: Reporter,
 }
 
@@ -316,6 +318,7 @@ impl Builder {
             request,
             plan,
             layers,
+            used_sandboxes: UsedSandboxes::default(),
             events,
         })
     }

@@ -217,6 +217,28 @@ impl Sandbox {
     }
 }
 
+/// The sandboxes of finished steps, until the next step begins or the build ends.
+///
+/// A step's result may be written to the disk next. That would wait for the removal, which takes a second for each GB on a
+/// file system with `discard`.
+#[derive(Default)]
+pub(super) struct UsedSandboxes(Mutex<Vec<Sandbox>>);
+
+impl UsedSandboxes {
+    pub(super) fn keep(&self, sandbox: Sandbox) {
+        self.lock().push(sandbox);
+    }
+
+    /// Removes them in the background.
+    pub(super) fn remove(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Sandbox>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Drop for Sandbox {
     fn drop(&mut self) {
         let (sandboxes, id) = (self.sandboxes.clone(), self.id.clone());

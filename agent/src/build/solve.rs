@@ -29,6 +29,7 @@ use super::key::{Keys, is_independent};
 use super::lookup::Origin;
 use super::remote_cache::Imports;
 use super::reporter::Reporter;
+use super::sandbox::UsedSandboxes;
 use super::{
     BuildError, BuildEvent, BuildRequest, Builder, PlatformBuild, ProgramExit, UsedLayers, key,
 };
@@ -74,6 +75,7 @@ pub(super) struct Solver<'a> {
     file: &'a Dockerfile,
     plan: &'a Plan,
     layers: &'a UsedLayers,
+    used_sandboxes: &'a UsedSandboxes,
     request: &'a BuildRequest,
     imports: &'a Imports,
     events: &'a Reporter,
@@ -141,6 +143,7 @@ impl<'a> Solver<'a> {
             file,
             plan: &build.plan,
             layers: &build.layers,
+            used_sandboxes: &build.used_sandboxes,
             request: &build.request,
             imports,
             events: &build.events,

@@ -152,6 +152,7 @@ impl Solver<'_> {
         sources: &[Source],
         tail: &mut Tail,
     ) -> Result<Digest, BuildError> {
+        self.used_sandboxes.remove();
         self.fetch_layers(below).await?;
         let (images, number) = (&self.builder.images, id.index() + 1);
         let sandbox = self.builder.sandboxes.create(images.layer_paths(below))?;
@@ -188,7 +189,9 @@ impl Solver<'_> {
         cleaned.await.map_err(|error: std::io::Error| {
             BuildError::Other(format!("cannot read the files of the step: {error}"))
         })?;
-        Ok(images.add_layer(sandbox.changes(), deferred).await?)
+        let layer = images.add_layer(sandbox.changes(), deferred).await?;
+        self.used_sandboxes.keep(sandbox);
+        Ok(layer)
     }
 
     async fn digests(&self, reads: &Reads<'_>) -> Result<Vec<SourceDigest>, BuildError> {
