@@ -410,13 +410,7 @@ async fn send(
     let finding = source.with_root(move |root, ignored| {
         for (source, target) in &transfer.parents {
             let file = root.open(&Path::new("/").join(source), OFlag::O_PATH)?;
-            let stat = fstat(&file)?;
-            let directory = Found {
-                path: Path::new("."),
-                file: &file,
-                stat,
-            };
-            sender.send(&directory, target)?;
+            sender.send(&Found::of(Path::new("."), &file)?, target)?;
         }
         let mut modified = 0;
         visit(root, &transfer.selected, ignored, &excludes, &mut |found| {

@@ -16,24 +16,31 @@ const CLOCK_TICK: Duration = Duration::from_millis(100);
 pub(super) struct FileDigests(Mutex<HashMap<(u64, u64), Known>>);
 
 struct Known {
-    version: Version,
+    version: FileVersion,
     digest: [u8; 32],
 }
 
 /// Every change of a file's content changes one of them: its size and the times of its last changes, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Version {
+pub(super) struct FileVersion {
     size: i64,
     modified: (i64, i64),
     changed: (i64, i64),
 }
 
-impl Version {
-    fn of(stat: &FileStat) -> Self {
+impl FileVersion {
+    pub(super) fn of(stat: &FileStat) -> Self {
         Self {
             size: stat.st_size,
             modified: (stat.st_mtime, stat.st_mtime_nsec),
             changed: (stat.st_ctime, stat.st_ctime_nsec),
+        }
+    }
+
+    pub(super) fn add_to(self, hash: &mut blake3::Hasher) {
+        let (modified, changed) = (self.modified, self.changed);
+        for number in [self.size, modified.0, modified.1, changed.0, changed.1] {
+            hash.update(&number.to_le_bytes());
         }
     }
 
@@ -56,7 +63,7 @@ impl FileDigests {
         now: SystemTime,
         read: impl FnOnce() -> Result<[u8; 32], E>,
     ) -> Result<[u8; 32], E> {
-        let (file, version) = ((stat.st_dev, stat.st_ino), Version::of(stat));
+        let (file, version) = ((stat.st_dev, stat.st_ino), FileVersion::of(stat));
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = known.get(&file).filter(|known| known.version == version) {
             return Ok(known.digest);

@@ -1,14 +1,12 @@
 //! Reads the files of a built image, for clients that want them outside of the store.
 
 use std::io::{self, Write};
-use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use nix::sys::stat::FileStat;
 use scheduler::dockerfile::ignore::Patterns;
 
 use super::BuildError;
-use super::selection::{Selected, visit};
+use super::selection::{Found, Selected, visit};
 use crate::drivers::container::files::pack::{EntryNames, MountContents, pack};
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::{Root, with_layers};
@@ -31,14 +29,12 @@ pub(crate) async fn pack_files(
 /// first.
 pub(crate) fn visit_files(
     root: &Root,
-    work: &mut dyn FnMut(&Path, &OwnedFd, &FileStat) -> io::Result<()>,
+    work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     let all = Selected {
         path: PathBuf::new(),
         is_directory: true,
     };
     let nothing = Patterns::default();
-    visit(root, &all, &nothing, &nothing, &mut |found| {
-        work(found.path, found.file, &found.stat)
-    })
+    visit(root, &all, &nothing, &nothing, work)
 }

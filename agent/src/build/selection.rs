@@ -2,15 +2,17 @@
 //!
 //! Paths are resolved below the source's root: neither `..` nor a link leads out of it.
 
-use std::ffi::OsString;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat};
-use nix::sys::stat::{Mode, SFlag, fstat};
+use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use scheduler::dockerfile::ignore::{Patterns, has_wildcards, matches_name};
 
 use crate::drivers::container::files::Root;
@@ -91,19 +93,66 @@ pub(super) fn names(directory: OwnedFd) -> nix::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// Opens a child without following a link.
-pub(super) fn open_child(directory: impl AsFd, name: &OsString) -> nix::Result<OwnedFd> {
+/// Opens a child with `O_PATH`, without following a link.
+fn open_child(directory: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    openat(directory, name.as_bytes(), flags, Mode::empty())
+    openat(directory, name, flags, Mode::empty())
 }
 
 /// A file below a selected one, the selected one itself first.
-pub(super) struct Found<'a> {
+pub(crate) struct Found<'a> {
     /// Relative to the selected file; empty for that itself.
-    pub(super) path: &'a Path,
-    /// Opened with `O_PATH`.
-    pub(super) file: &'a OwnedFd,
-    pub(super) stat: nix::sys::stat::FileStat,
+    pub(crate) path: &'a Path,
+    pub(crate) stat: FileStat,
+    location: Location<'a>,
+}
+
+enum Location<'a> {
+    /// With `O_PATH`.
+    Open(&'a OwnedFd),
+    /// A directory and a name in it. Most walks open no file: they compare what `stat` says.
+    Child(&'a OwnedFd, &'a OsStr),
+}
+
+impl<'a> Found<'a> {
+    /// A file that is open with `O_PATH`.
+    pub(super) fn of(path: &'a Path, file: &'a OwnedFd) -> nix::Result<Self> {
+        Ok(Self {
+            path,
+            stat: fstat(file)?,
+            location: Location::Open(file),
+        })
+    }
+
+    /// Opens a regular file or a directory for reading.
+    ///
+    /// # Errors
+    ///
+    /// If another file has taken its name. That one is never opened: it may be a device.
+    pub(super) fn open(&self) -> io::Result<File> {
+        let reopen = |file: &OwnedFd| File::open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let file = match self.location {
+            Location::Open(file) => return reopen(file),
+            Location::Child(directory, name) => open_child(directory, name)?,
+        };
+        let identity = |stat: &FileStat| (stat.st_dev, stat.st_ino, file_type(stat));
+        if identity(&fstat(&file)?) != identity(&self.stat) {
+            let path = self.path.display();
+            return Err(io::Error::other(format!(
+                "`{path}` was replaced while it was read; build again"
+            )));
+        }
+        reopen(&file)
+    }
+
+    pub(crate) fn link_target(&self) -> io::Result<PathBuf> {
+        let target = match self.location {
+            // An empty name means the link itself: see readlinkat(2).
+            Location::Open(link) => readlinkat(link, ""),
+            Location::Child(directory, name) => readlinkat(directory, name),
+        };
+        Ok(target?.into())
+    }
 }
 
 /// Visits a selected file with everything below it, sorted by name. Leaves out what the context ignores, and what
@@ -113,8 +162,8 @@ pub(super) fn visit(
     selected: &Selected,
     ignored: &Patterns,
     excludes: &Patterns,
-    work: &mut dyn FnMut(&Found<'_>) -> std::io::Result<()>,
-) -> std::io::Result<()> {
+    work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+) -> io::Result<()> {
     let file = root.open(&Path::new("/").join(&selected.path), OFlag::O_PATH)?;
     let mut walk = Walk {
         selected,
@@ -129,63 +178,124 @@ struct Walk<'a> {
     selected: &'a Selected,
     ignored: &'a Patterns,
     excludes: &'a Patterns,
-    work: &'a mut dyn FnMut(&Found<'_>) -> std::io::Result<()>,
+    work: &'a mut dyn FnMut(&Found<'_>) -> io::Result<()>,
 }
 
 impl Walk<'_> {
-    fn enter(&mut self, file: &OwnedFd, path: &Path) -> std::io::Result<()> {
-        let stat = fstat(file)?;
-        (self.work)(&Found { path, file, stat })?;
-        if file_type(&stat) != SFlag::S_IFDIR {
+    /// Visits an open file, and all that is below it.
+    fn enter(&mut self, file: &OwnedFd, path: &Path) -> io::Result<()> {
+        let found = Found::of(path, file)?;
+        (self.work)(&found)?;
+        if file_type(&found.stat) != SFlag::S_IFDIR {
             return Ok(());
         }
-        let readable = openat(
-            file,
-            ".",
-            OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
-            Mode::empty(),
-        )?;
-        for name in names(readable)? {
-            let below = path.join(&name);
-            let in_context = self.selected.path.join(&below);
-            let is_left_out = self.ignored.excludes(&in_context.to_string_lossy())
-                || self.excludes.excludes(&below.to_string_lossy());
-            match open_child(file, &name) {
-                // It was removed in the meantime.
-                Err(Errno::ENOENT) => {}
-                Err(errno) => return Err(errno.into()),
-                Ok(child) if !is_left_out => self.enter(&child, &below)?,
-                Ok(child) => self.enter_ignored(&child, &below)?,
-            }
+        self.children(file, path)
+    }
+
+    fn children(&mut self, directory: &OwnedFd, path: &Path) -> io::Result<()> {
+        let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        for name in names(openat(directory, ".", flags, Mode::empty())?)? {
+            self.child(directory, &name, &path.join(&name))?;
         }
         Ok(())
     }
 
-    /// A directory that is left out may have files that a later pattern brings back.
-    fn enter_ignored(&mut self, file: &OwnedFd, path: &Path) -> std::io::Result<()> {
+    fn child(&mut self, directory: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
         let in_context = self.selected.path.join(path);
-        let is_directory = file_type(&fstat(file)?) == SFlag::S_IFDIR;
-        if !is_directory || !self.ignored.may_bring_back(&in_context.to_string_lossy()) {
+        let in_context = in_context.to_string_lossy();
+        let is_left_out =
+            self.ignored.excludes(&in_context) || self.excludes.excludes(&path.to_string_lossy());
+        // A directory that is left out may have files that a later pattern brings back.
+        if is_left_out && !self.ignored.may_bring_back(&in_context) {
             return Ok(());
         }
-        let readable = openat(
-            file,
-            ".",
-            OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
-            Mode::empty(),
-        )?;
-        for name in names(readable)? {
-            let below = path.join(&name);
-            let in_context = self.selected.path.join(&below);
-            let Ok(child) = open_child(file, &name) else {
-                continue;
+        let Some(stat) = unless_removed(fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW))?
+        else {
+            return Ok(());
+        };
+        if file_type(&stat) != SFlag::S_IFDIR {
+            let location = Location::Child(directory, name);
+            let found = Found {
+                path,
+                stat,
+                location,
             };
-            if self.ignored.excludes(&in_context.to_string_lossy()) {
-                self.enter_ignored(&child, &below)?;
+            return if is_left_out {
+                Ok(())
             } else {
-                self.enter(&child, &below)?;
-            }
+                (self.work)(&found)
+            };
         }
-        Ok(())
+        match unless_removed(open_child(directory, name))? {
+            Some(child) if is_left_out => self.children(&child, path),
+            Some(child) => self.enter(&child, path),
+            None => Ok(()),
+        }
+    }
+}
+
+/// `None` for a file that was removed since its directory was read.
+fn unless_removed<T>(result: nix::Result<T>) -> nix::Result<Option<T>> {
+    match result {
+        Err(Errno::ENOENT) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn walk(
+        root: &Path,
+        ignored: &[&str],
+        excludes: &[&str],
+        work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let all = Selected {
+            path: PathBuf::new(),
+            is_directory: true,
+        };
+        let patterns = |lines: &[&str]| Patterns::new(lines.iter().copied());
+        let root = Root::of_host(root)?;
+        visit(&root, &all, &patterns(ignored), &patterns(excludes), work)
+    }
+
+    #[test]
+    fn files_are_brought_back_from_ignored_directories_unless_they_are_excluded() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("d/e")).unwrap();
+        for name in ["a", "d/b", "d/e/c.keep", "d/e/x.keep"] {
+            fs::write(root.path().join(name), "").unwrap();
+        }
+        let mut paths = Vec::new();
+        let mut add = |found: &Found<'_>| {
+            paths.push(found.path.display().to_string());
+            Ok(())
+        };
+        walk(root.path(), &["d", "!d/e/*.keep"], &["**/x.*"], &mut add).unwrap();
+        assert_eq!(paths, ["", "a", "d/e/c.keep"]);
+    }
+
+    #[test]
+    fn a_file_that_takes_the_name_of_a_found_one_is_not_opened() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        fs::write(path("file"), "old").unwrap();
+        let mut replace = |found: &Found<'_>| {
+            if found.path == Path::new("file") {
+                fs::write(path("other"), "new")?;
+                fs::rename(path("other"), path("file"))?;
+            }
+            found.open().map(drop)
+        };
+        assert_eq!(
+            walk(root.path(), &[], &[], &mut replace)
+                .unwrap_err()
+                .to_string(),
+            "`file` was replaced while it was read; build again"
+        );
     }
 }

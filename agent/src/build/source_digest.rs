@@ -16,11 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::BuildError;
 use super::copy::{Source, missing, patterns};
-use super::file_digests::FileDigests;
+use super::file_digests::{FileDigests, FileVersion};
 use super::key::Read;
 use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, select, visit};
-use super::transfer::{link_target, reopen};
 use crate::drivers::container::files::path::file_type;
 
 pub(super) struct SourceDigest {
@@ -100,15 +99,7 @@ fn add_version(version: &mut blake3::Hasher, found: &Found<'_>) {
     version.update(&[0]).update(&stat.st_mode.to_le_bytes());
     if file_type(stat) != SFlag::S_IFDIR {
         version.update(&stat.st_ino.to_le_bytes());
-        for number in [
-            stat.st_size,
-            stat.st_mtime,
-            stat.st_mtime_nsec,
-            stat.st_ctime,
-            stat.st_ctime_nsec,
-        ] {
-            version.update(&number.to_le_bytes());
-        }
+        FileVersion::of(stat).add_to(version);
     }
 }
 
@@ -138,7 +129,7 @@ fn add_content(
                 None => read()?,
             });
         }
-        SFlag::S_IFLNK => hash.update(link_target(found)?.as_os_str().as_bytes()),
+        SFlag::S_IFLNK => hash.update(found.link_target()?.as_os_str().as_bytes()),
         SFlag::S_IFCHR | SFlag::S_IFBLK => hash.update(found.stat.st_rdev.to_le_bytes()),
         _ => {}
     }
@@ -149,7 +140,7 @@ fn add_content(
 fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
     /// A cancelled build ends after one such piece.
     const PIECE_BYTES: u64 = 16 << 20;
-    let (file, mut content) = (reopen(found)?, blake3::Hasher::new());
+    let (file, mut content) = (found.open()?, blake3::Hasher::new());
     while !cancel.is_cancelled() {
         let mut piece = (&file).take(PIECE_BYTES);
         content.update_reader(&mut piece)?;

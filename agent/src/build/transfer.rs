@@ -10,9 +10,8 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _, Take, Write as _};
 use std::iter::Flatten;
-use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{self, SyncSender, sync_channel};
 
 use nix::sys::stat::{FileStat, SFlag, major, minor};
@@ -100,13 +99,13 @@ impl Sender {
             SFlag::S_IFDIR if is_top => return Ok(()),
             SFlag::S_IFDIR => TarKind::Directory,
             SFlag::S_IFLNK => TarKind::Symlink {
-                target: link_target(found)?.into_os_string().into_vec(),
+                target: found.link_target()?.into_os_string().into_vec(),
             },
             SFlag::S_IFREG => match self.first_name(found, &name) {
                 Some(target) => TarKind::HardLink { target },
                 None => {
                     let size = u64::try_from(found.stat.st_size).unwrap_or(0);
-                    file = Some(reopen(found)?.take(size));
+                    file = Some(found.open()?.take(size));
                     TarKind::File { size }
                 }
             },
@@ -215,16 +214,6 @@ fn device(stat: &FileStat) -> (u32, u32) {
     (number(major(stat.st_rdev)), number(minor(stat.st_rdev)))
 }
 
-pub(super) fn reopen(found: &Found<'_>) -> io::Result<File> {
-    File::open(format!("/proc/self/fd/{}", found.file.as_raw_fd()))
-}
-
-pub(super) fn link_target(found: &Found<'_>) -> io::Result<PathBuf> {
-    // An empty name means the link itself: see readlinkat(2).
-    let target = nix::fcntl::readlinkat(found.file.as_fd(), "")?;
-    Ok(PathBuf::from(target))
-}
-
 /// The files of a [`Sender`], to be written.
 pub(super) struct SentFiles {
     entries: Flatten<mpsc::IntoIter<Batch>>,
@@ -289,7 +278,7 @@ mod tests {
         );
         let root = Root::of_host(source.path()).unwrap();
         let all = Selected {
-            path: PathBuf::new(),
+            path: "".into(),
             is_directory: true,
         };
         let sending = std::thread::spawn(move || {

@@ -11,11 +11,10 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{OFlag, readlinkat};
+use nix::fcntl::OFlag;
 use nix::sys::stat::{FileStat, SFlag, major, minor};
 use tokio::sync::mpsc;
 
@@ -95,14 +94,15 @@ impl Sender<'_> {
     ) -> io::Result<()> {
         let root = self.root;
         let prefix = Path::new(directory.unwrap_or_default());
-        visit_files(root, &mut |path, file, stat| {
+        visit_files(root, &mut |found| {
+            let (path, stat) = (found.path, &found.stat);
             // Clients refuse a name with a slash at its end.
             let name: PathBuf = prefix.iter().chain(path).collect();
             if name.as_os_str().is_empty() {
                 return Ok(());
             }
             let target = match file_type(stat) {
-                SFlag::S_IFLNK => readlinkat(file.as_fd(), "")?.as_bytes().to_vec(),
+                SFlag::S_IFLNK => found.link_target()?.as_os_str().as_bytes().to_vec(),
                 _ => Vec::new(),
             };
             self.announce(name.as_os_str().as_bytes(), path, stat, target)

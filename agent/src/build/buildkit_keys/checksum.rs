@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use nix::fcntl::OFlag;
-use nix::sys::stat::{SFlag, fstat};
+use nix::sys::stat::SFlag;
 use scheduler::dockerfile::ignore::{Patterns, has_wildcards};
 use scheduler::sha256::Sha256;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,6 @@ use xattr::FileExt as _;
 use crate::build::copy::Source;
 use crate::build::file_digests::FileDigests;
 use crate::build::selection::{Found, select, visit};
-use crate::build::transfer::{link_target, reopen};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 use crate::drivers::image::Digest;
@@ -107,14 +106,7 @@ impl Reader<'_> {
                         let file = &self
                             .root
                             .open(&Path::new("/").join(&above), OFlag::O_PATH)?;
-                        let entry = self.entry(
-                            &Found {
-                                path: &above,
-                                file,
-                                stat: fstat(file)?,
-                            },
-                            &above,
-                        )?;
+                        let entry = self.entry(&Found::of(&above, file)?, &above)?;
                         listing.insert(above, entry);
                     }
                     let path: PathBuf = selected.path.iter().chain(found.path).collect();
@@ -132,10 +124,10 @@ impl Reader<'_> {
             // The context's own directory is never sent to BuildKit, and has no header.
             SFlag::S_IFDIR if path.as_os_str().is_empty() => Sha256::new().finalize(),
             SFlag::S_IFDIR => {
-                with_attributes(header(mode, 0, '5', b""), &reopen(found)?)?.finalize()
+                with_attributes(header(mode, 0, '5', b""), &found.open()?)?.finalize()
             }
             SFlag::S_IFLNK => {
-                header(0o777, 0, '2', link_target(found)?.as_os_str().as_bytes()).finalize()
+                header(0o777, 0, '2', found.link_target()?.as_os_str().as_bytes()).finalize()
             }
             SFlag::S_IFREG => self
                 .digests
@@ -146,7 +138,7 @@ impl Reader<'_> {
     }
 
     fn file(&self, found: &Found<'_>, mode: u32) -> io::Result<[u8; 32]> {
-        let mut file = reopen(found)?;
+        let mut file = found.open()?;
         let mut hash = with_attributes(header(mode, found.stat.st_size, '0', b""), &file)?;
         let mut buffer = [0; 32 << 10];
         while !self.cancel.is_cancelled() {
