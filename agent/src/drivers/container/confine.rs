@@ -168,7 +168,7 @@ impl Confinement {
         setresuid(uid, uid, uid)
             .map_err(|errno| identity_error("become user", &uid.to_string(), errno))?;
         kernel::prctl(libc::PR_SET_KEEPCAPS, 0, 0).context("keep capabilities", "")?;
-        let set = self.capabilities.bits() & known_capabilities();
+        let set = known_capabilities(self.capabilities.bits());
         kernel::set_capabilities(set, set).context("set capabilities", "")?;
         match kernel::prctl(
             libc::PR_CAP_AMBIENT,
@@ -207,9 +207,10 @@ impl Confinement {
     }
 }
 
-/// The bounding set of this process. Setting a capability that the kernel does not know would fail.
-fn known_capabilities() -> u64 {
+/// Those of `wanted` that are in the bounding set of this process. Setting a capability that the kernel does not know would fail.
+fn known_capabilities(wanted: u64) -> u64 {
     (0..64)
+        .filter(|number| wanted & (1 << number) != 0)
         .filter(|number| {
             // Returns 1 if it is in the set, 0 if it is not, and an error if the kernel does not know it.
             nix::errno::Errno::result(read_bounding(*number)).is_ok_and(|held| held == 1)

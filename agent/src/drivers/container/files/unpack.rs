@@ -188,7 +188,8 @@ fn unpack_entry(
     let (_, parent_directory) = last_parent.insert((parent.to_owned(), parent_directory));
     let parent = parent_directory.as_fd();
     let name = file_name(&path).map_err(write_error)?;
-    let exists = remove_existing(parent, name, entry)? == Existing::Directory;
+    let is_file = matches!(entry.kind, TarKind::File { .. });
+    let exists = !is_file && remove_existing(parent, name, entry)? == Existing::Directory;
     if exists && !options.changes_directories {
         return Ok(());
     }
@@ -223,7 +224,7 @@ fn unpack_entry(
             .and_then(|directory| set_metadata(&directory))
             .map_err(write_error),
         TarKind::File { .. } => {
-            let mut file = File::from(create_file(parent, name).map_err(write_error)?);
+            let mut file = File::from(create_file(parent, name, entry)?);
             content
                 .copy_content(&mut file)
                 .map_err(|source| UnpackError::Write {
@@ -345,10 +346,16 @@ fn remove_existing(
     }
 }
 
-fn create_file(parent: BorrowedFd, name: &OsStr) -> nix::Result<OwnedFd> {
+/// Creates a regular file. Most are new, so it looks for an existing one only afterwards.
+fn create_file(parent: BorrowedFd, name: &OsStr, entry: &TarEntry) -> Result<OwnedFd, UnpackError> {
     let flags =
         OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    openat(parent, name, flags, Mode::from_bits_truncate(0o600))
+    let create = || openat(parent, name, flags, Mode::from_bits_truncate(0o600));
+    let created = match create() {
+        Err(Errno::EEXIST) => remove_existing(parent, name, entry).map(|_| create())?,
+        created => created,
+    };
+    created.map_err(|error| write_error(entry, error))
 }
 
 fn open_directory(parent: BorrowedFd, name: &OsStr) -> nix::Result<OwnedFd> {

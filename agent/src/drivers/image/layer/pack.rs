@@ -12,10 +12,11 @@ use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::{major, minor};
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::{Mode, major, minor};
 use tar::{Builder, EntryType, Header};
 use xattr::FileExt as _;
 
@@ -76,17 +77,28 @@ impl<'a, W: Write> Packer<'a, W> {
         Ok((self.archive.into_inner()?, self.size))
     }
 
-    fn directory(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
-        let mut names: Vec<OsString> = fs::read_dir(directory)?
-            .map(|entry| Ok(entry?.file_name()))
+    fn directory(&mut self, path: &Path, name: &Path) -> io::Result<()> {
+        let mut children: Vec<(OsString, bool)> = fs::read_dir(path)?
+            .map(|entry| {
+                entry.and_then(|entry| Ok((entry.file_name(), entry.file_type()?.is_file())))
+            })
             .collect::<io::Result<_>>()?;
-        names.sort();
-        for child in names {
-            self.entry(&directory.join(&child), &name.join(&child))?;
+        children.sort();
+        let directory = File::open(path)?;
+        for (child, is_file) in children {
+            if is_file {
+                // A new time of access would have to be written to the disk as well.
+                let flags = OFlag::O_RDONLY | OFlag::O_NOATIME | OFlag::O_CLOEXEC;
+                let file = openat(&directory, child.as_os_str(), flags, Mode::empty())?;
+                self.file(file.into(), &name.join(&child))?;
+            } else {
+                self.entry(&path.join(&child), &name.join(&child))?;
+            }
         }
         Ok(())
     }
 
+    /// Packs anything but a regular file.
     fn entry(&mut self, path: &Path, name: &Path) -> io::Result<()> {
         let metadata = fs::symlink_metadata(path)?;
         let kind = metadata.file_type();
@@ -106,23 +118,14 @@ impl<'a, W: Write> Packer<'a, W> {
             }
             return self.directory(path, name);
         }
-        if metadata.nlink() > 1 {
-            let key = (metadata.dev(), metadata.ino());
-            if let Some(first) = self.links.get(&key) {
-                header.set_entry_type(EntryType::Link);
-                header.set_size(0);
-                return self.archive.append_link(&mut header, name, first);
-            }
-            self.links.insert(key, name.to_owned());
+        if self.hard_link(&metadata, name)? {
+            return Ok(());
         }
         if kind.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
             return self
                 .archive
                 .append_link(&mut header, name, fs::read_link(path)?);
-        }
-        if kind.is_file() {
-            return self.file(path, name, header, metadata.len());
         }
         if kind.is_fifo() {
             header.set_entry_type(EntryType::Fifo);
@@ -143,14 +146,30 @@ impl<'a, W: Write> Packer<'a, W> {
         self.archive.append_data(&mut header, name, io::empty())
     }
 
-    fn file(&mut self, path: &Path, name: &Path, mut header: Header, size: u64) -> io::Result<()> {
+    /// Packs a link if another name of the file was packed before. Returns true if it did.
+    fn hard_link(&mut self, metadata: &Metadata, name: &Path) -> io::Result<bool> {
+        if metadata.nlink() < 2 {
+            return Ok(false);
+        }
+        let key = (metadata.dev(), metadata.ino());
+        let Some(first) = self.links.get(&key) else {
+            self.links.insert(key, name.to_owned());
+            return Ok(false);
+        };
+        let mut header = header(metadata);
+        header.set_entry_type(EntryType::Link);
+        self.archive.append_link(&mut header, name, first)?;
+        Ok(true)
+    }
+
+    fn file(&mut self, file: File, name: &Path) -> io::Result<()> {
+        let metadata = file.metadata()?;
+        if self.hard_link(&metadata, name)? {
+            return Ok(());
+        }
+        let (mut header, size) = (header(&metadata), metadata.len());
         self.size += size;
         self.files += 1;
-        // A new time of access would have to be written to the disk as well.
-        let file = File::options()
-            .read(true)
-            .custom_flags(libc::O_NOATIME)
-            .open(path)?;
         if let Some(value) = file.get_xattr(CAPABILITY)? {
             let key = format!("SCHILY.xattr.{CAPABILITY}");
             let extensions = [(key.as_str(), value.as_slice())];
@@ -201,7 +220,7 @@ fn header(metadata: &Metadata) -> Header {
 #[cfg(test)]
 mod tests {
     use nix::fcntl::AT_FDCWD;
-    use nix::sys::stat::{Mode, SFlag, UtimensatFlags, makedev, mknod, utimensat};
+    use nix::sys::stat::{SFlag, UtimensatFlags, makedev, mknod, utimensat};
     use nix::sys::time::TimeSpec;
 
     use super::*;
