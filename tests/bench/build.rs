@@ -6,6 +6,7 @@
 //! | 1 and 30 × `RUN true` | by their difference, what a step costs that does nothing |
 //! | 8 stages that sleep for a second | what runs at the same time |
 //! | `COPY` of 20,000 files of 1 KiB, and of 1 GB in 4 files | beside `cp -a` and SHA-256 of the same files |
+//! | the same, with new times of all files | the builder knows no digest of them, and the layer is new |
 //!
 //! Every builder has built each workload once before it is measured, as a developer's machine has. BuildKit is that of
 //! an installed dockerd, spoken to by a docker CLI that has it built in (20.10 to 22) or by its plugin `buildx`.
@@ -76,14 +77,19 @@ pub(crate) fn measure_copies(engines: &Engines, table: &mut Table) {
             &context,
             &format!("mkdir files && head -c {total} /dev/urandom | split -a 5 -b {each} - files/"),
         );
+        let touch = || shell(&context, "find files -type f -exec touch {} + && sync");
         // No contender writes the files of the one before it to the disk.
-        let mut contenders = builders.contenders(&context, ANEW, &nix::unistd::sync);
-        contenders.push(("`cp -a`", Box::new(|| copy(&context, "true"))));
-        contenders.push(("`cp -a` + `sync`", Box::new(|| copy(&context, "sync -f ."))));
-        contenders.push(timed("SHA-256", || {
-            shell(&context, "openssl dgst -sha256 files/*")
-        }));
-        table.measure(&format!("`COPY` of {title}"), &contenders);
+        let preparations: [(&str, &dyn Fn()); 2] =
+            [("", &nix::unistd::sync), (", all changed", &touch)];
+        for (case, prepare) in preparations {
+            let mut contenders = builders.contenders(&context, ANEW, prepare);
+            contenders.push(("`cp -a`", Box::new(|| copy(&context, "true"))));
+            contenders.push(("`cp -a` + `sync`", Box::new(|| copy(&context, "sync -f ."))));
+            contenders.push(timed("SHA-256", || {
+                shell(&context, "openssl dgst -sha256 files/*")
+            }));
+            table.measure(&format!("`COPY` of {title}{case}"), &contenders);
+        }
     }
     let peaks = engines
         .all
