@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
+use std::time::Duration;
 
 use crate::container::leaves_only_the_default_network;
 use crate::registry::{Registry, only_anna};
@@ -82,6 +83,82 @@ fn large_files_of_a_context_reach_steps_and_archives_whole() {
     let copied = other.wharfie("container run --rm --network none large:1 cat /copied");
     assert!(copied.succeeds().stdout == content);
     host.leaves_nothing();
+}
+
+/// The first `COPY` gets its key after it has run, the others before.
+#[test]
+fn a_first_copy_is_found_in_the_cache_by_its_contents() {
+    let host = Host::new();
+    let context = host.path("context");
+    fs::create_dir_all(context.join("files")).unwrap();
+    fs::write(
+        context.join("Dockerfile"),
+        "FROM busybox:1.35\nCOPY files /files\n",
+    )
+    .unwrap();
+    let write = |small: &str, large: &str| {
+        fs::write(context.join("files/small"), small).unwrap();
+        fs::write(context.join("files/large"), large.repeat(2 << 20)).unwrap();
+        // Digests of younger files are not remembered.
+        std::thread::sleep(Duration::from_millis(200));
+    };
+    let build = |options: &str| {
+        let path = context.display();
+        (host.wharfie(&format!(
+            "--progress plain image build -t copied:1 {options} {path}"
+        )))
+        .succeeds()
+    };
+    let contents = || {
+        let run = "container run --rm --network none copied:1 head -qc1 /files/small /files/large";
+        host.wharfie(run).succeeds().stdout
+    };
+    for (small, large, options, is_cached) in [
+        ("a", "b", "", false),
+        ("a", "b", "", true),
+        ("c", "b", "--no-cache", false),
+        ("c", "d", "", false),
+        ("c", "b", "", true),
+    ] {
+        write(small, large);
+        let built = build(options);
+        assert_eq!(built.stderr.contains("CACHED"), is_cached, "{built}");
+        assert_eq!(contents(), format!("{small}{large}"));
+    }
+}
+
+#[test]
+fn a_copy_that_fills_the_disk_says_so_and_gives_its_room_back() {
+    let mut host = Host::bare();
+    let (data, context) = (host.path("data"), host.path("context"));
+    fs::create_dir_all(&data).unwrap();
+    fs::create_dir_all(&context).unwrap();
+    host.shell(&format!(
+        "mount -t tmpfs -o size=24m none {}",
+        data.display()
+    ))
+    .succeeds();
+    host.start_agent();
+    fs::write(
+        context.join("Dockerfile"),
+        "FROM scratch\nCOPY large /large\n",
+    )
+    .unwrap();
+    let build = |megabytes: usize| {
+        fs::write(context.join("large"), vec![1; megabytes << 20]).unwrap();
+        host.wharfie(&format!("image build -q -t large:1 {}", context.display()))
+    };
+    let failed = build(32);
+    assert!(failed.code != 0, "{failed}");
+    failed
+        .says(">>> COPY large")
+        .says("no space left on device");
+    host.wharfie("image ls").succeeds().never_says("large");
+    eventually("the sandbox is gone", || {
+        let left = host.shell(&format!("find {}/build -name large", data.display()));
+        left.stdout.is_empty().then_some(()).ok_or(left.to_string())
+    });
+    build(12).succeeds();
 }
 
 #[test]

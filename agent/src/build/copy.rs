@@ -21,6 +21,7 @@ use tar::{Builder, EntryType, Header};
 
 use super::BuildError;
 use super::chmod::changed_mode;
+use super::file_digests::FileDigests;
 use super::sandbox::Sandbox;
 use super::selection::{Found, Selected, select, visit};
 use super::transfer::{self, Attributes};
@@ -43,6 +44,7 @@ pub(super) enum Source {
     Directory {
         path: PathBuf,
         ignored: Arc<Patterns>,
+        digests: Arc<FileDigests>,
         /// Removes the directory with the last copy of this.
         temporary: Option<Arc<tempfile::TempDir>>,
     },
@@ -61,6 +63,7 @@ impl Source {
                 path,
                 ignored,
                 temporary,
+                ..
             } => {
                 let (path, ignored) = (path.clone(), ignored.clone());
                 let kept = temporary.clone();
@@ -404,7 +407,7 @@ async fn send(
             (Route::Overlay, None)
         }
     };
-    let (mut sender, files) = transfer::channel(attributes, deferred);
+    let (mut sender, files) = transfer::channel(attributes, deferred, source.file_digests());
     let excludes = patterns(excludes);
     let directory = is_directory.then(|| transfer.target.clone());
     let finding = source.with_root(move |root, ignored| {

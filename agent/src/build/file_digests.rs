@@ -12,9 +12,10 @@ const MAX_FILES: usize = 200_000;
 const CLOCK_TICK: Duration = Duration::from_millis(100);
 
 /// By device and inode.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct FileDigests(Mutex<HashMap<(u64, u64), Known>>);
 
+#[derive(Debug)]
 struct Known {
     version: FileVersion,
     digest: [u8; 32],

@@ -3,8 +3,10 @@
 //!     inputs ─► key ─► in the cache? ── yes ─► its layers
 //!                            └ no ─► sandbox ─► execute ─► a new layer
 //!
+//! A `COPY` that the cache cannot have gets its key afterwards ([`copy_first`]).
 //! With imported caches, [`lookup`](super::lookup) selects the steps first: stages that lead only to known results do not run.
 
+mod copy_first;
 mod execute;
 mod known;
 mod tail;
@@ -362,6 +364,7 @@ impl<'a> Solver<'a> {
         Ok(Source::Directory {
             path,
             ignored: Arc::new(ignored),
+            digests: self.builder.digests.clone(),
             temporary: None,
         })
     }

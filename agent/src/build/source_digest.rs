@@ -5,12 +5,15 @@
 //! A context is read in place, so its user may change it between the two readings. The key would then name other contents than
 //! the layer has.
 
+use std::convert::Infallible;
+use std::fmt;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use nix::sys::stat::SFlag;
+use nix::sys::stat::{FileStat, SFlag};
+use scheduler::dockerfile::ignore::Patterns;
 use scheduler::sha256::Sha256;
 use tokio_util::sync::CancellationToken;
 
@@ -19,9 +22,11 @@ use super::copy::{Source, missing, patterns};
 use super::file_digests::{FileDigests, FileVersion};
 use super::key::Read;
 use super::large_context::{Notice, SizeWatch};
-use super::selection::{Found, select, visit};
+use super::selection::{Found, Selected, select, visit};
+use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 
+#[derive(Clone)]
 pub(super) struct SourceDigest {
     /// Of names, contents, modes and links. Times do not count, nor the owners of a directory of the host.
     pub(super) content: String,
@@ -33,62 +38,99 @@ pub(super) struct SourceDigest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SourceVersion(blake3::Hash);
 
+impl fmt::Display for SourceVersion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
 impl Source {
-    /// Reads the files, as far as `digests` does not know them. `notice` is told if there is very much to read.
+    /// Reads the files, as far as their digests are not known. `notice` is told if there is very much to read.
     pub(super) async fn digest(
         &self,
         read: Read<'_>,
-        digests: &Arc<FileDigests>,
         notice: Option<Notice>,
     ) -> Result<SourceDigest, BuildError> {
-        // The files of layers have other device numbers each time.
-        let digests = self.can_change().then(|| digests.clone());
-        let (wanted, excludes) = (read.path.to_owned(), patterns(read.excludes));
+        let (digests, walk) = (self.file_digests(), SourceWalk::new(read, notice));
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         let hashed = self.with_root(move |root, ignored| {
-            let (mut hash, mut size) = (Sha256::new(), SizeWatch::new(notice));
-            let mut version = blake3::Hasher::new();
-            for selected in select(root, &wanted, ignored)? {
-                hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
-                visit(root, &selected, ignored, &excludes, &mut |found| {
-                    if size.is_large_now(found) {
-                        size.warn(root, &selected, ignored, &excludes)?;
-                    }
-                    add_version(&mut version, found);
-                    add_content(&mut hash, found, digests.as_deref(), &cancel)
-                })?;
-            }
+            let mut hash = Sha256::new();
+            let version = walk.run(root, ignored, &mut |selected, found| {
+                if found.path.as_os_str().is_empty() {
+                    hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
+                }
+                add_content(&mut hash, found, digests.as_deref(), &cancel)
+            })?;
             Ok::<_, io::Error>(SourceDigest {
                 content: hex::encode(hash.finalize()),
-                version: digests.map(|_| SourceVersion(version.finalize())),
+                version: digests.map(|_| version),
             })
         });
         hashed.await?.map_err(|error| missing(read.path, &error))
     }
 
     /// Reads no content. `None` for layers, and for files that are missing.
-    pub(super) async fn version(&self, read: Read<'_>) -> Option<SourceVersion> {
+    pub(super) async fn version(
+        &self,
+        read: Read<'_>,
+        notice: Option<Notice>,
+    ) -> Option<SourceVersion> {
         if !self.can_change() {
             return None;
         }
-        let (wanted, excludes) = (read.path.to_owned(), patterns(read.excludes));
-        let version = self.with_root(move |root, ignored| {
-            let mut version = blake3::Hasher::new();
-            for selected in select(root, &wanted, ignored).ok()? {
-                let mut add = |found: &Found<'_>| {
-                    add_version(&mut version, found);
-                    Ok(())
-                };
-                visit(root, &selected, ignored, &excludes, &mut add).ok()?;
-            }
-            Some(SourceVersion(version.finalize()))
-        });
-        version.await.ok()?
+        let walk = SourceWalk::new(read, notice);
+        let version = self.with_root(|root, ignored| walk.run(root, ignored, &mut |_, _| Ok(())));
+        version.await.ok()?.ok()
     }
 
-    fn can_change(&self) -> bool {
+    pub(super) fn can_change(&self) -> bool {
         matches!(self, Self::Directory { .. })
+    }
+
+    /// `None` for layers: their files have other device numbers each time.
+    pub(super) fn file_digests(&self) -> Option<Arc<FileDigests>> {
+        match self {
+            Self::Directory { digests, .. } => Some(digests.clone()),
+            Self::Layers(_) => None,
+        }
+    }
+}
+
+/// A visit to all files that a step reads of a source.
+struct SourceWalk {
+    path: String,
+    excludes: Patterns,
+    size: SizeWatch,
+}
+
+impl SourceWalk {
+    fn new(read: Read<'_>, notice: Option<Notice>) -> Self {
+        Self {
+            path: read.path.to_owned(),
+            excludes: patterns(read.excludes),
+            size: SizeWatch::new(notice),
+        }
+    }
+
+    fn run(
+        mut self,
+        root: &Root,
+        ignored: &Patterns,
+        work: &mut dyn FnMut(&Selected, &Found<'_>) -> io::Result<()>,
+    ) -> io::Result<SourceVersion> {
+        let mut version = blake3::Hasher::new();
+        for selected in select(root, &self.path, ignored)? {
+            version.update(selected.path.as_os_str().as_bytes());
+            visit(root, &selected, ignored, &self.excludes, &mut |found| {
+                if self.size.is_large_now(found) {
+                    self.size.warn(root, &selected, ignored, &self.excludes)?;
+                }
+                add_version(&mut version, found);
+                work(&selected, found)
+            })?;
+        }
+        Ok(SourceVersion(version.finalize()))
     }
 }
 
@@ -98,6 +140,7 @@ fn add_version(version: &mut blake3::Hasher, found: &Found<'_>) {
     version.update(found.path.as_os_str().as_bytes());
     version.update(&[0]).update(&stat.st_mode.to_le_bytes());
     if file_type(stat) != SFlag::S_IFDIR {
+        version.update(&stat.st_dev.to_le_bytes());
         version.update(&stat.st_ino.to_le_bytes());
         FileVersion::of(stat).add_to(version);
     }
@@ -136,6 +179,12 @@ fn add_content(
     Ok(())
 }
 
+/// Notes the digest of a file that was read for another purpose.
+pub(super) fn note_content(digests: &FileDigests, stat: &FileStat, content: &[u8]) {
+    let digest = || Ok::<_, Infallible>(*blake3::hash(content).as_bytes());
+    let Ok(_) = digests.get(stat, SystemTime::now(), digest);
+}
+
 /// Not SHA-256, which would take longer than the copy. The digest never leaves the host.
 fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
     /// A cancelled build ends after one such piece.
@@ -155,8 +204,6 @@ fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[
 mod tests {
     use std::fs;
 
-    use scheduler::dockerfile::ignore::Patterns;
-
     use super::*;
 
     #[tokio::test]
@@ -166,6 +213,7 @@ mod tests {
         let source = Source::Directory {
             path: directory.path().to_owned(),
             ignored: Arc::new(Patterns::new(["*.log"])),
+            digests: Arc::default(),
             temporary: None,
         };
         let all = Read {
@@ -173,17 +221,17 @@ mod tests {
             path: ".",
             excludes: &[],
         };
-        let digest = async || source.digest(all, &Arc::default(), None).await.unwrap();
+        let digest = async || source.digest(all, None).await.unwrap();
         write("file", "A");
         let first = digest().await;
         write("build.log", "text");
         assert!(first.version.is_some());
-        assert_eq!(source.version(all).await, first.version);
+        assert_eq!(source.version(all, None).await, first.version);
         // The kernel's clock for files has ticks of up to 10 ms.
         std::thread::sleep(std::time::Duration::from_millis(20));
         write("file", "B");
         write("file", "A");
         assert_eq!(digest().await.content, first.content);
-        assert_ne!(source.version(all).await, first.version);
+        assert_ne!(source.version(all, None).await, first.version);
     }
 }

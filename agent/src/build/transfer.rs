@@ -12,12 +12,15 @@ use std::io::{self, Read as _, Take, Write as _};
 use std::iter::Flatten;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender, sync_channel};
 
 use nix::sys::stat::{FileStat, SFlag, major, minor};
 
 use super::chmod::changed_mode;
+use super::file_digests::FileDigests;
 use super::selection::Found;
+use super::source_digest::note_content;
 use crate::drivers::container::files::path::file_type;
 use crate::drivers::container::files::unpack::{Archive, UnpackError};
 use crate::drivers::image::DeferredContents;
@@ -53,16 +56,19 @@ impl Default for Content {
     }
 }
 
-/// With `deferred`, large files are added to it. Their targets must then lead through no link.
+/// With `deferred`, large files are added to it. Their targets must then lead through no link. `digests` gets those of
+/// the small files.
 pub(super) fn channel(
     attributes: Attributes,
     deferred: Option<DeferredContents>,
+    digests: Option<Arc<FileDigests>>,
 ) -> (Sender, SentFiles) {
     let (batch_tx, batch_rx) = sync_channel(QUEUE_LEN);
     let sender = Sender {
         batch_tx,
         batch: Vec::new(),
         deferred,
+        digests,
         attributes,
         links: HashMap::new(),
     };
@@ -77,6 +83,7 @@ pub(super) struct Sender {
     batch_tx: SyncSender<Batch>,
     batch: Batch,
     deferred: Option<DeferredContents>,
+    digests: Option<Arc<FileDigests>>,
     attributes: Attributes,
     /// Files with several names, by device and inode, and the name that was sent first.
     links: HashMap<(u64, u64), Vec<u8>>,
@@ -181,6 +188,9 @@ impl Sender {
         if size <= SMALL_FILE_BYTES {
             let mut bytes = Vec::with_capacity(size as usize);
             file.read_to_end(&mut bytes)?;
+            if let Some(digests) = &self.digests {
+                note_content(digests, stat, &bytes);
+            }
             return Ok(Content::Bytes(bytes));
         }
         let has_set_id = entry.mode & (libc::S_ISUID | libc::S_ISGID) != 0;
@@ -274,6 +284,7 @@ mod tests {
                 owner: Some((5, 6)),
                 mode: Some("g+w".into()),
             },
+            None,
             None,
         );
         let root = Root::of_host(source.path()).unwrap();

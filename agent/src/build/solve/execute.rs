@@ -12,6 +12,7 @@ use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
 use crate::build::copy::{self, Source};
 use crate::build::key::{Keys, Read, reads};
 use crate::build::large_context::Notice;
+use crate::build::sandbox::Sandbox;
 use crate::build::source_digest::SourceDigest;
 use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
 use crate::drivers::image::{CachedStep, DeferredContents, Digest, Durability};
@@ -23,7 +24,10 @@ use crate::system::time_format;
 const WORTH_KEEPING: Duration = Duration::from_secs(1);
 
 /// The files that a step reads, each with its source.
-type Reads<'a> = [(Read<'a>, &'a Source)];
+pub(super) type Reads<'a> = [(Read<'a>, &'a Source)];
+
+/// A sandbox in which a step has run, and the contents that its files still lack.
+pub(super) struct Changes(Sandbox, DeferredContents);
 
 impl Solver<'_> {
     /// The files of an operation that has no layer of its own; `None` for all others.
@@ -70,9 +74,15 @@ impl Solver<'_> {
         let reads: Vec<_> = (reads(&step.operation).into_iter())
             .filter_map(|read| Some((read, sources.get(read.source)?)))
             .collect();
-        let digests = self.digests(&reads).await?;
-        let own_keys = self.keys(step, &inputs, &reads, &digests);
         let is_independent = is_independent(&step.operation);
+        let base = if is_independent { &[][..] } else { &below };
+        let began = Instant::now();
+        let copied = self.copy_first(id, step, base, (&sources, &reads)).await?;
+        let digests = match &copied {
+            Some(copied) => copied.digests.clone(),
+            None => self.digests(&reads, &|| Some(self.notice())).await?,
+        };
+        let own_keys = self.keys(step, &inputs, &reads, &digests);
         let with_root = |own_keys: &Keys| match &inputs.root {
             Some(root) if is_independent => own_keys.on(&root.keys),
             _ => own_keys.clone(),
@@ -109,22 +119,24 @@ impl Solver<'_> {
         if let Some(files) = first.as_ref().and_then(reuse) {
             return Ok(files);
         }
-        let began = Instant::now();
-        let base = if is_independent { &[][..] } else { &below };
-        let own = self.make_layer(id, step, base, &sources, tail).await?;
-        let result = CachedStep {
-            diff_ids: base.iter().copied().chain([own]).collect(),
-            created: time_format::rfc3339(wall_time()),
+        let (result, is_shared) = match copied {
+            Some(copied) => (copied.result, copied.is_shared),
+            None => {
+                let changes = self.change_files(id, step, base, &sources, tail).await?;
+                (result_on(base, self.make_layer(changes).await?), false)
+            }
         };
+        let own = result.diff_ids.last().copied();
         let own_keys = if let Some(path) = first_changed(&reads, &digests).await {
             let text = format!(
                 "{path:?} has changed during step {}, so the next build runs it again",
                 id.index() + 1
             );
             self.send(BuildEvent::Warning { text });
+            let layer = Vec::from_iter(own.map(|own| own.to_string()));
             // No later build asks for this key, nor for those of the steps above.
             Keys {
-                content: self.key(&step.operation, Some(&own_keys.content), &[own.to_string()]),
+                content: self.key(&step.operation, Some(&own_keys.content), &layer),
                 definition: None,
             }
         } else {
@@ -139,19 +151,19 @@ impl Solver<'_> {
                 .cache_steps(finished, self.layers.records(), Durability::Now)
                 .await?;
         }
-        let diff_ids = below.into_iter().chain([own]).collect();
-        Ok((Files::layers(with_root(&own_keys), diff_ids), false))
+        let diff_ids = below.into_iter().chain(own).collect();
+        Ok((Files::layers(with_root(&own_keys), diff_ids), is_shared))
     }
 
-    /// Runs a step in a sandbox, and makes a layer of what it has changed.
-    async fn make_layer(
+    /// Runs a step in a sandbox on these layers.
+    pub(super) async fn change_files(
         &self,
         id: StepId,
         step: &Step,
         below: &[Digest],
         sources: &[Source],
         tail: &mut Tail,
-    ) -> Result<Digest, BuildError> {
+    ) -> Result<Changes, BuildError> {
         self.used_sandboxes.remove();
         self.fetch_layers(below).await?;
         let (images, number) = (&self.builder.images, id.index() + 1);
@@ -178,6 +190,12 @@ impl Solver<'_> {
             Operation::Workdir { path, user } => copy::make_workdir(&sandbox, path, user).await?,
             _ => {}
         }
+        Ok(Changes(sandbox, deferred))
+    }
+
+    /// Makes a layer of what a step has changed.
+    pub(super) async fn make_layer(&self, changes: Changes) -> Result<Digest, BuildError> {
+        let (Changes(sandbox, deferred), images) = (changes, &self.builder.images);
         let (changes, lower) = (sandbox.changes(), sandbox.layers.clone());
         let epoch = source_date_epoch::of(self.request)?;
         let cleaned = blocking(move || {
@@ -194,14 +212,22 @@ impl Solver<'_> {
         Ok(layer)
     }
 
-    async fn digests(&self, reads: &Reads<'_>) -> Result<Vec<SourceDigest>, BuildError> {
+    pub(super) async fn digests(
+        &self,
+        reads: &Reads<'_>,
+        notice: &(dyn Fn() -> Option<Notice> + Sync),
+    ) -> Result<Vec<SourceDigest>, BuildError> {
         let mut digests = Vec::new();
         for (read, source) in reads {
-            let events = self.events.clone();
-            let notice: Notice = Box::new(move |text| events.send(BuildEvent::Warning { text }));
-            digests.push(source.digest(*read, &self.builder.digests, Some(notice)));
+            digests.push(source.digest(*read, notice()));
         }
         try_join_all(digests).await
+    }
+
+    /// Passes the warning about a large context on to the client.
+    pub(super) fn notice(&self) -> Notice {
+        let events = self.events.clone();
+        Box::new(move |text| events.send(BuildEvent::Warning { text }))
     }
 
     /// The keys of a step, without those of the files below an independent one.
@@ -264,17 +290,26 @@ impl Solver<'_> {
 /// The first path whose files are not those any more that the digests were made of.
 async fn first_changed<'a>(reads: &Reads<'a>, digests: &[SourceDigest]) -> Option<&'a str> {
     for ((read, source), digest) in reads.iter().zip(digests) {
-        if source.version(*read).await != digest.version {
+        if source.version(*read, None).await != digest.version {
             return Some(read.path);
         }
     }
     None
 }
 
+/// The result of a step that has just made a layer on these.
+pub(super) fn result_on(base: &[Digest], own: Digest) -> CachedStep {
+    CachedStep {
+        diff_ids: base.iter().copied().chain([own]).collect(),
+        created: time_format::rfc3339(wall_time()),
+    }
+}
+
 fn fetched(path: PathBuf, temporary: tempfile::TempDir) -> Files {
     directory(Source::Directory {
         path,
         ignored: Arc::default(),
+        digests: Arc::default(),
         temporary: Some(Arc::new(temporary)),
     })
 }

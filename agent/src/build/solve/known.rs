@@ -92,7 +92,7 @@ impl Solver<'_> {
             {
                 for read in reads(&step.operation) {
                     if edge.weight == Use::Source(read.source) {
-                        versions.push(files.version(read).await);
+                        versions.push(files.version(read, None).await);
                     }
                 }
             }
@@ -142,9 +142,8 @@ impl Solver<'_> {
             parts.push(match &graph[source.source()].operation {
                 Operation::Context { name } => {
                     let files = self.context(name.as_deref()).ok()?;
-                    let digests = &self.builder.digests;
                     // A missing file is reported by the step itself.
-                    files.digest(read, digests, None).await.ok()?.content
+                    files.digest(read, None).await.ok()?.content
                 }
                 _ => unread(definitions.get(&source.source())?, read.path),
             });

@@ -105,6 +105,17 @@ impl Images {
         })
     }
 
+    /// True if the cache has any step that was made on these layers.
+    pub(crate) fn has_step_on(&self, diff_ids: &[Digest]) -> bool {
+        let view = self.view();
+        let mut results = view.metadata.steps.values().map(|step| &step.diff_ids);
+        results.any(|result| {
+            result
+                .split_last()
+                .is_some_and(|(_, lower)| lower == diff_ids)
+        })
+    }
+
     /// Adds the results of steps to the cache. Those that were used again count as new.
     /// `layers` describes theirs: other builds and prunes may have removed the descriptions.
     pub(crate) async fn cache_steps(
@@ -183,7 +194,7 @@ impl Images {
             let packed = pack_new(&directory, deferred, BackgroundHash::default());
             let hashed = packed.and_then(|(hash, size)| Ok((hash.finish()?, size)));
             let ((digest, bytes), size) =
-                hashed.map_err(|error| failed("pack", &directory, error))?;
+                hashed.map_err(|error| failed("complete the layer in", &directory, error))?;
             let path = store.layer_path(&digest);
             match std::fs::rename(&directory, &path) {
                 // The same files exist already.
