@@ -20,7 +20,7 @@ mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ignore::Patterns;
-use super::image::{HistoryEntry, ImageDocument};
+use super::image::{HistoryEntry, ImageDocument, RootFs};
 use super::problem::{Check, Problem};
 use super::{Dockerfile, Stage};
 pub use change::{ChangeError, change_settings};
@@ -183,7 +183,12 @@ pub fn plan(
             .problems
             .iter()
             .filter(|problem| problem.check.is_none());
-        return Err(errors.cloned().collect());
+        return Err(with_other_errors(
+            errors.cloned().collect(),
+            file,
+            options,
+            images,
+        ));
     }
     let mut stages = Stages::new(file, options, images);
     let target = match target(file, options) {
@@ -192,7 +197,7 @@ pub fn plan(
     };
     let state = stages.build(target);
     if !stages.errors.is_empty() {
-        return Err(stages.errors);
+        return Err(with_other_errors(stages.errors, file, options, images));
     }
     if !stages.missing.is_empty() {
         return Ok(Planned::NeedsImages(stages.missing));
@@ -212,6 +217,53 @@ pub fn plan(
     plan.parameters = stages.parameters;
     plan.target = target;
     Ok(Planned::Ready(Box::new(plan)))
+}
+
+/// Adds the mistakes that would show only after these are mended, and the base images fetched. Words with variables do not
+/// count: a broken instruction, or an image, may set them.
+fn with_other_errors(
+    mut errors: Vec<Problem>,
+    file: &Dockerfile,
+    options: &BuildOptions,
+    images: &BTreeMap<ImageRequest, BaseImage>,
+) -> Vec<Problem> {
+    let Ok(target) = target(file, options) else {
+        return errors;
+    };
+    let mut images = images.clone();
+    let others = loop {
+        let mut stages = Stages::new(file, options, &images);
+        stages.build(target);
+        let Stages {
+            missing, errors, ..
+        } = stages;
+        if missing.is_empty() {
+            break errors;
+        }
+        images.extend(missing.into_iter().map(blank_image));
+    };
+    for error in others {
+        let text = file.text.get(error.range.clone());
+        if text.is_some_and(|text| !text.contains('$')) && !errors.contains(&error) {
+            errors.push(error);
+        }
+    }
+    errors.sort_by_key(|error| error.range.start);
+    errors
+}
+
+/// An image that says nothing about itself, in place of one that is not fetched.
+pub(super) fn blank_image(request: ImageRequest) -> (ImageRequest, BaseImage) {
+    let document = ImageDocument {
+        os: "linux".into(),
+        rootfs: RootFs {
+            kind: "layers".into(),
+            diff_ids: vec![String::new()],
+        },
+        ..ImageDocument::default()
+    };
+    let id = request.reference.clone();
+    (request, BaseImage { id, document })
 }
 
 fn finish(graph: BuildGraph, state: StageState, options: &BuildOptions) -> Plan {

@@ -11,9 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::image::{ImageDocument, RootFs};
 use super::plan::{
-    BaseImage, BuildOptions, ImageRequest, Parameter, ParameterKind, Plan, Planned, plan,
+    BaseImage, BuildOptions, ImageRequest, Parameter, ParameterKind, Plan, Planned, blank_image,
+    plan,
 };
 use super::problem::{Check, Problem};
 use super::{Dockerfile, diagnostics};
@@ -92,18 +92,7 @@ fn plan_on(
     loop {
         match plan(file, options, images)? {
             Planned::Ready(plan) => return Ok(*plan),
-            Planned::NeedsImages(missing) => images.extend(missing.into_iter().map(|request| {
-                let document = ImageDocument {
-                    os: "linux".into(),
-                    rootfs: RootFs {
-                        kind: "layers".into(),
-                        diff_ids: vec![String::new()],
-                    },
-                    ..ImageDocument::default()
-                };
-                let id = request.reference.clone();
-                (request, BaseImage { id, document })
-            })),
+            Planned::NeedsImages(missing) => images.extend(missing.into_iter().map(blank_image)),
         }
     }
 }

@@ -242,6 +242,15 @@ fn all_mistakes_are_reported_at_once() {
 }
 
 #[test]
+fn mistakes_of_syntax_hide_no_others_and_cause_none() {
+    let text = "FROM a\nSTOPSIGNAL FOO\nARGG SIGNAL=TERM\nSTOPSIGNAL x$SIGNAL\nRUN --mount=type=foo true\n";
+    assert_eq!(
+        messages(&planned(text, &options()).unwrap_err()),
+        "invalid signal: FOO\nunknown instruction: ARGG (did you mean ARG?)\nunsupported mount type \"foo\""
+    );
+}
+
+#[test]
 fn mistakes_of_needed_stages_are_errors() {
     for (text, expected) in [
         (
