@@ -13,6 +13,10 @@ both: a heredoc loses its backslashes, and a quoted one does not                
 both: a script has its own interpreter                                            too old for heredocs
 both: an absent secret is an empty variable                                       too old for env=
 both: parents are kept from the mark on                                           too old for --parents
+both: parents and the named directory keep mode and owner, at any depth           too old for --parents
+both: the names of parents are part of the cache key, first case                  too old for --parents
+both: the names of parents are part of the cache key, second case                 too old for --parents
+both: excluded files come back from below an excluded directory                   too old for --exclude
 both: excluded files stay away                                                    too old for --exclude
 both: steps have a network, unless they want none                                 too old for --network
 BuildKit: new parents get the octal mode                                          755; wharfie follows BuildKit 0.32

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use nix::fcntl::OFlag;
+use nix::fcntl::{OFlag, readlinkat};
 use nix::sys::stat::{Mode, SFlag, fchmod, fstat, futimens};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, fchown};
@@ -23,9 +23,9 @@ use super::BuildError;
 use super::chmod::changed_mode;
 use super::file_digests::FileDigests;
 use super::sandbox::Sandbox;
-use super::selection::{Found, Selected, select, visit};
+use super::selection::{Selected, Selection};
 use super::transfer::{self, Attributes};
-use super::vacant;
+use super::{key, vacant};
 use crate::drivers::container::ContainerError;
 use crate::drivers::container::files::path::{ContainerPath, file_type};
 use crate::drivers::container::files::unpack::{self, Archive, UnpackError, UnpackOptions};
@@ -97,18 +97,13 @@ pub(super) fn missing(path: &str, error: &io::Error) -> BuildError {
     BuildError::Other(format!("cannot read {path}: {error}"))
 }
 
-pub(super) fn patterns(excludes: &[String]) -> Patterns {
-    Patterns::new(excludes.iter().map(String::as_str))
-}
-
 /// One file or directory, and the path that it gets.
 struct Transfer {
+    selection: Selection,
     selected: Selected,
     target: PathBuf,
     /// An archive whose files are wanted.
     unpacked: bool,
-    /// With `--parents`: the directories above it in the source, and the paths that they get.
-    parents: Vec<(PathBuf, PathBuf)>,
 }
 
 /// Copies files into a sandbox. The contents of large files may still have to be written.
@@ -137,32 +132,36 @@ pub(super) async fn copy(
         else {
             continue;
         };
+        let selection = Selection::of(key::Read {
+            source: *source,
+            path,
+            parents: step.parents,
+            excludes: &step.excludes,
+        });
         let Some(source) = sources.get(*source) else {
             continue;
         };
-        let wanted = path.clone();
+        let wanted = selection.clone();
         let selected = source
-            .with_root(move |root, ignored| select(root, &wanted, ignored))
+            .with_root(move |root, ignored| wanted.select(root, ignored))
             .await?
             .map_err(|errno| missing(path, &errno.into()))?;
         found.extend(
             selected
                 .into_iter()
-                .map(|selected| (source, path, *unpack, selected)),
+                .map(|selected| (source, selection.clone(), *unpack, selected)),
         );
     }
     let mut is_directory = destination.is_directory;
     let mut deferred = DeferredContents::default();
-    for (source, path, unpack, selected) in found {
+    for (source, selection, unpack, selected) in found {
         let unpacked = unpack && !selected.is_directory && {
             let selected = selected.path.clone();
             source
                 .with_root(move |root, _| is_archive(root, &selected))
                 .await?
         };
-        let target = if step.parents {
-            destination.path.join(kept_parents(path, &selected.path))
-        } else if selected.is_directory || unpacked {
+        let target = if selected.is_directory || unpacked {
             destination.path.clone()
         } else if is_directory {
             destination
@@ -178,27 +177,17 @@ pub(super) async fn copy(
             target.parent()
         };
         make_parents(sandbox, new_directory, &attributes).await?;
-        let parents = if step.parents {
-            parents_of(
-                &selected.path,
-                &kept_parents(path, &selected.path),
-                &destination.path,
-            )
-        } else {
-            Vec::new()
-        };
         let transfer = Transfer {
+            selection,
             selected,
             target,
             unpacked,
-            parents,
         };
         if transfer.unpacked {
             write_deferred(sandbox, &mut deferred).await?;
             unpack_archive(source, sandbox, transfer, attributes.owner).await?;
         } else {
-            let excludes = &step.excludes;
-            deferred = send(source, sandbox, transfer, &attributes, excludes, deferred).await?;
+            deferred = send(source, sandbox, transfer, &attributes, deferred).await?;
         }
     }
     for item in &step.items {
@@ -282,31 +271,6 @@ fn make_directories(root: &Root, path: &Path, owner: (u32, u32), mode: u32) -> n
     Ok(())
 }
 
-/// With `--parents`, the path below the `./` in the source, or the whole path.
-fn kept_parents(written: &str, selected: &Path) -> PathBuf {
-    match written.split_once("/./") {
-        Some((above, _)) => {
-            let depth = above
-                .split('/')
-                .filter(|part| !matches!(*part, "" | "."))
-                .count();
-            selected.iter().skip(depth).collect()
-        }
-        None => selected.to_owned(),
-    }
-}
-
-/// The directories above a file of which the path is kept, the uppermost first, with their new paths.
-fn parents_of(selected: &Path, kept: &Path, destination: &Path) -> Vec<(PathBuf, PathBuf)> {
-    let pairs = selected.ancestors().zip(kept.ancestors()).skip(1);
-    let pairs = pairs.filter(|(_, kept)| !kept.as_os_str().is_empty());
-    let mut pairs: Vec<_> = pairs
-        .map(|(source, kept)| (source.to_owned(), destination.join(kept)))
-        .collect();
-    pairs.reverse();
-    pairs
-}
-
 struct Destination {
     /// Absolute, without links in it as far as it exists.
     path: PathBuf,
@@ -324,12 +288,28 @@ impl Destination {
                 .and_then(|file| fstat(&file).ok())
                 .is_some_and(|stat| file_type(&stat) == SFlag::S_IFDIR);
             Self {
-                path: resolved.unwrap_or(path.cleaned),
+                path: resolved.unwrap_or_else(|| follow_dangling(root, path.cleaned)),
                 is_directory: is_directory || says_directory,
             }
         });
         Ok(found.await?)
     }
+}
+
+/// The missing file that a path leads to, if it is a link. Any other path stays as it is.
+fn follow_dangling(root: &Root, path: PathBuf) -> PathBuf {
+    /// `MAXSYMLINKS` of Linux.
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| {
+        let parent = root.open(link.parent()?, OFlag::O_PATH).ok()?;
+        let target = readlinkat(&parent, link.file_name()?).ok()?;
+        let target = root.path_of(&parent)?.join(target);
+        Some(ContainerPath::new(target.to_str()?).cleaned)
+    };
+    let mut targets = std::iter::successors(Some(path.clone()), follow);
+    let last = targets.by_ref().take(MAX_LINKS).last();
+    // Links in a circle lead nowhere.
+    last.filter(|_| targets.next().is_none()).unwrap_or(path)
 }
 
 /// `0:0`, `www`, `1000`: the ids. As in BuildKit, an unknown name is root, and an unknown group is that of the user.
@@ -383,7 +363,6 @@ async fn send(
     sandbox: &Sandbox,
     mut transfer: Transfer,
     attributes: &Attributes,
-    excludes: &[String],
     mut deferred: DeferredContents,
 ) -> Result<DeferredContents, BuildError> {
     let mut attributes = attributes.clone();
@@ -391,12 +370,8 @@ async fn send(
         attributes.owner.get_or_insert((0, 0));
     }
     let (target, is_directory) = (transfer.target.clone(), transfer.selected.is_directory);
-    let vacant = if transfer.parents.is_empty() {
-        let resolve = move |root: &Root| vacant::resolve(root, &target, is_directory);
-        sandbox.with_root(resolve).await?
-    } else {
-        None
-    };
+    let resolve = move |root: &Root| vacant::resolve(root, &target, is_directory);
+    let vacant = sandbox.with_root(resolve).await?;
     let (route, deferred) = match vacant {
         Some(resolved) => {
             transfer.target = resolved;
@@ -408,15 +383,10 @@ async fn send(
         }
     };
     let (mut sender, files) = transfer::channel(attributes, deferred, source.file_digests());
-    let excludes = patterns(excludes);
     let directory = is_directory.then(|| transfer.target.clone());
     let finding = source.with_root(move |root, ignored| {
-        for (source, target) in &transfer.parents {
-            let file = root.open(&Path::new("/").join(source), OFlag::O_PATH)?;
-            sender.send(&Found::of(Path::new("."), &file)?, target)?;
-        }
         let mut modified = 0;
-        visit(root, &transfer.selected, ignored, &excludes, &mut |found| {
+        (transfer.selection).visit(root, &transfer.selected, ignored, &mut |found| {
             if found.path.as_os_str().is_empty() {
                 modified = found.stat.st_mtime;
             }

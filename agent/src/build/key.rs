@@ -42,6 +42,8 @@ impl Keys {
 pub(super) struct Read<'a> {
     pub(super) source: usize,
     pub(super) path: &'a str,
+    /// `COPY --parents`
+    pub(super) parents: bool,
     pub(super) excludes: &'a [String],
 }
 
@@ -53,6 +55,7 @@ pub(super) fn reads(operation: &Operation) -> Vec<Read<'_>> {
                 CopyItem::Files { source, path, .. } => Some(Read {
                     source: *source,
                     path,
+                    parents: copy.parents,
                     excludes: &copy.excludes,
                 }),
                 CopyItem::Inline { .. } => None,
@@ -64,6 +67,7 @@ pub(super) fn reads(operation: &Operation) -> Vec<Read<'_>> {
                 MountKind::Bind { source, path, .. } => Some(Read {
                     source: *source,
                     path,
+                    parents: false,
                     excludes: &[],
                 }),
                 _ => None,

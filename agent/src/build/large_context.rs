@@ -8,7 +8,7 @@ use std::path::Component;
 
 use scheduler::dockerfile::ignore::Patterns;
 
-use super::selection::{Found, Selected, visit};
+use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::Root;
 
 /// Bytes of files from which on the user gets a warning.
@@ -43,10 +43,10 @@ impl SizeWatch {
         root: &Root,
         selected: &Selected,
         ignored: &Patterns,
-        excludes: &Patterns,
+        selection: &Selection,
     ) -> io::Result<()> {
         let mut parts: BTreeMap<String, u64> = BTreeMap::new();
-        visit(root, selected, ignored, excludes, &mut |found| {
+        selection.visit(root, selected, ignored, &mut |found| {
             if let Some(Component::Normal(first)) = found.path.components().next() {
                 *parts
                     .entry(first.to_string_lossy().into_owned())

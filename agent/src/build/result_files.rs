@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use scheduler::dockerfile::ignore::Patterns;
 
 use super::BuildError;
-use super::selection::{Found, Selected, visit};
+use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::pack::{EntryNames, MountContents, pack};
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::{Root, with_layers};
@@ -31,10 +31,5 @@ pub(crate) fn visit_files(
     root: &Root,
     work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let all = Selected {
-        path: PathBuf::new(),
-        is_directory: true,
-    };
-    let nothing = Patterns::default();
-    visit(root, &all, &nothing, &nothing, work)
+    Selection::default().visit(root, &Selected::root(), &Patterns::default(), work)
 }

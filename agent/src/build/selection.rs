@@ -1,6 +1,12 @@
 //! The files that a source of `COPY` or `ADD` means, and the names that they get.
 //!
-//! Paths are resolved below the source's root: neither `..` nor a link leads out of it.
+//!     `a/*/b`             selects each match, and visits all that is below it
+//!     `--parents a/./*/b` selects `a`, and visits only what `*/b` matches, as a pattern of `.dockerignore`
+//!
+//! A directory that patterns leave out is visited too if anything below it is. Paths are resolved below the source's root:
+//! neither `..` nor a link leads out of it.
+//!
+//! Source: BuildKit, `dockerfile2llb/convert_copy.go`; fsutil, `copy/copy.go`.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -8,6 +14,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
@@ -15,6 +22,7 @@ use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use scheduler::dockerfile::ignore::{Patterns, has_wildcards, matches_name};
 
+use super::key::Read;
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 
@@ -24,14 +32,135 @@ pub(super) struct Selected {
     /// Relative to the root, without a slash at its start; empty for the root itself.
     pub(super) path: PathBuf,
     pub(super) is_directory: bool,
+    /// The same path without links, to which the patterns of a context apply.
+    resolved: PathBuf,
 }
 
-/// Selects what a path with wildcards means. `ignored` are the files that the context leaves out.
-///
-/// # Errors
-///
-/// `ENOENT` if a path without wildcards does not exist.
-pub(super) fn select(root: &Root, path: &str, ignored: &Patterns) -> nix::Result<Vec<Selected>> {
+impl Selected {
+    pub(super) fn root() -> Self {
+        Self {
+            path: PathBuf::new(),
+            is_directory: true,
+            resolved: PathBuf::new(),
+        }
+    }
+}
+
+/// The files that a step reads of a source. In all methods, `ignored` are the files that the context leaves out.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Selection {
+    /// It may have wildcards.
+    path: String,
+    /// With `--parents`, all but the wanted paths. Relative to a selected directory, as `excludes`.
+    unwanted: Patterns,
+    excludes: Patterns,
+    /// Without wildcards, something must match.
+    is_required: bool,
+}
+
+impl Selection {
+    pub(super) fn of(read: Read<'_>) -> Self {
+        let (path, wanted) = match read.path.split_once("/./") {
+            _ if !read.parents => (read.path, ""),
+            Some(parts) => parts,
+            None => ("", read.path),
+        };
+        let wanted = format!("!/{wanted}");
+        let wants_all = Patterns::new([wanted.as_str()]).is_empty();
+        Self {
+            path: path.to_owned(),
+            unwanted: Patterns::new(["**", &wanted].into_iter().filter(|_| !wants_all)),
+            excludes: Patterns::new(read.excludes.iter().map(String::as_str)),
+            is_required: !has_wildcards(read.path),
+        }
+    }
+
+    /// All that a path with wildcards means.
+    pub(super) fn of_path(path: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            is_required: !has_wildcards(path),
+            ..Self::default()
+        }
+    }
+
+    /// # Errors
+    ///
+    /// `ENOENT` if a path without wildcards does not exist.
+    pub(super) fn select(&self, root: &Root, ignored: &Patterns) -> nix::Result<Vec<Selected>> {
+        let without_excludes = Self {
+            excludes: Patterns::default(),
+            ..self.clone()
+        };
+        let mut all = Vec::new();
+        for path in expand(root, &self.path) {
+            let file = match root.open(&Path::new("/").join(&path), OFlag::O_PATH) {
+                Ok(file) => file,
+                Err(errno) if self.is_required => return Err(errno),
+                Err(_) => continue,
+            };
+            let is_ignored = |path: &Path| {
+                !path.as_os_str().is_empty() && ignored.excludes(&path.to_string_lossy())
+            };
+            let resolved = match root.path_of(&file) {
+                Some(absolute) => absolute.iter().skip(1).collect(),
+                None => path.clone(),
+            };
+            // An ignored link leads nowhere.
+            if is_ignored(&path) && resolved != path {
+                continue;
+            }
+            let is_whole = !is_ignored(&resolved) && self.unwanted.is_empty();
+            let is_directory = file_type(&fstat(&file)?) == SFlag::S_IFDIR;
+            let selected = Selected {
+                path,
+                is_directory,
+                resolved,
+            };
+            if is_whole || without_excludes.finds_any(root, &selected, ignored) {
+                all.push(selected);
+            }
+        }
+        if all.is_empty() && self.is_required {
+            return Err(Errno::ENOENT);
+        }
+        Ok(all)
+    }
+
+    /// Visits a selected file with everything below it, sorted by name.
+    pub(super) fn visit(
+        &self,
+        root: &Root,
+        selected: &Selected,
+        ignored: &Patterns,
+        work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let file = root.open(&Path::new("/").join(&selected.path), OFlag::O_PATH)?;
+        let mut walk = Walk {
+            selection: self,
+            selected,
+            ignored,
+            skipped: Vec::new(),
+            work,
+        };
+        walk.enter(&file, Path::new(""))
+    }
+
+    /// True if a visit would find anything below the selected file, or an error to report.
+    fn finds_any(&self, root: &Root, selected: &Selected, ignored: &Patterns) -> bool {
+        let mut stop_at_first = |found: &Found<'_>| {
+            if found.path.as_os_str().is_empty() {
+                return Ok(());
+            }
+            Err(io::ErrorKind::Interrupted.into())
+        };
+        self.visit(root, selected, ignored, &mut stop_at_first)
+            .is_err()
+    }
+}
+
+/// The paths that one with wildcards stands for. They need not exist.
+fn expand(root: &Root, path: &str) -> Vec<PathBuf> {
     let mut found = vec![PathBuf::new()];
     for part in path.split('/') {
         match part {
@@ -52,21 +181,7 @@ pub(super) fn select(root: &Root, path: &str, ignored: &Patterns) -> nix::Result
             part => found.iter_mut().for_each(|path| path.push(part)),
         }
     }
-    let is_wild = has_wildcards(path);
-    let mut selected = Vec::new();
-    for path in found {
-        let is_left_out = !path.as_os_str().is_empty() && ignored.excludes(&path.to_string_lossy());
-        let file = match root.open(&Path::new("/").join(&path), OFlag::O_PATH) {
-            Ok(file) if !is_left_out => file,
-            // A wildcard may match nothing.
-            Err(_) | Ok(_) if is_wild => continue,
-            Ok(_) => return Err(Errno::ENOENT),
-            Err(errno) => return Err(errno),
-        };
-        let is_directory = file_type(&fstat(&file)?) == SFlag::S_IFDIR;
-        selected.push(Selected { path, is_directory });
-    }
-    Ok(selected)
+    found
 }
 
 fn children(root: &Root, path: &Path) -> nix::Result<Vec<PathBuf>> {
@@ -116,7 +231,7 @@ enum Location<'a> {
 
 impl<'a> Found<'a> {
     /// A file that is open with `O_PATH`.
-    pub(super) fn of(path: &'a Path, file: &'a OwnedFd) -> nix::Result<Self> {
+    fn of(path: &'a Path, file: &'a OwnedFd) -> nix::Result<Self> {
         Ok(Self {
             path,
             stat: fstat(file)?,
@@ -155,37 +270,27 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Visits a selected file with everything below it, sorted by name. Leaves out what the context ignores, and what
-/// `excludes` names relative to the selected directory.
-pub(super) fn visit(
-    root: &Root,
-    selected: &Selected,
-    ignored: &Patterns,
-    excludes: &Patterns,
-    work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
-) -> io::Result<()> {
-    let file = root.open(&Path::new("/").join(&selected.path), OFlag::O_PATH)?;
-    let mut walk = Walk {
-        selected,
-        ignored,
-        excludes,
-        work,
-    };
-    walk.enter(&file, Path::new(""))
-}
-
 struct Walk<'a> {
+    selection: &'a Selection,
     selected: &'a Selected,
     ignored: &'a Patterns,
-    excludes: &'a Patterns,
+    /// The directories above the current file that are left out unless something in them is visited.
+    skipped: Vec<(Rc<OwnedFd>, PathBuf)>,
     work: &'a mut dyn FnMut(&Found<'_>) -> io::Result<()>,
 }
 
 impl Walk<'_> {
+    fn visit(&mut self, found: &Found<'_>) -> io::Result<()> {
+        for (directory, path) in self.skipped.drain(..) {
+            (self.work)(&Found::of(&path, &directory)?)?;
+        }
+        (self.work)(found)
+    }
+
     /// Visits an open file, and all that is below it.
     fn enter(&mut self, file: &OwnedFd, path: &Path) -> io::Result<()> {
         let found = Found::of(path, file)?;
-        (self.work)(&found)?;
+        self.visit(&found)?;
         if file_type(&found.stat) != SFlag::S_IFDIR {
             return Ok(());
         }
@@ -201,13 +306,21 @@ impl Walk<'_> {
     }
 
     fn child(&mut self, directory: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
-        let in_context = self.selected.path.join(path);
-        let in_context = in_context.to_string_lossy();
-        let is_left_out =
-            self.ignored.excludes(&in_context) || self.excludes.excludes(&path.to_string_lossy());
-        // A directory that is left out may have files that a later pattern brings back.
-        if is_left_out && !self.ignored.may_bring_back(&in_context) {
-            return Ok(());
+        let in_context = self.selected.resolved.join(path);
+        let (in_context, below) = (in_context.to_string_lossy(), path.to_string_lossy());
+        let mut is_left_out = false;
+        for (patterns, path) in [
+            (self.ignored, &in_context),
+            (&self.selection.unwanted, &below),
+            (&self.selection.excludes, &below),
+        ] {
+            if !patterns.is_empty() && patterns.excludes(path) {
+                // A directory that is left out may have files that a later pattern brings back.
+                if !patterns.may_bring_back(path) {
+                    return Ok(());
+                }
+                is_left_out = true;
+            }
         }
         let Some(stat) = unless_removed(fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW))?
         else {
@@ -223,11 +336,17 @@ impl Walk<'_> {
             return if is_left_out {
                 Ok(())
             } else {
-                (self.work)(&found)
+                self.visit(&found)
             };
         }
         match unless_removed(open_child(directory, name))? {
-            Some(child) if is_left_out => self.children(&child, path),
+            Some(child) if is_left_out => {
+                let child = Rc::new(child);
+                self.skipped.push((child.clone(), path.to_owned()));
+                self.children(&child, path)?;
+                self.skipped.pop();
+                Ok(())
+            }
             Some(child) => self.enter(&child, path),
             None => Ok(()),
         }
@@ -248,35 +367,78 @@ mod tests {
 
     use super::*;
 
-    fn walk(
-        root: &Path,
-        ignored: &[&str],
-        excludes: &[&str],
-        work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let all = Selected {
-            path: PathBuf::new(),
-            is_directory: true,
-        };
-        let patterns = |lines: &[&str]| Patterns::new(lines.iter().copied());
-        let root = Root::of_host(root)?;
-        visit(&root, &all, &patterns(ignored), &patterns(excludes), work)
+    /// The source is written as in `COPY`, with its flags. Each selected path has a colon, and what is below it follows.
+    fn selected(root: &Path, ignored: &str, source: &str) -> nix::Result<String> {
+        let flags = source.split(' ');
+        let excludes = flags.filter_map(|flag| flag.strip_prefix("--exclude="));
+        let selection = Selection::of(Read {
+            source: 0,
+            path: source.rsplit(' ').next().unwrap(),
+            parents: source.contains("--parents"),
+            excludes: &Vec::from_iter(excludes.map(str::to_owned)),
+        });
+        let (root, ignored) = (Root::of_host(root)?, Patterns::new(ignored.split(' ')));
+        let mut text = String::new();
+        for selected in selection.select(&root, &ignored)? {
+            text += &format!("{}:", selected.path.display());
+            let mut add = |found: &Found<'_>| {
+                text += &format!("{} ", found.path.display());
+                Ok(())
+            };
+            selection
+                .visit(&root, &selected, &ignored, &mut add)
+                .unwrap();
+        }
+        Ok(text.trim_end().to_owned())
     }
 
     #[test]
-    fn files_are_brought_back_from_ignored_directories_unless_they_are_excluded() {
+    fn patterns_leave_out_and_bring_back_at_any_depth() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir_all(root.path().join("d/e")).unwrap();
-        for name in ["a", "d/b", "d/e/c.keep", "d/e/x.keep"] {
+        fs::create_dir_all(root.path().join("o/empty")).unwrap();
+        for name in ["t", "d/u", "d/e/t", "d/e/x"] {
             fs::write(root.path().join(name), "").unwrap();
         }
-        let mut paths = Vec::new();
-        let mut add = |found: &Found<'_>| {
-            paths.push(found.path.display().to_string());
-            Ok(())
-        };
-        walk(root.path(), &["d", "!d/e/*.keep"], &["**/x.*"], &mut add).unwrap();
-        assert_eq!(paths, ["", "a", "d/e/c.keep"]);
+        std::os::unix::fs::symlink("d", root.path().join("link")).unwrap();
+        let missing = Err(Errno::ENOENT);
+        for (ignored, source, expected) in [
+            ("* !d/e/t", "/", Ok(": d d/e d/e/t")),
+            ("* !d/e/t", "d", Ok("d: e e/t")),
+            ("* !d/e/t", "d/*", Ok("d/e: t")),
+            ("** !**/t", "*", Ok("d: e e/t t:")),
+            ("** !**/t", "o", missing),
+            ("d", "d/u", missing),
+            ("d", "link", missing),
+            ("d/u", "link/u", missing),
+            ("d/e", "link", Ok("link: u")),
+            (
+                "d !d/e",
+                "--exclude=**/x --exclude=o --exclude=link /",
+                Ok(": d d/e d/e/t t"),
+            ),
+            ("", "--exclude=* --exclude=!e/t d", Ok("d: e e/t")),
+            ("", "--parents **/t", Ok(": d d/e d/e/t t")),
+            ("", "--parents */e", Ok(": d d/e d/e/t d/e/x")),
+            ("", "--parents d/./e/t", Ok("d: e e/t")),
+            ("", "--parents d/./", Ok("d: e e/t e/x u")),
+            ("", "--parents o/empty/", Ok(": o o/empty")),
+            ("", "--parents link", Ok(": link")),
+            ("", "--parents --exclude=d/e d", Ok(": d d/u")),
+            ("", "--parents --exclude=t t", Ok(":")),
+            ("", "--parents **/none", Ok("")),
+            ("", "--parents d/none", missing),
+            ("", "--parents link/u", missing),
+            ("", "--parents t/./t", missing),
+            ("d/u", "--parents d/u", missing),
+        ] {
+            let found = selected(root.path(), ignored, source);
+            assert_eq!(
+                found,
+                expected.map(str::to_owned),
+                "{source} without {ignored}"
+            );
+        }
     }
 
     #[test]
@@ -291,10 +453,11 @@ mod tests {
             }
             found.open().map(drop)
         };
+        let (all, nothing) = (Selection::default(), Patterns::default());
+        let opened = Root::of_host(root.path()).unwrap();
+        let visited = all.visit(&opened, &Selected::root(), &nothing, &mut replace);
         assert_eq!(
-            walk(root.path(), &[], &[], &mut replace)
-                .unwrap_err()
-                .to_string(),
+            visited.unwrap_err().to_string(),
             "`file` was replaced while it was read; build again"
         );
     }

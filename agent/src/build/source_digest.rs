@@ -18,11 +18,11 @@ use scheduler::sha256::Sha256;
 use tokio_util::sync::CancellationToken;
 
 use super::BuildError;
-use super::copy::{Source, missing, patterns};
+use super::copy::{Source, missing};
 use super::file_digests::{FileDigests, FileVersion};
 use super::key::Read;
 use super::large_context::{Notice, SizeWatch};
-use super::selection::{Found, Selected, select, visit};
+use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 
@@ -99,16 +99,14 @@ impl Source {
 
 /// A visit to all files that a step reads of a source.
 struct SourceWalk {
-    path: String,
-    excludes: Patterns,
+    selection: Selection,
     size: SizeWatch,
 }
 
 impl SourceWalk {
     fn new(read: Read<'_>, notice: Option<Notice>) -> Self {
         Self {
-            path: read.path.to_owned(),
-            excludes: patterns(read.excludes),
+            selection: Selection::of(read),
             size: SizeWatch::new(notice),
         }
     }
@@ -120,15 +118,16 @@ impl SourceWalk {
         work: &mut dyn FnMut(&Selected, &Found<'_>) -> io::Result<()>,
     ) -> io::Result<SourceVersion> {
         let mut version = blake3::Hasher::new();
-        for selected in select(root, &self.path, ignored)? {
+        for selected in self.selection.select(root, ignored)? {
             version.update(selected.path.as_os_str().as_bytes());
-            visit(root, &selected, ignored, &self.excludes, &mut |found| {
-                if self.size.is_large_now(found) {
-                    self.size.warn(root, &selected, ignored, &self.excludes)?;
-                }
-                add_version(&mut version, found);
-                work(&selected, found)
-            })?;
+            self.selection
+                .visit(root, &selected, ignored, &mut |found| {
+                    if self.size.is_large_now(found) {
+                        self.size.warn(root, &selected, ignored, &self.selection)?;
+                    }
+                    add_version(&mut version, found);
+                    work(&selected, found)
+                })?;
         }
         Ok(SourceVersion(version.finalize()))
     }
@@ -219,6 +218,7 @@ mod tests {
         let all = Read {
             source: 0,
             path: ".",
+            parents: false,
             excludes: &[],
         };
         let digest = async || source.digest(all, None).await.unwrap();

@@ -255,7 +255,7 @@ mod tests {
 
     use scheduler::dockerfile::ignore::Patterns;
 
-    use super::super::selection::{Selected, visit};
+    use super::super::selection::{Selected, Selection};
     use super::*;
     use crate::drivers::container::files::Root;
     use crate::drivers::container::files::path::ContainerPath;
@@ -288,13 +288,9 @@ mod tests {
             None,
         );
         let root = Root::of_host(source.path()).unwrap();
-        let all = Selected {
-            path: "".into(),
-            is_directory: true,
-        };
         let sending = std::thread::spawn(move || {
             let none = Patterns::default();
-            visit(&root, &all, &none, &none, &mut |found| {
+            Selection::default().visit(&root, &Selected::root(), &none, &mut |found| {
                 sender.send(found, Path::new("/into"))
             })?;
             sender.finish()

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use nix::fcntl::OFlag;
 use nix::sys::stat::SFlag;
 use scheduler::dockerfile::ignore::{Patterns, has_wildcards};
 use scheduler::sha256::Sha256;
@@ -22,7 +21,7 @@ use xattr::FileExt as _;
 
 use crate::build::copy::Source;
 use crate::build::file_digests::FileDigests;
-use crate::build::selection::{Found, select, visit};
+use crate::build::selection::{Found, Selection};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 use crate::drivers::image::Digest;
@@ -90,30 +89,13 @@ impl Reader<'_> {
 
     fn list(&self, path: &str) -> io::Result<Listing> {
         let mut listing = Listing::new();
-        for selected in select(self.root, path, self.ignored)? {
-            visit(
-                self.root,
-                &selected,
-                self.ignored,
-                &Patterns::default(),
-                &mut |found| {
-                    // An ignored directory is there if something in it is.
-                    for above in found.path.ancestors().skip(1) {
-                        let above: PathBuf = selected.path.iter().chain(above).collect();
-                        if listing.contains_key(&above) {
-                            break;
-                        }
-                        let file = &self
-                            .root
-                            .open(&Path::new("/").join(&above), OFlag::O_PATH)?;
-                        let entry = self.entry(&Found::of(&above, file)?, &above)?;
-                        listing.insert(above, entry);
-                    }
-                    let path: PathBuf = selected.path.iter().chain(found.path).collect();
-                    listing.insert(path.clone(), self.entry(found, &path)?);
-                    Ok(())
-                },
-            )?;
+        let selection = Selection::of_path(path);
+        for selected in selection.select(self.root, self.ignored)? {
+            selection.visit(self.root, &selected, self.ignored, &mut |found| {
+                let path: PathBuf = selected.path.iter().chain(found.path).collect();
+                listing.insert(path.clone(), self.entry(found, &path)?);
+                Ok(())
+            })?;
         }
         Ok(listing)
     }
