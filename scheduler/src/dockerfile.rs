@@ -48,6 +48,8 @@ pub struct Dockerfile {
     /// The `ARG`s before the first `FROM`.
     pub(crate) global: Vec<Instruction>,
     pub stages: Vec<Stage>,
+    /// A `FROM` has a mistake, so instructions are in the wrong stage.
+    pub(crate) lacks_stage: bool,
     /// The value of `# check=`, if there is one.
     check: Option<String>,
     pub problems: Vec<Problem>,
@@ -73,6 +75,7 @@ impl Dockerfile {
             escape: reading.escape,
             global: Vec::new(),
             stages: Vec::new(),
+            lacks_stage: false,
             check: (reading.directives.get("check")).map(|value| value.as_str().to_owned()),
             problems: Vec::new(),
         };
@@ -83,6 +86,12 @@ impl Dockerfile {
             let instruction = parser::instruction(statement, reading.escape, &mut problems);
             if let Some(instruction) = instruction {
                 file.add(instruction, &mut problems);
+            } else {
+                let meant = problems
+                    .last()
+                    .and_then(|problem| problem.suggestion.as_deref());
+                file.lacks_stage |= meant == Some("FROM")
+                    || statement.keyword.as_str().eq_ignore_ascii_case("FROM");
             }
         }
         let has_errors = problems.iter().any(|problem| problem.check.is_none());
@@ -103,6 +112,7 @@ impl Dockerfile {
             }),
             (_, Some(stage)) => stage.instructions.push(instruction),
             (Kind::Arg(_), None) => self.global.push(instruction),
+            (_, None) if self.lacks_stage => {}
             (_, None) => {
                 let range = instruction.keyword.range.clone();
                 problems.push(Problem::error(range, "no build stage in current context"));

@@ -227,7 +227,7 @@ fn with_other_errors(
     options: &BuildOptions,
     images: &BTreeMap<ImageRequest, BaseImage>,
 ) -> Vec<Problem> {
-    let Ok(target) = target(file, options) else {
+    let (Ok(target), false) = (target(file, options), file.lacks_stage) else {
         return errors;
     };
     let mut images = images.clone();

@@ -251,6 +251,15 @@ fn mistakes_of_syntax_hide_no_others_and_cause_none() {
 }
 
 #[test]
+fn a_mistake_in_from_is_the_only_one() {
+    for first in ["FROM a AS b c", "FORM a"] {
+        let text = format!("{first}\nRUN true\nFROM a\nCOPY --from=0 x /\n");
+        let errors = planned(&text, &options()).unwrap_err();
+        assert_eq!(errors.len(), 1, "{}", messages(&errors));
+    }
+}
+
+#[test]
 fn mistakes_of_needed_stages_are_errors() {
     for (text, expected) in [
         (
