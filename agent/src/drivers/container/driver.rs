@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -600,6 +600,17 @@ pub(super) fn make_directory(path: &Path) -> Result<(), ContainerError> {
         .mode(0o700)
         .create(path)
         .map_err(io_error("create", path))
+}
+
+/// Creates the writable layer in a container's directory, and what else its overlay needs.
+pub(super) fn make_overlay_directories(directory: &Path) -> Result<(), ContainerError> {
+    for name in ["upper", "work", "rootfs"] {
+        make_directory(&directory.join(name))?;
+    }
+    // The container's root has the mode of this directory; the agent's umask must not change it.
+    let upper = directory.join("upper");
+    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
+        .map_err(io_error("change the mode of", &upper))
 }
 
 fn remove_all(path: &Path) -> Result<(), ContainerError> {

@@ -35,7 +35,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{Mode, SFlag, fstat, stat};
 use scheduler::model::id::ContainerId;
 
-use super::driver::{Containers, INIT_LAYER, damaged_record, io_error, make_directory};
+use super::driver::{Containers, INIT_LAYER, damaged_record, io_error, make_overlay_directories};
 use super::oci::{Mount, Spec};
 use super::overlay::Overlay;
 use super::record::{self, BundleRecord, StateRecord};
@@ -151,9 +151,7 @@ impl Containers {
         let bundle: BundleRecord = record::read(directory, record::BUNDLE)
             .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
         leave_mount_namespace()?;
-        for name in ["upper", "work", "rootfs"] {
-            make_directory(&directory.join(name))?;
-        }
+        make_overlay_directories(directory)?;
         let overlay = Overlay {
             layers: bundle.layers,
             init_layer: self.root_path().join(INIT_LAYER),

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use crate::drivers::container::oci::Spec;
@@ -11,7 +10,9 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use scheduler::model::id::{ContainerId, TaskId};
 
 use super::watch::wait_for_shim;
-use super::{Containers, INIT_LAYER, damaged_record, io_error, make_directory};
+use super::{
+    Containers, INIT_LAYER, damaged_record, io_error, make_directory, make_overlay_directories,
+};
 use crate::drivers::container::cgroup::Cgroup;
 use crate::drivers::container::process::boot_id;
 use crate::drivers::container::protocol::{CreateRequest, Reply, Request};
@@ -93,13 +94,7 @@ impl Containers {
         if self.live_state(id).is_some() {
             return Err(ContainerError::AlreadyRunning { id: id.clone() });
         }
-        for name in ["upper", "work", "rootfs"] {
-            make_directory(&directory.join(name))?;
-        }
-        // The container's root has the mode of this directory; the agent's umask must not change it.
-        let upper = directory.join("upper");
-        fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
-            .map_err(io_error("change the mode of", &upper))?;
+        make_overlay_directories(&directory)?;
         make_directory(&exec_directory)?;
         let cgroup = shim::cgroup_of(&spec, id.as_str());
         // An earlier run whose shim was killed may have left its cgroup.
