@@ -17,6 +17,7 @@ both: parents and the named directory keep mode and owner, at any depth         
 both: the names of parents are part of the cache key, first case                  too old for --parents
 both: the names of parents are part of the cache key, second case                 too old for --parents
 both: excluded files come back from below an excluded directory                   too old for --exclude
+both: existing parents keep their owner, and a pattern without a match leaves its destination  too old for --parents
 both: excluded files stay away                                                    too old for --exclude
 both: steps have a network, unless they want none                                 too old for --network
 BuildKit: new parents get the octal mode                                          755; wharfie follows BuildKit 0.32

@@ -135,7 +135,7 @@ pub(super) async fn copy(
         let selection = Selection::of(key::Read {
             source: *source,
             path,
-            parents: step.parents,
+            kind: key::ReadKind::of(step),
             excludes: &step.excludes,
         });
         let Some(source) = sources.get(*source) else {

@@ -6,7 +6,7 @@
 //! Imported caches are searched before any stage has files. There a second key covers, instead of the content of a
 //! stage's files, how they were made. BuildKit's keys for the same steps are in [`buildkit_keys`](super::buildkit_keys).
 
-use scheduler::dockerfile::plan::{CopyItem, MountKind, Operation};
+use scheduler::dockerfile::plan::{CopyItem, CopyStep, MountKind, Operation};
 use scheduler::sha256::Sha256;
 
 /// Both keys of a result.
@@ -42,9 +42,29 @@ impl Keys {
 pub(super) struct Read<'a> {
     pub(super) source: usize,
     pub(super) path: &'a str,
-    /// `COPY --parents`
-    pub(super) parents: bool,
+    pub(super) kind: ReadKind,
     pub(super) excludes: &'a [String],
+}
+
+/// The meaning of the path that a step reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadKind {
+    /// It may have wildcards.
+    Copy,
+    /// A pattern, whose matches keep their paths.
+    CopyWithParents,
+    /// It is taken literally.
+    Mount,
+}
+
+impl ReadKind {
+    pub(super) fn of(copy: &CopyStep) -> Self {
+        if copy.parents {
+            Self::CopyWithParents
+        } else {
+            Self::Copy
+        }
+    }
 }
 
 /// The contents that count for a step. Those of caches and secrets do not.
@@ -55,7 +75,7 @@ pub(super) fn reads(operation: &Operation) -> Vec<Read<'_>> {
                 CopyItem::Files { source, path, .. } => Some(Read {
                     source: *source,
                     path,
-                    parents: copy.parents,
+                    kind: ReadKind::of(copy),
                     excludes: &copy.excludes,
                 }),
                 CopyItem::Inline { .. } => None,
@@ -67,7 +87,7 @@ pub(super) fn reads(operation: &Operation) -> Vec<Read<'_>> {
                 MountKind::Bind { source, path, .. } => Some(Read {
                     source: *source,
                     path,
-                    parents: false,
+                    kind: ReadKind::Mount,
                     excludes: &[],
                 }),
                 _ => None,

@@ -12,6 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use scheduler::dockerfile::ignore::escape_wildcards;
 use scheduler::dockerfile::plan::{
     BuildPlatform, CopyItem, CopyStep, Mount, MountKind, NetworkKind, RunStep, Sharing,
 };
@@ -470,7 +471,7 @@ async fn files(
             let step = CopyStep {
                 items: vec![CopyItem::Files {
                     source: 0,
-                    path: path.to_owned(),
+                    path: escape_wildcards(path),
                     unpack: false,
                 }],
                 destination: format!("/{}", path.trim_start_matches('/')),

@@ -20,9 +20,9 @@ use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
-use scheduler::dockerfile::ignore::{Patterns, has_wildcards, matches_name};
+use scheduler::dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, matches_name};
 
-use super::key::Read;
+use super::key::{Read, ReadKind};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
 
@@ -60,10 +60,16 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn of(read: Read<'_>) -> Self {
-        let (path, wanted) = match read.path.split_once("/./") {
-            _ if !read.parents => (read.path, ""),
-            Some(parts) => parts,
-            None => ("", read.path),
+        let (path, wanted) = match read.kind {
+            ReadKind::Copy => (read.path, ""),
+            ReadKind::CopyWithParents => read.path.split_once("/./").unwrap_or(("", read.path)),
+            ReadKind::Mount => {
+                return Self {
+                    path: escape_wildcards(read.path),
+                    is_required: true,
+                    ..Self::default()
+                };
+            }
         };
         let wanted = format!("!/{wanted}");
         let wants_all = Patterns::new([wanted.as_str()]).is_empty();
@@ -110,14 +116,16 @@ impl Selection {
             if is_ignored(&path) && resolved != path {
                 continue;
             }
-            let is_whole = !is_ignored(&resolved) && self.unwanted.is_empty();
             let is_directory = file_type(&fstat(&file)?) == SFlag::S_IFDIR;
+            // A pattern that matches nothing in a directory still creates the destination.
+            let needs_match = !self.unwanted.is_empty() && (self.is_required || !is_directory);
+            let is_sure = !is_ignored(&resolved) && !needs_match;
             let selected = Selected {
                 path,
                 is_directory,
                 resolved,
             };
-            if is_whole || without_excludes.finds_any(root, &selected, ignored) {
+            if is_sure || without_excludes.finds_any(root, &selected, ignored) {
                 all.push(selected);
             }
         }
@@ -219,6 +227,8 @@ pub(crate) struct Found<'a> {
     /// Relative to the selected file; empty for that itself.
     pub(crate) path: &'a Path,
     pub(crate) stat: FileStat,
+    /// A directory that the step does not want itself, only something below it.
+    pub(super) is_parent: bool,
     location: Location<'a>,
 }
 
@@ -235,6 +245,7 @@ impl<'a> Found<'a> {
         Ok(Self {
             path,
             stat: fstat(file)?,
+            is_parent: false,
             location: Location::Open(file),
         })
     }
@@ -275,14 +286,24 @@ struct Walk<'a> {
     selected: &'a Selected,
     ignored: &'a Patterns,
     /// The directories above the current file that are left out unless something in them is visited.
-    skipped: Vec<(Rc<OwnedFd>, PathBuf)>,
+    skipped: Vec<SkippedDirectory>,
     work: &'a mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+}
+
+struct SkippedDirectory {
+    file: Rc<OwnedFd>,
+    path: PathBuf,
+    /// As in [`Found`].
+    is_parent: bool,
 }
 
 impl Walk<'_> {
     fn visit(&mut self, found: &Found<'_>) -> io::Result<()> {
-        for (directory, path) in self.skipped.drain(..) {
-            (self.work)(&Found::of(&path, &directory)?)?;
+        for skipped in self.skipped.drain(..) {
+            (self.work)(&Found {
+                is_parent: skipped.is_parent,
+                ..Found::of(&skipped.path, &skipped.file)?
+            })?;
         }
         (self.work)(found)
     }
@@ -308,11 +329,11 @@ impl Walk<'_> {
     fn child(&mut self, directory: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
         let in_context = self.selected.resolved.join(path);
         let (in_context, below) = (in_context.to_string_lossy(), path.to_string_lossy());
-        let mut is_left_out = false;
-        for (patterns, path) in [
-            (self.ignored, &in_context),
-            (&self.selection.unwanted, &below),
-            (&self.selection.excludes, &below),
+        let (mut is_left_out, mut is_parent) = (false, false);
+        for (patterns, path, is_of_step) in [
+            (self.ignored, &in_context, false),
+            (&self.selection.unwanted, &below, true),
+            (&self.selection.excludes, &below, true),
         ] {
             if !patterns.is_empty() && patterns.excludes(path) {
                 // A directory that is left out may have files that a later pattern brings back.
@@ -320,6 +341,7 @@ impl Walk<'_> {
                     return Ok(());
                 }
                 is_left_out = true;
+                is_parent |= is_of_step;
             }
         }
         let Some(stat) = unless_removed(fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW))?
@@ -331,6 +353,7 @@ impl Walk<'_> {
             let found = Found {
                 path,
                 stat,
+                is_parent: false,
                 location,
             };
             return if is_left_out {
@@ -342,7 +365,11 @@ impl Walk<'_> {
         match unless_removed(open_child(directory, name))? {
             Some(child) if is_left_out => {
                 let child = Rc::new(child);
-                self.skipped.push((child.clone(), path.to_owned()));
+                self.skipped.push(SkippedDirectory {
+                    file: child.clone(),
+                    path: path.to_owned(),
+                    is_parent,
+                });
                 self.children(&child, path)?;
                 self.skipped.pop();
                 Ok(())
@@ -374,7 +401,11 @@ mod tests {
         let selection = Selection::of(Read {
             source: 0,
             path: source.rsplit(' ').next().unwrap(),
-            parents: source.contains("--parents"),
+            kind: match source.split(' ').next() {
+                Some("--parents") => ReadKind::CopyWithParents,
+                Some("--mount") => ReadKind::Mount,
+                _ => ReadKind::Copy,
+            },
             excludes: &Vec::from_iter(excludes.map(str::to_owned)),
         });
         let (root, ignored) = (Root::of_host(root)?, Patterns::new(ignored.split(' ')));
@@ -426,7 +457,9 @@ mod tests {
             ("", "--parents link", Ok(": link")),
             ("", "--parents --exclude=d/e d", Ok(": d d/u")),
             ("", "--parents --exclude=t t", Ok(":")),
-            ("", "--parents **/none", Ok("")),
+            ("", "--parents **/none", Ok(":")),
+            ("", "--mount d/e", Ok("d/e: t x")),
+            ("", "--mount [d]", missing),
             ("", "--parents d/none", missing),
             ("", "--parents link/u", missing),
             ("", "--parents t/./t", missing),

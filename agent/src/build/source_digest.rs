@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::BuildError;
 use super::copy::{Source, missing};
 use super::file_digests::{FileDigests, FileVersion};
-use super::key::Read;
+use super::key::{Read, ReadKind};
 use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::Root;
@@ -54,11 +54,16 @@ impl Source {
         let (digests, walk) = (self.file_digests(), SourceWalk::new(read, notice));
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
+        // A directory of a context is mounted as a copy, which does not have its mode.
+        let shows_own_mode = read.kind == ReadKind::Mount && !self.can_change();
         let hashed = self.with_root(move |root, ignored| {
             let mut hash = Sha256::new();
             let version = walk.run(root, ignored, &mut |selected, found| {
                 if found.path.as_os_str().is_empty() {
                     hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
+                    if shows_own_mode {
+                        hash.update(found.stat.st_mode.to_le_bytes());
+                    }
                 }
                 add_content(&mut hash, found, digests.as_deref(), &cancel)
             })?;
@@ -218,7 +223,7 @@ mod tests {
         let all = Read {
             source: 0,
             path: ".",
-            parents: false,
+            kind: ReadKind::Copy,
             excludes: &[],
         };
         let digest = async || source.digest(all, None).await.unwrap();

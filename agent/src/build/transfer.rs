@@ -48,6 +48,8 @@ enum Content {
     Open(Take<File>),
     /// A hole of this size holds the place of the content.
     Deferred(u64),
+    /// A directory that is sent only for something below it.
+    Parent,
 }
 
 impl Default for Content {
@@ -157,9 +159,12 @@ impl Sender {
                 .into_iter()
                 .collect(),
         };
-        let content = file.map(|file| self.content(file, &entry, &found.stat));
-        self.batch
-            .push((entry, content.transpose()?.unwrap_or_default()));
+        let content = match file {
+            Some(file) => self.content(file, &entry, &found.stat)?,
+            None if found.is_parent => Content::Parent,
+            None => Content::default(),
+        };
+        self.batch.push((entry, content));
         if self.batch.len() == BATCH_LEN {
             self.flush()?;
         }
@@ -245,7 +250,12 @@ impl Archive for SentFiles {
             Content::Bytes(bytes) => file.write_all(&bytes).map(|()| bytes.len() as u64),
             Content::Open(mut source) => io::copy(&mut source, file),
             Content::Deferred(size) => file.set_len(size).map(|()| size),
+            Content::Parent => Ok(0),
         }
+    }
+
+    fn is_parent(&self) -> bool {
+        matches!(self.content, Content::Parent)
     }
 }
 

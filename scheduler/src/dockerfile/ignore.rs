@@ -303,6 +303,21 @@ pub fn has_wildcards(path: &str) -> bool {
     path.contains(['*', '?', '['])
 }
 
+/// The path with wildcards that matches only this one.
+pub fn escape_wildcards(path: &str) -> String {
+    let escape = |name: &str| {
+        if !has_wildcards(name) {
+            return name.to_owned();
+        }
+        let special = ['*', '?', '[', '\\'];
+        let letters = name
+            .chars()
+            .flat_map(|letter| [special.contains(&letter).then_some('\\'), Some(letter)]);
+        letters.flatten().collect()
+    };
+    Vec::from_iter(path.split('/').map(escape)).join("/")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

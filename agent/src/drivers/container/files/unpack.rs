@@ -52,6 +52,12 @@ pub(crate) trait Archive {
 
     /// Writes the content of the current entry to a file.
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64>;
+
+    /// True if the current entry is a directory that is only there for those below it. An existing one keeps its owner
+    /// and mode.
+    fn is_parent(&self) -> bool {
+        false
+    }
 }
 
 impl<R: Read> Archive for Tarball<R> {
@@ -71,6 +77,10 @@ impl<A: Archive> Archive for &mut A {
 
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
         A::copy_content(self, file)
+    }
+
+    fn is_parent(&self) -> bool {
+        A::is_parent(self)
     }
 }
 
@@ -190,7 +200,7 @@ fn unpack_entry(
     let name = file_name(&path).map_err(write_error)?;
     let is_file = matches!(entry.kind, TarKind::File { .. });
     let exists = !is_file && remove_existing(parent, name, entry)? == Existing::Directory;
-    if exists && !options.changes_directories {
+    if exists && (!options.changes_directories || content.is_parent()) {
         return Ok(());
     }
     let (uid, gid) = owner(root, entry)?;
