@@ -315,6 +315,8 @@ impl ControlPlane {
     /// Processes one input.
     pub fn handle(&mut self, input: Input, now: Timestamp) -> Vec<Output> {
         let mut outputs = Vec::new();
+        // Timers and schedules that were set by a clock which was ahead must be set again.
+        self.needs_reconcile |= self.clock.is_set_back(now);
         self.clock.read(now, self.needs_ticks());
         match input {
             Input::Tick => self.tick(&mut outputs),

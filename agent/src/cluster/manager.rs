@@ -202,7 +202,7 @@ pub fn start(config: ManagerConfig) -> Result<ManagerHandle, ManagerError> {
         replies: VecDeque::new(),
         read_index: ReadIndex::default(),
         timer: None,
-        clock: AdvancingClock::start(),
+        clock: AdvancingClock::default(),
         disk_full: None,
         disk_failure: None,
     };

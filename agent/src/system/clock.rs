@@ -42,21 +42,42 @@ impl Clock {
     }
 }
 
-/// Follows the date when it is set forward, but never goes back: events that are recorded one after the other
-/// have times in this order.
-#[derive(Debug)]
-pub struct AdvancingClock(Clock);
+/// Follows the date, but stands still during a small step back, as time synchronization makes them: events that are
+/// recorded one after the other have times in this order. A larger step is the correction of a wrong date, which schedules
+/// must follow.
+#[derive(Debug, Default)]
+pub struct AdvancingClock {
+    last: Timestamp,
+}
 
 impl AdvancingClock {
-    pub fn start() -> Self {
-        Self(Clock::start())
-    }
+    const MAX_STANDSTILL: Duration = Duration::from_secs(2);
 
     pub fn now(&mut self) -> Timestamp {
-        let (own, wall) = (self.0.now(), wall_time());
-        if wall > own {
-            self.0 = Clock::start();
-        }
-        own.max(wall)
+        self.follow(wall_time())
+    }
+
+    fn follow(&mut self, date: Timestamp) -> Timestamp {
+        self.last = if self.last.since(date) > Self::MAX_STANDSTILL {
+            date
+        } else {
+            date.max(self.last.plus(Duration::from_nanos(1)))
+        };
+        self.last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrected_date_is_followed_and_a_small_step_back_is_not() {
+        let at = |seconds: u64| Timestamp::EPOCH.plus(Duration::from_secs(seconds));
+        let mut clock = AdvancingClock::default();
+        assert_eq!(clock.follow(at(100)), at(100));
+        assert!(clock.follow(at(99)) > at(100));
+        assert_eq!(clock.follow(at(3700)), at(3700));
+        assert_eq!(clock.follow(at(105)), at(105));
     }
 }

@@ -21,10 +21,14 @@ pub(super) struct Clock {
 impl Clock {
     /// Records a reading. Without ticks a long gap is normal.
     pub(super) fn read(&mut self, now: Timestamp, with_ticks: bool) {
-        let before = self.last.replace(now);
-        if with_ticks && before.is_some_and(|before| now.since(before) > JUMP_THRESHOLD) {
-            self.has_jumped = true;
-        }
+        let has_gap = (self.last).is_some_and(|last| now.since(last) > JUMP_THRESHOLD);
+        self.has_jumped |= with_ticks && has_gap || self.is_set_back(now);
+        self.last = Some(now);
+    }
+
+    /// True if a reading is earlier than the last recorded one.
+    pub(super) fn is_set_back(&self, now: Timestamp) -> bool {
+        self.last.is_some_and(|last| now < last)
     }
 
     pub(super) fn mark_jump(&mut self) {
@@ -53,5 +57,7 @@ mod tests {
         assert!(!clock.take_jump());
         clock.read(at(9000), false);
         assert!(!clock.take_jump());
+        clock.read(at(5400), false);
+        assert!(clock.take_jump());
     }
 }

@@ -77,6 +77,11 @@ impl Schedule {
         }
     }
 
+    /// True if it names certain hours of the day, unlike `*/5 * * * *` and `@every 1h`.
+    pub fn has_fixed_hours(&self) -> bool {
+        matches!(&self.times, Times::Calendar(times) if !times.has_all_hours())
+    }
+
     /// True if both have the same times, whatever happens at them.
     pub fn has_same_times(&self, other: &Self) -> bool {
         self.times == other.times && self.time_zone == other.time_zone

@@ -25,8 +25,9 @@ const KEPT_RUNS: usize = 10;
 /// A time that is handled later than this was missed. An election takes a few seconds.
 const MISSED_AFTER: Duration = Duration::from_secs(60);
 /// The clocks of two leaders may differ by so much: the later one waits until its clock has caught up, and repeats no run.
-/// More than that is a clock that was wrong, and has been set back. cron(8) has the same limit.
-const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(3 * 3600);
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(60);
+/// A schedule with fixed hours repeats no run if the clock is set back by less than this. cron(8) has the same limit.
+const MAX_CLOCK_CORRECTION: Duration = Duration::from_secs(3 * 3600);
 
 /// Returns the next time of all schedules.
 pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
@@ -96,8 +97,11 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
 /// Finds the next time if the schedule is new or has changed, goes on after a stop, or belongs to a wrong clock.
 fn plan(job: &mut JobState, schedule: &Arc<Schedule>, created_at: Timestamp, now: Timestamp) {
     let is_outdated = !job.schedule.has_same_times(schedule) || job.planned_at == Timestamp::EPOCH;
-    // A clock that is earlier than the service itself is the wrong one.
-    let was_set_back = job.planned_at.since(now) > MAX_CLOCK_DIFFERENCE && created_at <= now;
+    let was_set_back = match job.planned_at.since(now) {
+        // A clock that is hours earlier than the service itself is the wrong one.
+        ahead if ahead > MAX_CLOCK_CORRECTION => created_at <= now,
+        ahead => ahead > MAX_CLOCK_DIFFERENCE && !schedule.has_fixed_hours(),
+    };
     job.schedule = schedule.clone();
     if !job.is_stopped && (is_outdated || was_set_back) {
         job.next_at = schedule.next(now, now);

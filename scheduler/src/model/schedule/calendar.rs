@@ -34,10 +34,14 @@ const MAX_DAYS: usize = 41 * 366;
 const MINUTES_PER_DAY: usize = 24 * 60;
 
 impl CalendarTimes {
+    pub(super) fn has_all_hours(&self) -> bool {
+        self.hours == ALL_HOURS
+    }
+
     /// `None` if no time follows.
     pub(super) fn next_after(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let after = to_jiff(after)?;
-        let next = if self.hours == ALL_HOURS {
+        let next = if self.has_all_hours() {
             self.next_minute(after, zone)
         } else {
             self.next_on_clock(after, zone)

@@ -1,11 +1,13 @@
 //! Runs of services with a schedule.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::fleet::{Fate, Fleet, Leader};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, RunningContainers, Volumes};
-use crate::model::schedule::JobState;
+use crate::control_plane::command::{Command, DeployOptions, RunningContainers, Volumes};
+use crate::control_plane::tests::world::stack;
+use crate::model::schedule::{CalendarTimes, JobState, Times};
 use crate::model::time::Timestamp;
 
 /// `completed, failed; 1 skipped, 1 waits`: the outcomes of the runs, and what became of the other times.
@@ -111,23 +113,62 @@ fn missed_times_have_one_run_or_none() {
 #[test]
 fn a_clock_that_differs_a_little_repeats_no_run() {
     let mut fleet = Fleet::new("n1");
-    fleet.up("backup v1 every 3600");
-    fleet.run(6 * 3600 + 1);
-    let times = |fleet: &Fleet| job(fleet).runs.len();
-    assert_eq!(times(&fleet), 6);
-    let back = |now: Timestamp, hours: u64| {
-        let hours = Duration::from_secs(hours * 3600).as_nanos();
-        Timestamp::from_nanos(now.as_nanos() - u64::try_from(hours).unwrap())
-    };
-    fleet.now = back(fleet.now, 2);
+    fleet.up("backup v1 every 60");
+    fleet.run(6 * 60 + 1);
+    set_clock_back(&mut fleet, 40);
+    fleet.run(90);
+    assert_eq!(job(&fleet).runs.len(), 6);
+}
+
+fn set_clock_back(fleet: &mut Fleet, seconds: u64) {
+    fleet.now = Timestamp::from_nanos(fleet.now.as_nanos() - seconds * 1_000_000_000);
     fleet.settle();
-    fleet.run(2 * 3600);
-    assert_eq!(times(&fleet), 6);
-    // It was wrong for hours: the schedule does not wait until then.
-    fleet.now = back(fleet.now, 4);
+}
+
+/// Deploys a cron line at 02:00, sets the clock ahead and right again, and counts the runs in the time after that.
+#[track_caller]
+fn check_corrected_clock(minutes: u64, hours: u32, ahead: u64, seconds: u64, expected: usize) {
+    let mut fleet = Fleet::new("n1");
+    fleet.now = Timestamp::EPOCH.plus(Duration::from_secs(2 * 3600));
+    let mut stack = stack("shop", "backup v1 every 60");
+    let schedule = stack.services.get_mut("backup").unwrap().schedule.as_mut();
+    Arc::make_mut(schedule.unwrap()).times = Times::Calendar(CalendarTimes {
+        minutes,
+        hours,
+        days: u32::MAX,
+        months: u16::MAX,
+        weekdays: u8::MAX,
+        either_day: false,
+    });
+    let options = DeployOptions::default();
+    fleet.command(Command::Deploy { stack, options }).unwrap();
     fleet.settle();
-    fleet.run(3601);
-    assert_eq!(times(&fleet), 7);
+    fleet.wait(ahead + 5);
+    set_clock_back(&mut fleet, ahead);
+    let before = job(&fleet).runs.len();
+    fleet.run(seconds);
+    assert_eq!(job(&fleet).runs.len() - before, expected);
+}
+
+#[test]
+fn schedules_follow_a_clock_that_was_corrected() {
+    let (each_minute, all_hours, at_three) = ((1 << 60) - 1, 0xff_ffff, 1 << 3);
+    check_corrected_clock(each_minute, all_hours, 3600, 150, 2);
+    check_corrected_clock(each_minute, all_hours, 120, 150, 2);
+    check_corrected_clock(each_minute, all_hours, 365 * 24 * 3600, 150, 2);
+    // It has run while the clock showed 03:00, and is not repeated unless the clock was far off.
+    check_corrected_clock(1, at_three, 3600, 2 * 3600, 0);
+    check_corrected_clock(1, at_three, 48 * 3600, 2 * 3600, 1);
+}
+
+#[test]
+fn an_interval_goes_on_after_the_clock_was_set_back() {
+    let mut fleet = Fleet::new("n1");
+    fleet.wait(3600);
+    fleet.up("backup v1 every 60");
+    set_clock_back(&mut fleet, 3600);
+    fleet.run(150);
+    assert_eq!(shown(&fleet), "completed, completed");
 }
 
 #[test]
