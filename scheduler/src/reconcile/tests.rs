@@ -159,6 +159,26 @@ fn uses_a_host_port_once_per_node() {
 }
 
 #[test]
+fn two_services_with_the_same_host_port_run_on_different_nodes() {
+    let both = "api v1 host-port 80\nweb v1 host-port 80";
+    check("n1\nn2", both, "n1: api.1 | n2: web.1");
+    let deploy = |nodes: &str, first: &str, second: &str| {
+        let mut fleet = Fleet::new(nodes);
+        fleet.up(first);
+        let stack = crate::control_plane::tests::world::stack("blog", second);
+        let options = Default::default();
+        fleet.command(Command::Deploy { stack, options }).ok()?;
+        fleet.settle();
+        Some(fleet.shown())
+    };
+    let (api, web) = ("api v1 host-port 80", "web v1 host-port 80");
+    assert_eq!(deploy("n1\nn2", api, web).unwrap(), "n1: api.1 | n2: web.1");
+    assert_eq!(deploy("n1", api, web), None);
+    assert_eq!(deploy("n1\nn2", "api v1 port 80", web), None);
+    assert_eq!(deploy("n1\nn2", api, "web v1 port 80"), None);
+}
+
+#[test]
 fn sorts_reasons_by_their_number_of_nodes() {
     let mut fleet = Fleet::new("n1 zone=b\nn2 zone=b arch=arm64\nn3 zone=a\nn4 zone=b\nn5 zone=b");
     fleet.node("n1", |node| node.availability = Availability::Pause);

@@ -9,9 +9,10 @@ use crate::control_plane::error::{CommandError, ExternalResource};
 use crate::control_plane::resource::{self, ContentKind};
 use crate::dependency::DependencyGraph;
 use crate::model::container::{
-    ContainerSpec, NamespaceMode, NetworkMode, Protocol, PublishedPort, Sibling,
+    ContainerSpec, NamespaceMode, NetworkMode, Protocol, PublishMode, PublishedPort, Sibling,
 };
 use crate::model::http_route::{HttpRoute, INGRESS_PORTS};
+use crate::model::id::NodeId;
 use crate::model::service::{Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::reconcile::slot;
@@ -258,7 +259,8 @@ pub(super) fn check_generated_names(
     }
 }
 
-/// Each fixed host port must be unique in the file and not used by another running service.
+/// Each fixed host port must be unique in the file and not used by another running service. Placement keeps containers
+/// with the same port in host mode on different nodes.
 fn ports(
     state: &State,
     stack: &Stack,
@@ -270,12 +272,12 @@ fn ports(
         let me = format!("service `{}`", spec.name);
         for port in &spec.container.ports {
             for (other, holder) in &wanted {
-                if *holder != spec.name && collide(port, other) {
+                if *holder != spec.name && collide(port, other) && !fit_apart(state, port, other) {
                     return Err(taken(port, format!("service `{holder}`"), me));
                 }
             }
         }
-        port_holders(state, &spec.container.ports, is_replaced)
+        port_holders(state, &spec.container.ports, None, is_replaced)
             .map_or(Ok(()), |(port, holder)| {
                 Err(taken(&port, holder.to_string(), me))
             })?;
@@ -389,7 +391,11 @@ pub(in crate::control_plane) fn ports_are_free(
     me: &Service,
 ) -> Result<(), CommandError> {
     let is_own = |service: &Service| service.id == me.id;
-    match port_holders(state, &me.spec.container.ports, is_own) {
+    // A standalone container cannot move to another node.
+    let last = state.service_tasks(&me.id).next_back();
+    let node = last.and_then(|task| task.node.as_ref());
+    let node = node.filter(|_| me.is_standalone());
+    match port_holders(state, &me.spec.container.ports, node, is_own) {
         None => Ok(()),
         Some((port, holder)) => {
             let holder = holder.to_string();
@@ -398,10 +404,11 @@ pub(in crate::control_plane) fn ports_are_free(
     }
 }
 
-/// The first service, other than `is_own`, that uses one of the ports.
+/// The first service, other than `is_own`, that uses one of the ports. `node` is set if they are needed on that node.
 fn port_holders<'a>(
     state: &'a State,
     ports: &[PublishedPort],
+    node: Option<&NodeId>,
     is_own: impl Fn(&Service) -> bool,
 ) -> Option<(PublishedPort, &'a Service)> {
     if ports.is_empty() {
@@ -411,8 +418,15 @@ fn port_holders<'a>(
         !is_own(service) && service.removal.is_none() && !slot::active(state, service).is_empty()
     });
     for service in others {
+        let is_on_node = || {
+            let mut tasks = state.service_tasks(&service.id);
+            node.is_some() && tasks.any(|task| slot::is_live(task) && task.node.as_ref() == node)
+        };
         for other in &service.spec.container.ports {
-            if let Some(port) = ports.iter().find(|port| collide(port, other)) {
+            let conflicts = |port: &&PublishedPort| {
+                collide(port, other) && (!fit_apart(state, port, other) || is_on_node())
+            };
+            if let Some(port) = ports.iter().find(conflicts) {
                 // A service whose containers have all ended uses no ports.
                 let mut tasks = state.service_tasks(&service.id).peekable();
                 if tasks.peek().is_none() || tasks.any(|task| !task.status.state.is_terminal()) {
@@ -422,6 +436,11 @@ fn port_holders<'a>(
         }
     }
     None
+}
+
+/// True if each port is bound only on the node of its container, and there is more than one node.
+fn fit_apart(state: &State, one: &PublishedPort, other: &PublishedPort) -> bool {
+    one.mode == PublishMode::Host && other.mode == PublishMode::Host && state.nodes.len() > 1
 }
 
 /// True if both publish the same single port. A range leaves other ports to choose from.
