@@ -44,7 +44,7 @@ use crate::distribution::registry::{HostedRegistry, RegistryServerError};
 use crate::drivers::network::networkd;
 use crate::host::linux::ApiSockets;
 use crate::host::linux::Drivers;
-use crate::monitoring::Monitoring;
+use crate::monitoring::{Monitoring, host_health};
 use crate::node::assignment_store::{self, AssignmentStore, AssignmentStoreError, LastKnown};
 use crate::system::clock::{Clock, wall_time};
 use crate::system::encryption::{EncryptionError, NodeKey};
@@ -294,6 +294,7 @@ async fn serve(
             context,
             monitoring,
             metrics: config.metrics.clone(),
+            checked_directories: host_health::directories(&config.data_root, &config.exec_root),
             listeners,
             remote,
             registry,

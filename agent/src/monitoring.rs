@@ -19,6 +19,7 @@
 mod exporter;
 mod exposition;
 pub mod history;
+pub(crate) mod host_health;
 mod host_usage;
 mod page;
 mod sampler;

@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 
 use agent::cluster::info::{ClusterInfo, NodeView};
-use scheduler::model::node::{NodeStatus, Role};
+use scheduler::model::node::{NodeState, Role};
 
 use crate::connect::Client;
 use crate::output;
@@ -63,14 +63,14 @@ impl KnownNodes {
         ))
     }
 
-    /// The node with this host name, if it is down.
+    /// The node with this host name, if it is down or not responding.
     pub(crate) fn down_node(&self, hostname: &str) -> Option<&NodeView> {
         let Self::Cluster(nodes) = self else {
             return None;
         };
         nodes
             .iter()
-            .find(|node| node.hostname == hostname && node.status == NodeStatus::Down)
+            .find(|node| node.hostname == hostname && node.status != NodeState::Ready)
     }
 }
 

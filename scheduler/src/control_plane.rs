@@ -46,6 +46,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::assignment::build::{AssignmentPublisher, DirtyNodes, PublishedAssignments, epoch};
 use crate::model::id::NodeId;
+use crate::model::node::{NodeState, NodeStatus};
 use crate::model::time::Timestamp;
 use crate::raft;
 use crate::raft::{
@@ -721,11 +722,15 @@ fn apply_status_change(draft: &mut Draft<'_>, change: NodeStatusChange) {
     let Some(node) = draft.state().nodes.get(&change.node) else {
         return;
     };
-    if node.status == change.status {
+    if node.state() == change.status {
         return;
     }
     let mut node = (**node).clone();
-    node.status = change.status;
+    node.status = match change.status {
+        NodeState::Ready | NodeState::Unknown => NodeStatus::Ready,
+        NodeState::Down => NodeStatus::Down,
+    };
+    node.health.is_unresponsive = change.status == NodeState::Unknown;
     node.status_reason = change.reason;
     node.status_since = draft.now;
     draft.push(Change::SetNode(Arc::new(node)));

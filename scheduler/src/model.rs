@@ -9,6 +9,8 @@ pub mod id;
 pub mod image;
 pub mod network;
 pub mod node;
+pub mod node_health;
+pub mod quantity;
 pub mod rollout;
 pub mod schedule;
 pub mod service;

@@ -1,8 +1,8 @@
 //! Decides which changes lead from the actual to the desired state.
 //!
-//!     nodes ─► schedule ─► copies ─► services ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─┐
-//!       ▲                                                                                                                      │
-//!       └───────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────┘
+//!     nodes ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─┐
+//!       ▲                                                                                                                                    │
+//!       └─────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────┘
 //!
 //! Each pass adds changes of one kind to the draft of the previous ones. Passes store nothing: their
 //! progress is derived from the tasks, so that a new leader continues exactly where the last one stopped.
@@ -11,6 +11,7 @@ pub mod allocate;
 pub mod cache;
 pub mod gate;
 pub mod network_users;
+pub mod node_conditions;
 pub mod own_volumes;
 pub mod place;
 pub mod restart;
@@ -21,6 +22,7 @@ pub mod slot;
 mod ca_rotation;
 mod nodes;
 pub(crate) mod reap;
+mod reschedule;
 mod schedule;
 mod services;
 mod stop;
@@ -64,6 +66,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     let next_run = schedule::pass(draft);
     let next_expiry = volume_copies::pass(draft);
     services::pass(draft);
+    reschedule::pass(draft);
     let next_step = rollout::pass(draft, cache);
     let next_restart = rolling_restart::pass(draft);
     restart::pass(draft);
@@ -131,6 +134,9 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     }
     if let Some(addresses) = &report.unreachable_peers {
         record_unreachable_peers(draft, node, addresses);
+    }
+    if let Some(health) = &report.health {
+        node_conditions::record(draft, node, health);
     }
 }
 

@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::model::id::{ContainerId, TaskId};
+use crate::model::node_health::HostProblems;
 use crate::model::task::{Task, TaskStatus};
+use crate::model::time::Timestamp;
 
 /// The changes on a node since its last report; unchanged tasks may be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,10 +28,21 @@ pub struct Report {
     /// the report does not cover reachability.
     #[serde(default)]
     pub unreachable_peers: Option<BTreeSet<IpAddr>>,
+    /// Absent if the report does not cover the health of the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthReport>,
     /// Epoch and generation of the assignment that the node's load balancers have applied; absent if it is the same as
     /// in the last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancers_applied: Option<(u64, u64)>,
+}
+
+/// The health of a node's host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    pub problems: HostProblems,
+    /// The date on the host when the report was sent.
+    pub sent_at: Timestamp,
 }
 
 /// A restart by the node itself. The container stays the same task: only a manager creates a new one.
@@ -55,6 +68,7 @@ impl Report {
             && self.removed_volumes.is_empty()
             && self.offline_restarts.is_empty()
             && self.unreachable_peers.is_none()
+            && self.health.is_none()
             && self.balancers_applied.is_none()
     }
 }

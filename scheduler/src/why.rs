@@ -14,14 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::http_route::RouteTls;
 use crate::model::id::{ContainerId, NodeId};
-use crate::model::node::{Node, NodeStatus};
+use crate::model::node::{Node, NodeState};
+use crate::model::node_health::UnpublishedPort;
 use crate::model::rollout::RolloutPhase;
 use crate::model::schedule::JobState;
 use crate::model::service::Service;
 use crate::model::task::{Task, TaskState};
 use crate::model::time::Timestamp;
 use crate::reconcile::gate::{Gate, gate_of_task};
-use crate::reconcile::place;
+use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
 use crate::reconcile::slot;
 use crate::state::State;
@@ -96,6 +97,9 @@ pub struct NodeEligibility {
     pub node: String,
     /// `None` if it is eligible.
     pub ineligible_reason: Option<String>,
+    /// Set if it gets a container only when no other node is eligible.
+    #[serde(default)]
+    pub avoided: Option<Avoidance>,
     /// Running containers of the service on the node.
     pub running: u32,
 }
@@ -177,6 +181,23 @@ fn warnings(state: &State, service: &Service) -> Vec<String> {
         .cloned()
         .chain(certificates)
         .chain(rollback)
+        .chain(unpublished_ports(state, service))
+        .collect()
+}
+
+/// The nodes that do not accept connections on a published port of the service.
+fn unpublished_ports(state: &State, service: &Service) -> Vec<String> {
+    let is_own = |unpublished: &&UnpublishedPort| {
+        service.spec.container.ports.iter().any(|port| {
+            port.ingress_port() == Some(unpublished.port) && port.protocol == unpublished.protocol
+        })
+    };
+    let ready = (state.nodes.values()).filter(|node| node.state() == NodeState::Ready);
+    ready
+        .flat_map(|node| {
+            let ports = node.health.host.unpublished_ports.iter().filter(is_own);
+            ports.map(|port| format!("not reachable through {}: {}", node.name(), port.error))
+        })
         .collect()
 }
 
@@ -204,10 +225,10 @@ fn running<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a 
     })
 }
 
-/// The node of a task if it is down: the task's reported status is then out of date.
+/// The node of a task if it is down or unresponsive: the task's reported status is then out of date.
 fn down_node<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     let node = state.nodes.get(task.node.as_ref()?)?;
-    (node.status == NodeStatus::Down).then_some(node.as_ref())
+    (node.state() != NodeState::Ready).then_some(node.as_ref())
 }
 
 fn waiting(state: &State, service: &Service) -> Vec<Waiting> {
@@ -235,6 +256,10 @@ fn waiting_container(state: &State, task: &Task) -> Waiting {
     let status = &task.status;
     let restart = restart::pending_restart(state, task);
     let (state_shown, since, reason) = match down_node(state, task) {
+        Some(node) if node.state() == NodeState::Unknown && slot::is_live(task) => {
+            let reason = format!("node {} is not responding", node.name());
+            (TaskState::Orphaned, node.status_since, reason)
+        }
         Some(node) if status.state == TaskState::Running => {
             // Only this node can run it: it has the data, or the task belongs to it.
             let reason = format!("node {} is down, and it can run nowhere else", node.name());
@@ -267,11 +292,14 @@ fn nodes(state: &State, service: &Service) -> (Vec<NodeEligibility>, Option<Stri
     for node in running(state, service).filter_map(|task| task.node.as_ref()) {
         *here.entry(node).or_default() += 1;
     }
+    let avoided = AvoidedNodes::unhealthy(state);
+    let avoided = avoided.with_failures(state, service, service.version, state.at);
     let mut nodes: Vec<NodeEligibility> = nodes
         .into_iter()
         .map(|(node, ineligible_reason)| NodeEligibility {
             running: here.get(&node).copied().unwrap_or_default(),
-            ineligible_reason: ineligible_reason.map(|reason| reason.to_string()),
+            ineligible_reason: ineligible_reason.map(|reason| reason.explain()),
+            avoided: avoided.get(&node).cloned(),
             node: node_name(state, Some(&node)).unwrap_or_default(),
         })
         .collect();

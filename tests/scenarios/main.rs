@@ -55,6 +55,7 @@ mod rootless;
 mod schedules;
 mod semantics;
 mod settings;
+mod sick_nodes;
 mod spread;
 mod storage;
 mod swarm;

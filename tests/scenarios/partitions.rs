@@ -183,7 +183,8 @@ fn workers_that_all_fall_silent_at_once_are_not_given_up_and_go_on_among_themsel
     // Longer than it takes to give up a single node.
     let until = Instant::now() + secs(7);
     while Instant::now() < until {
-        all_ready(&cluster).unwrap();
+        let nodes = cluster.nodes_seen_by(0).unwrap();
+        assert!(nodes.iter().all(|node| node.status != "Down"), "{nodes:?}");
         talk(&cluster).unwrap();
         std::thread::sleep(Duration::from_millis(300));
     }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use scheduler::control_plane::RaftStatus;
 use scheduler::model::id::{ContainerId, NodeId};
-use scheduler::model::node::{Availability, Node, NodeDescription, NodeStatus, Role};
+use scheduler::model::node::{Availability, Node, NodeDescription, NodeState, Role};
 use scheduler::model::task::{DesiredState, Task, TaskState};
 use scheduler::raft::raft_id;
+use scheduler::reconcile::node_conditions::NodeConditions;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +22,13 @@ pub struct NodeView {
     pub hostname: String,
     /// True for the node that answers.
     pub is_self: bool,
-    pub status: NodeStatus,
+    pub status: NodeState,
     pub status_reason: String,
     /// RFC 3339.
     pub status_since: String,
+    /// Problems of a node that is ready.
+    #[serde(default)]
+    pub conditions: Vec<ConditionView>,
     pub availability: Availability,
     pub role: Role,
     /// `None` for a worker.
@@ -56,6 +61,25 @@ pub struct NodeView {
     /// The web view, if browsers find it on this manager.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ui_url: String,
+}
+
+/// A problem of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConditionView {
+    /// E.g. `disk pressure`.
+    pub name: String,
+    pub message: String,
+}
+
+impl NodeView {
+    /// `disk pressure, clock skew`; empty for a healthy node.
+    pub fn condition_names(&self) -> String {
+        let mut names: Vec<&str> = (self.conditions.iter())
+            .map(|condition| condition.name.as_str())
+            .collect();
+        names.dedup();
+        names.join(", ")
+    }
 }
 
 /// A manager's state in the raft group.
@@ -127,17 +151,36 @@ pub struct ClusterInfo {
 
 /// All nodes, ordered by hostname.
 pub fn nodes(state: &State, raft_status: &RaftStatus, own: &NodeId) -> Vec<NodeView> {
+    let conditions = NodeConditions::new(state);
     let mut views: Vec<NodeView> = (state.nodes.values())
-        .map(|row| node(state, raft_status, own, row))
+        .map(|row| view(state, raft_status, &conditions, own, row))
         .collect();
     views.sort_by(|one, other| (&one.hostname, &one.id).cmp(&(&other.hostname, &other.id)));
     views
 }
 
 pub fn node(state: &State, raft_status: &RaftStatus, own: &NodeId, row: &Node) -> NodeView {
+    view(state, raft_status, &NodeConditions::new(state), own, row)
+}
+
+fn view(
+    state: &State,
+    raft_status: &RaftStatus,
+    conditions: &NodeConditions,
+    own: &NodeId,
+    row: &Node,
+) -> NodeView {
+    let is_ready = row.state() == NodeState::Ready;
     let running = state
         .node_tasks(&row.id)
-        .filter(|task| task.status.state == TaskState::Running);
+        .filter(|task| is_ready && task.status.state == TaskState::Running);
+    let conditions = conditions
+        .of(row)
+        .into_iter()
+        .map(|condition| ConditionView {
+            name: condition.name().to_owned(),
+            message: condition.to_string(),
+        });
     let description = &row.description;
     let unreachable_peers = scheduler::status::unreachable_peers(state, row);
     let ca = state
@@ -150,9 +193,10 @@ pub fn node(state: &State, raft_status: &RaftStatus, own: &NodeId, row: &Node) -
         id: row.id.clone(),
         hostname: description.hostname.clone(),
         is_self: row.id == *own,
-        status: row.status,
+        status: row.state(),
         status_reason: row.status_reason.clone(),
         status_since: rfc3339(row.status_since),
+        conditions: conditions.collect(),
         availability: row.availability,
         role: row.role,
         manager: manager_status(raft_status, own, row),
@@ -227,7 +271,7 @@ fn manager_status(raft_status: &RaftStatus, own: &NodeId, row: &Node) -> Option<
     }
     let is_follower = !raft_status.is_leader && raft_status.leader.is_some();
     let is_reachable = if is_follower {
-        row.status == NodeStatus::Ready
+        row.state() == NodeState::Ready
     } else {
         row.id == *own || raft_status.reachable.contains(&id)
     };
@@ -245,9 +289,10 @@ fn manager_status(raft_status: &RaftStatus, own: &NodeId, row: &Node) -> Option<
 
 /// A problem of the whole cluster, as a sentence.
 pub fn warning(state: &State, raft_status: &RaftStatus) -> Option<String> {
-    if raft_status.is_disrupted {
+    let is_unknown = |row: &Arc<Node>| row.state() == NodeState::Unknown;
+    if raft_status.is_disrupted || state.nodes.values().any(is_unknown) {
         return Some(
-            "At least half of the nodes stopped answering at the same time, so none of them is marked as down. Check this manager's network.".into(),
+            "At least half of the nodes stopped responding at the same time. This may be a network failure, so their containers are not replaced yet. To replace them now, run `wharfie node update --availability drain NODE`.".into(),
         );
     }
     let managers = state.nodes.values().filter(|row| row.role == Role::Manager);
@@ -259,8 +304,6 @@ pub fn warning(state: &State, raft_status: &RaftStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use scheduler::state::{Batch, Change};
 
     use super::*;

@@ -143,6 +143,7 @@ fn describe_worker(config: &DaemonConfig, membership: &Membership) -> Node {
             .unwrap_or_default(),
         down_after_millis: None,
         unreachable_peers: Default::default(),
+        health: Default::default(),
     }
 }
 

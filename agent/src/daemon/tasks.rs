@@ -39,6 +39,7 @@ use crate::drivers::network::{Networks, wireguard};
 use crate::host::OpError;
 use crate::host::linux::{Drivers, LinuxHost};
 use crate::monitoring::Monitoring;
+use crate::monitoring::host_health::{self, HealthChecks};
 use crate::node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRestarts};
 use crate::node::reachability::{self, ProbeChannels};
 use crate::node::{self, ManagerLink, NodeChannels, OperationErrors, SessionReport};
@@ -60,7 +61,7 @@ pub(super) struct Channels {
     /// Session → node loop.
     pub(super) balancers_applied_tx: watch::Sender<(u64, u64)>,
     pub(super) balancers_applied_rx: watch::Receiver<(u64, u64)>,
-    /// Node loop, reachability → session.
+    /// Node loop, reachability, health checks → session.
     pub(super) report_tx: mpsc::Sender<SessionReport>,
     pub(super) report_rx: mpsc::Receiver<SessionReport>,
     /// Node loop → assignment store.
@@ -122,6 +123,8 @@ pub(super) struct TaskConfig {
     pub(super) context: Arc<api::Context>,
     pub(super) monitoring: Monitoring,
     pub(super) metrics: MetricsSettings,
+    /// The directories whose free space is checked.
+    pub(super) checked_directories: Arc<[PathBuf]>,
     pub(super) listeners: Vec<UnixListener>,
     pub(super) remote: Vec<RemoteListener>,
     pub(super) registry: Option<(Arc<HostedRegistry>, TcpListener)>,
@@ -184,6 +187,12 @@ impl Tasks {
             config.drivers.networks.clone(),
             config.own_description.clone(),
         );
+        let health_checks = HealthChecks {
+            directories: config.checked_directories,
+            networks: config.drivers.networks.clone(),
+            manager_link_rx: channels.manager_link_rx.clone(),
+            report_tx: channels.report_tx.clone(),
+        };
         let (host, host_event_rx) = LinuxHost::new(config.drivers, config.exit_event_rx);
         let last_assignment = config.last_known.assignment.as_ref();
 
@@ -219,6 +228,7 @@ impl Tasks {
             })
             .boxed(),
         );
+        background.spawn(host_health::run(health_checks).boxed());
         background.spawn(config.monitoring.run(config.metrics).boxed());
         background.spawn(async move { config.own_description.watch_routes().await }.boxed());
         background.spawn(

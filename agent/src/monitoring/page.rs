@@ -9,7 +9,7 @@ use std::sync::Arc;
 use scheduler::assignment::build::spec_of;
 use scheduler::control_plane::{RaftProgress, RaftStatus};
 use scheduler::model::id::NodeId;
-use scheduler::model::node::{Node, NodeStatus};
+use scheduler::model::node::{Node, NodeState};
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::service::Service;
 use scheduler::model::task::{HealthStatus, Task, TaskState};
@@ -427,7 +427,7 @@ fn by_host_name(state: &State, value: impl Fn(&Node) -> Option<u64>) -> BTreeMap
 
 fn write_cluster(page: &mut PageWriter, state: &State) {
     page.metric(Gauge, "wharfie_node_down", "1 if the node does not answer.");
-    let is_down = |node: &Node| Some(u64::from(node.status == NodeStatus::Down));
+    let is_down = |node: &Node| Some(u64::from(node.state() != NodeState::Ready));
     for (name, is_down) in by_host_name(state, is_down) {
         page.sample(&Labels::new([("node", name)]), is_down);
     }
@@ -457,7 +457,11 @@ fn write_cluster(page: &mut PageWriter, state: &State) {
         "Containers that run, and are healthy if they have a health check.",
         &|service| {
             let tasks = state.service_tasks(&service.id);
-            tasks.filter(|task| slot::is_serving(task)).count()
+            let known = tasks.filter(|task| {
+                let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
+                node.is_some_and(|node| node.state() == NodeState::Ready)
+            });
+            known.filter(|task| slot::is_serving(task)).count()
         },
     );
     write(

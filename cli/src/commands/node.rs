@@ -12,7 +12,7 @@ use agent::cluster::info::{ManagerStatus, NodeView};
 use clap::Subcommand;
 use hyper::Method;
 use scheduler::control_plane::command::NodeUpdate;
-use scheduler::model::node::{Availability, NodeStatus, Role};
+use scheduler::model::node::{Availability, NodeState, Role};
 
 use super::CommandResult;
 use super::resource::{AvailabilityArg, RoleArg, inspect_all};
@@ -141,10 +141,11 @@ async fn inspect_pretty(client: &Client, nodes: &[String]) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-fn status(status: NodeStatus) -> &'static str {
+fn status(status: NodeState) -> &'static str {
     match status {
-        NodeStatus::Ready => "Ready",
-        NodeStatus::Down => "Down",
+        NodeState::Ready => "Ready",
+        NodeState::Unknown => "Unknown",
+        NodeState::Down => "Down",
     }
 }
 

@@ -15,6 +15,7 @@ use crate::nodes::KnownNodes;
 use crate::output::template::RowFormat;
 use crate::output::{self, Table, age, ellipsis};
 use crate::project::Context;
+use scheduler::model::node::NodeState;
 use scheduler::model::task::TaskState;
 use scheduler::status::{ContainerStatus, StackStatus};
 
@@ -204,8 +205,12 @@ fn print_stale_containers(containers: &[Container], nodes: &KnownNodes) {
     for container in containers {
         if let Some(node) = nodes.down_node(&container.node) {
             let (name, since) = (container.name(), &node.status_since);
+            let state = match node.status {
+                NodeState::Unknown => "not responding",
+                NodeState::Ready | NodeState::Down => "down",
+            };
             output::note(format!(
-                "{name}: node {} is down since {since}; the last known state is shown",
+                "{name}: node {} is {state} since {since}; the last known state is shown",
                 node.hostname
             ));
         }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::model::task::TaskState;
 use scheduler::status::ServicePhase;
-use scheduler::why::{FAILURES, Failure, Waiting, Why};
+use scheduler::why::{FAILURES, Failure, NodeEligibility, Waiting, Why};
 
 use super::resource::ListFormat;
 use super::{CommandResult, job};
@@ -212,7 +212,7 @@ fn text(why: &Why, lines: &[LastLine], now: Timestamp) -> String {
     for warning in &why.warnings {
         text.push_str(&format!("  warning: {warning}\n"));
     }
-    text.push_str(&node_table(why));
+    text.push_str(&node_table(why, now));
     if !why.unreachable_peers.is_empty() {
         text.push('\n');
     }
@@ -291,10 +291,10 @@ fn next_attempt(waiting: &Waiting, now: Timestamp) -> String {
     format!(", {restarts} restart{plural}, next attempt in {rest}")
 }
 
-/// A table with the reason of each node that cannot run one more container.
-fn node_table(why: &Why) -> String {
+/// A table that says for each node whether it can run one more container.
+fn node_table(why: &Why, now: Timestamp) -> String {
     let is_held = !why.waiting.is_empty() && why.waiting.iter().all(|waiting| waiting.for_service);
-    let is_alone = matches!(why.nodes.as_slice(), [only] if only.ineligible_reason.is_none());
+    let is_alone = matches!(why.nodes.as_slice(), [only] if objection(only, now).is_none());
     if is_held || is_alone && why.unschedulable.is_none() {
         // The nodes are not the reason.
         return String::new();
@@ -302,18 +302,26 @@ fn node_table(why: &Why) -> String {
     if let Some(reason) = &why.unschedulable {
         return format!("\n{reason}\n");
     }
-    let mut table = Table::new(10, &["NODE", "RUNNING", "ONE MORE"]);
+    let mut table = Table::new(10, &["NODE", "RUNNING", "SCHEDULABLE"]);
     for answer in &why.nodes {
         table.row(vec![
             answer.node.clone(),
             answer.running.to_string(),
-            answer.ineligible_reason.as_ref().map_or_else(
-                || "possible".to_owned(),
-                |ineligible_reason| format!("no: {ineligible_reason}"),
-            ),
+            objection(answer, now).unwrap_or_else(|| "yes".to_owned()),
         ]);
     }
     format!("\n{}", table.render())
+}
+
+/// The reason why a node gets no more containers, or only if no other node is eligible.
+fn objection(node: &NodeEligibility, now: Timestamp) -> Option<String> {
+    if let Some(reason) = &node.ineligible_reason {
+        return Some(format!("no: {reason}"));
+    }
+    let avoided = node.avoided.as_ref()?;
+    let has_expired =
+        (avoided.until).is_some_and(|until| i128::from(until.as_nanos()) <= now.as_nanosecond());
+    (!has_expired).then(|| format!("last resort: {}", avoided.reason))
 }
 
 /// ` on node1`, or nothing without a node.
@@ -416,8 +424,8 @@ mod tests {
         web: 1 of 3 running
           shop-web-2: pending for 2 minutes: no node can run it: 1 down, 1 with too little memory
 
-        NODE      RUNNING   ONE MORE
-        node0     1         possible
+        NODE      RUNNING   SCHEDULABLE
+        node0     1         yes
         node1     0         no: down
 
         containers on node0 do not reach those on node1 (for 30 seconds); check that UDP port 4789 is open, or 51830 for encrypted networks

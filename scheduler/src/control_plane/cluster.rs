@@ -15,7 +15,7 @@ use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::model::cluster::{CertificateAuthority, Cluster, Secret};
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, Node, NodeDescription, NodeStatus, Role};
+use crate::model::node::{Availability, Node, NodeDescription, NodeState, NodeStatus, Role};
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
 use crate::state::draft::Voters;
@@ -54,8 +54,9 @@ pub(super) fn register_node(
     if node.description.wireguard_key.is_empty() {
         node.description.wireguard_key = known_key;
     }
-    if node.status != NodeStatus::Ready {
+    if node.state() != NodeState::Ready {
         node.status = NodeStatus::Ready;
+        node.health.is_unresponsive = false;
         node.status_since = draft.now;
     }
     node.status_reason.clear();
@@ -79,6 +80,7 @@ fn new_node(id: NodeId, draft: &Draft<'_>) -> Node {
         public_key: String::new(),
         down_after_millis: None,
         unreachable_peers: Default::default(),
+        health: Default::default(),
     }
 }
 

@@ -6,20 +6,24 @@
 //!
 //! Time is counted in ticks of this process, so that neither a clock change nor a suspended process
 //! makes nodes look unresponsive. A new leader gives every node a full timeout. If half of the nodes,
-//! and at least two, are unresponsive at once, the fault is more likely on this side: no node is then
-//! marked as down, and the status says that the cluster is disrupted.
+//! and at least two, are unresponsive at once, the fault may be on this side. During such a disruption the nodes
+//! are only marked as unknown, and keep their containers, until it has lasted for too long or a user drains them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::model::cluster::ClusterSettings;
 use crate::model::id::NodeId;
-use crate::model::node::{Node, NodeStatus};
+use crate::model::node::{Availability, Node, NodeState, NodeStatus};
 use crate::raft::TICK;
 use crate::state::{State, Table};
 
 /// A single node may well be down.
 const MIN_SILENT_FOR_DISRUPTION: usize = 2;
+/// The time after which a disruption is taken for a real loss of nodes, if other nodes reach this one.
+const MAX_DISRUPTION: Duration = Duration::from_secs(30);
+/// The same if no node reaches this one, which is then most likely the one that is cut off.
+const MAX_ISOLATION: Duration = Duration::from_secs(5 * 60);
 
 /// Heartbeats of all nodes, and the time.
 #[derive(Debug, Default)]
@@ -31,6 +35,8 @@ pub(super) struct Liveness {
     /// The nodes at the last check.
     nodes: Table<NodeId, Node>,
     disrupted: bool,
+    /// The tick since which many nodes have been silent.
+    silent_since: Option<u64>,
     /// The tick of the last check with a disruption: silence before it does not count.
     disrupted_at: Option<u64>,
 }
@@ -46,7 +52,7 @@ struct LastHeartbeat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeStatusChange {
     pub(super) node: NodeId,
-    pub(super) status: NodeStatus,
+    pub(super) status: NodeState,
     pub(super) reason: String,
 }
 
@@ -65,6 +71,7 @@ impl Liveness {
         self.last_heartbeats.clear();
         self.by_age.clear();
         self.disrupted = false;
+        self.silent_since = None;
         self.disrupted_at = None;
     }
 
@@ -121,7 +128,14 @@ impl Liveness {
                 silent += usize::from(is_silent);
             }
         }
-        self.disrupted = silent >= MIN_SILENT_FOR_DISRUPTION && 2 * silent >= ready;
+        let are_many_silent = silent >= MIN_SILENT_FOR_DISRUPTION && 2 * silent >= ready;
+        self.silent_since = are_many_silent.then(|| self.silent_since.unwrap_or(self.ticks));
+        let limit = if ready - silent > 1 {
+            MAX_DISRUPTION
+        } else {
+            MAX_ISOLATION
+        };
+        self.disrupted = (self.silent_since).is_some_and(|tick| self.since(tick) < limit);
         if self.disrupted {
             self.disrupted_at = Some(self.ticks);
         }
@@ -129,7 +143,6 @@ impl Liveness {
         let nodes = state.nodes.values().zip(self.last_heartbeats.values());
         nodes
             .filter_map(|(node, heartbeat)| self.status_change(down_after, node, *heartbeat, own))
-            .filter(|change| change.status == NodeStatus::Ready || !self.disrupted)
             .collect()
     }
 
@@ -146,17 +159,24 @@ impl Liveness {
             .down_after_millis
             .map_or(default_timeout, Duration::from_millis);
         let has_heartbeat = heartbeat.session.is_some();
-        let (status, reason) = match node.status {
-            NodeStatus::Ready
-                if node.id != *own && silence.min(self.since_disruption()) >= timeout =>
-            {
-                let reason = format!("no heartbeat for {} s", silence.as_secs());
-                (NodeStatus::Down, reason)
-            }
-            NodeStatus::Down if node.id == *own || has_heartbeat && silence < timeout => {
-                (NodeStatus::Ready, String::new())
-            }
-            NodeStatus::Ready | NodeStatus::Down => return None,
+        let is_spared =
+            self.since_disruption() < timeout && node.availability != Availability::Drain;
+        let status = if node.id == *own || has_heartbeat && silence < timeout {
+            NodeState::Ready
+        } else if silence < timeout || node.status == NodeStatus::Down {
+            return None;
+        } else if is_spared {
+            NodeState::Unknown
+        } else {
+            NodeState::Down
+        };
+        if status == node.state() {
+            return None;
+        }
+        let reason = match status {
+            NodeState::Ready => String::new(),
+            NodeState::Unknown => "no heartbeat; its containers are not replaced yet".to_owned(),
+            NodeState::Down => format!("no heartbeat for {} s", silence.as_secs()),
         };
         Some(NodeStatusChange {
             node: node.id.clone(),

@@ -60,6 +60,7 @@ pub fn restore(
     row.status_reason = String::new();
     row.status_since = now;
     row.unreachable_peers.clear();
+    row.health = Default::default();
     state.nodes.insert(node.clone(), Arc::new(row));
     move_users(&mut state, volumes, node, now);
     let workers: BTreeSet<NodeId> = (state.nodes.values())

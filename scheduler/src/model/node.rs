@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::id::NodeId;
+use super::node_health::NodeHealth;
 use super::time::Timestamp;
 
 /// The description that a node sends when it registers.
@@ -95,6 +96,8 @@ pub struct Node {
     /// Nodes whose containers cannot be reached from this node, as it reports, and since when.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable_peers: BTreeMap<NodeId, Timestamp>,
+    #[serde(default, skip_serializing_if = "NodeHealth::is_good")]
+    pub health: NodeHealth,
 }
 
 impl Node {
@@ -103,6 +106,15 @@ impl Node {
         match self.description.hostname.as_str() {
             "" => self.id.as_str(),
             hostname => hostname,
+        }
+    }
+
+    /// The status to show. The reported states of the node's containers are current only while it is ready.
+    pub fn state(&self) -> NodeState {
+        match self.status {
+            NodeStatus::Ready if self.health.is_unresponsive => NodeState::Unknown,
+            NodeStatus::Ready => NodeState::Ready,
+            NodeStatus::Down => NodeState::Down,
         }
     }
 }
@@ -128,6 +140,7 @@ impl Node {
             public_key: String::new(),
             down_after_millis: None,
             unreachable_peers: BTreeMap::new(),
+            health: NodeHealth::default(),
         }
     }
 }
@@ -176,5 +189,15 @@ pub enum Availability {
 pub enum NodeStatus {
     #[default]
     Ready,
+    Down,
+}
+
+/// What is known about a node, in Swarm's terms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    Ready,
+    /// It does not respond, but its containers are not replaced yet.
+    Unknown,
     Down,
 }

@@ -49,9 +49,9 @@ pub struct Task {
     pub failures: u32,
     /// Restarts of this container so far, as in `docker inspect`.
     pub restarts: u32,
-    /// A node where the slot's containers failed repeatedly: chosen only if no other is eligible.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub avoided_node: Option<NodeId>,
+    /// Other nodes on which the slot has just failed to start a container.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub failed_nodes: u8,
     /// Set if the scheduler stops the task as unhealthy: its end then counts as a failure with this reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_as_unhealthy: Option<Box<str>>,
@@ -60,6 +60,10 @@ pub struct Task {
     pub created_at: Timestamp,
     /// Creation of the container: earlier than that of the task, except for the first run.
     pub container_created_at: Timestamp,
+}
+
+fn is_zero(count: &u8) -> bool {
+    *count == 0
 }
 
 impl Task {
@@ -219,6 +223,27 @@ impl TaskStatus {
             ports: BTreeMap::new(),
             warnings: Box::default(),
         }
+    }
+
+    /// True if the task has ended before its program could run.
+    pub fn has_failed_to_start(&self) -> bool {
+        self.state == TaskState::Rejected || self.fault == Some(Fault::Start)
+    }
+
+    /// True if the task has failed to start because its host lacks a resource or is broken.
+    ///
+    /// Such errors come from several processes and programs, and have only the text of their `errno` in common.
+    pub fn is_host_failure(&self) -> bool {
+        const HOST_ERRORS: [&str; 7] = [
+            "No space left on device",
+            "quota exceeded",
+            "Input/output error",
+            "Structure needs cleaning",
+            "Cannot allocate memory",
+            "Too many open files",
+            "already in use on the host",
+        ];
+        self.has_failed_to_start() && HOST_ERRORS.iter().any(|text| self.reason.contains(text))
     }
 }
 

@@ -3,7 +3,7 @@
 //!     slot 1   v1 shutdown ─► v2 failed ─► v1 running
 //!              └────── history ──────┘     └ task ┘
 //!
-//! No decision reads a history, and no node gets it.
+//! Placement reads from it where containers have failed recently. No node gets it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

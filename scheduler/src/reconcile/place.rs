@@ -3,9 +3,10 @@
 //! First the filters; then the branch of the spread preferences with the fewest containers of the service;
 //! then the node with the fewest containers of the service, then with the fewest in total. An existing
 //! container stays where its files are, and one that shares a namespace or volumes with another follows it
-//! (see [`affinity`]). Containers of one service are placed together.
+//! (see [`affinity`]). Containers of one service are placed together. Unhealthy nodes come last (see [`avoid`]).
 
 mod affinity;
+mod avoid;
 mod capacity;
 pub mod constraint;
 mod filter;
@@ -17,6 +18,7 @@ pub mod unschedulable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use self::avoid::{Avoidance, AvoidedNodes};
 use self::capacity::{Capacities, NodeCapacity};
 use self::filter::Filter;
 use self::node_tree::{NodeTree, PlacementRequirements};
@@ -28,6 +30,7 @@ use crate::model::id::{NodeId, ServiceId};
 use crate::model::node::{Availability, Node, NodeStatus};
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
+use crate::model::time::Timestamp;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::resource_usage::{Claim, holds_resources};
 use crate::state::{Draft, State};
@@ -40,6 +43,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
     }
     let mut placer = Placer {
         suspects: draft.suspects().clone(),
+        now: draft.now,
         ..Placer::default()
     };
     let copying = volume_copies::in_progress(draft.state());
@@ -82,6 +86,8 @@ fn assign(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task, node: NodeId) 
 struct Placer {
     /// Nodes whose heartbeats are late: they get no new containers.
     suspects: BTreeSet<NodeId>,
+    now: Timestamp,
+    unhealthy: Option<AvoidedNodes>,
     capacities: Option<Capacities>,
     trees: BTreeMap<PlacementRequirements, NodeTree>,
 }
@@ -90,6 +96,7 @@ struct Placer {
 #[derive(Default)]
 struct Group {
     selection: Option<(PlacementRequirements, NodeSelection)>,
+    avoided: Option<AvoidedNodes>,
 }
 
 impl Placer {
@@ -128,8 +135,22 @@ impl Placer {
         let Some(tree) = self.trees.get_mut(requirements) else {
             return Err(Unschedulable::NoNodes);
         };
-        let chosen = selection.next(tree, capacities, &self.suspects, task.avoided_node.as_ref());
-        chosen.or_else(|refused| self.prepare(state, spec, task).ok_or(refused))
+        let service = state.service_of(task).ok_or(Unschedulable::NoNodes)?;
+        let avoided = group.avoided.get_or_insert_with(|| {
+            let unhealthy = (self.unhealthy).get_or_insert_with(|| AvoidedNodes::unhealthy(state));
+            (unhealthy.clone()).with_failures(state, service, task.version, self.now)
+        });
+        match selection.next(tree, capacities, &self.suspects, avoided) {
+            // The predecessor's node is the better choice, even if the container has to wait for its resources.
+            Ok(node) if avoided.get(&node).is_some() && predecessor(state, task).is_some() => {
+                let home = self.prepare(state, spec, task);
+                Ok(home
+                    .filter(|home| avoided.get(home).is_none())
+                    .unwrap_or(node))
+            }
+            Ok(node) => Ok(node),
+            Err(refused) => self.prepare(state, spec, task).ok_or(refused),
+        }
     }
 
     /// Chooses a node to prepare a container on although no node has the resources yet: that of its
@@ -224,7 +245,7 @@ impl Placer {
             Some(IneligibleReason::Drained)
         } else if !is_new {
             generic_resources::taken(state, task)
-                .map(|resource| IneligibleReason::TooFewResources { resource })
+                .map(|resource| IneligibleReason::ResourceTaken { resource })
         } else if self.suspects.contains(node) {
             Some(IneligibleReason::Unresponsive)
         } else {
@@ -486,12 +507,23 @@ impl GlobalPlacement {
 
 /// True if a container could run on another node.
 pub(super) fn is_movable(state: &State, service: &Service, task: &Task) -> bool {
+    has_better_node(state, service, task, &AvoidedNodes::default())
+}
+
+/// True if a container could run on another node that is not avoided.
+pub(super) fn has_better_node(
+    state: &State,
+    service: &Service,
+    task: &Task,
+    avoided: &AvoidedNodes,
+) -> bool {
     if nodes::is_bound(state, service, task) {
         return false;
     }
     let others = evaluate_nodes(state, service).unwrap_or_default();
     others.iter().any(|(node, ineligible_reason)| {
-        ineligible_reason.is_none() && Some(node) != task.node.as_ref()
+        let is_other = Some(node) != task.node.as_ref();
+        is_other && ineligible_reason.is_none() && avoided.get(node).is_none()
     })
 }
 

@@ -27,7 +27,7 @@ use crate::task_report::RestartCount;
 const MIN_SUCCESSFUL_RUN: Duration = Duration::from_secs(10);
 const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 /// Consecutive failures after which another node is tried, if there is one.
-const FAILURES_BEFORE_MOVE: u32 = 5;
+pub(super) const FAILURES_BEFORE_MOVE: u32 = 5;
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     restart_kept(draft);
@@ -282,7 +282,7 @@ fn should_try_another_node(cause: RerunCause) -> bool {
 /// Creates a new container on another node, if one is eligible. The files of the old container are removed
 /// with it.
 fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
-    let (Some(service), Some(node)) = (draft.state().service_of(task).cloned(), &task.node) else {
+    let Some(service) = draft.state().service_of(task).cloned() else {
         return false;
     };
     if !place::is_movable(draft.state(), &service, task) {
@@ -306,7 +306,6 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     }
     next.waits_for = WaitsFor::UnfailedDependencies;
     next.restarts = task.restarts + 1;
-    next.avoided_node = Some(node.clone());
     let reason = format!(
         "tried on another node after {FAILURES_BEFORE_MOVE} failures in a row: {}",
         task.status.reason
@@ -345,15 +344,26 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         failures: task.failures,
     };
     let mut status = task.status.clone();
-    // This container replaces one that was running: no client waits for the error, and another attempt
-    // may succeed.
-    if status.state == TaskState::Rejected && task.waits_for == WaitsFor::UnfailedDependencies {
+    // Another attempt may succeed if the container replaces one that was running, or once its host has recovered.
+    let may_succeed = || {
+        task.waits_for == WaitsFor::UnfailedDependencies
+            || task.status.is_host_failure() && !service.is_standalone() && is_alone(state, task)
+    };
+    if status.state == TaskState::Rejected && may_succeed() {
         status.state = TaskState::Failed;
     }
     let next = decide(&service.spec.restart, &status, tally)?;
     Some(RerunCause::Policy {
         failures: next.failures,
         start_after: next.start_after,
+    })
+}
+
+/// True if the slot has no other container, beside which this one must not start.
+fn is_alone(state: &State, task: &Task) -> bool {
+    state.service_tasks(&task.service).all(|other| {
+        let is_gone = other.desired == DesiredState::Remove && other.status.state.is_terminal();
+        other.slot != task.slot || other.container == task.container || is_gone
     })
 }
 

@@ -138,7 +138,7 @@ pub fn make(
             .map(|old| old.container.clone()),
         failures: 0,
         restarts: 0,
-        avoided_node: None,
+        failed_nodes: 0,
         stopped_as_unhealthy: None,
         start_after: Timestamp::EPOCH,
         created_at: draft.now,

@@ -4,6 +4,7 @@ mod fleet;
 mod restarts;
 mod rollouts;
 mod schedules;
+mod sick_nodes;
 mod steps;
 mod volume_copies;
 
@@ -74,12 +75,12 @@ fn respects_reservations() {
         "n1 cpus=2\nn2 cpus=1",
         "web v1 x4 cpus 1",
         "n1: web.1 web.3 | n2: web.2 \
-         | ?: web.4 (no node can run it: 2 with too few CPUs)",
+         | ?: web.4 (no node can run it: 2 with too few CPUs (needs 1 CPU, 0 CPUs free))",
     );
     check(
         "n1 gpus=1\nn2",
         "ai v1 x2 gpus 1",
-        "n1: ai.1 | n2: | ?: ai.2 (no node can run it: 2 with too few of `gpu`)",
+        "n1: ai.1 | n2: | ?: ai.2 (no node can run it: 2 with too few of `gpu` (needs 1, 0 free))",
     );
 }
 

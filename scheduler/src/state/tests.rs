@@ -146,7 +146,7 @@ fn task() -> impl Strategy<Value = Arc<Task>> {
                 replaces: None,
                 failures: 0,
                 restarts: 0,
-                avoided_node: None,
+                failed_nodes: 0,
                 resources: BTreeMap::new(),
                 stopped_as_unhealthy: None,
                 start_after: Timestamp::EPOCH,

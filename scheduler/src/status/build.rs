@@ -16,7 +16,7 @@ use crate::assignment::build::{joined_containers, spec_of};
 use crate::model::container::{HealthTest, VOLUMES_OF};
 use crate::model::id::ContainerId;
 use crate::model::network::Network;
-use crate::model::node::NodeStatus;
+use crate::model::node::{NodeState, NodeStatus};
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::{DependencyCondition, Service};
 use crate::model::task::{DesiredState, Task, TaskState};
@@ -518,7 +518,18 @@ fn waits_for_namespace(state: &State, service: &Service, task: &Task) -> PhaseAn
 fn waits_for_node(state: &State, service: &Service, task: &Task) -> PhaseAndReason {
     match unavailable_data(state, service, task) {
         Some(reason) => PhaseAndReason::waiting(format!("waiting {reason}")),
-        None => PhaseAndReason::SETTLED,
+        None => waits_for_unresponsive_node(state, task),
+    }
+}
+
+/// Waiting if it is not known whether the container is still running.
+fn waits_for_unresponsive_node(state: &State, task: &Task) -> PhaseAndReason {
+    match task.node.as_ref().and_then(|id| state.nodes.get(id)) {
+        Some(node) if node.state() == NodeState::Unknown && slot::is_live(task) => {
+            let name = node.name();
+            PhaseAndReason::waiting(format!("waiting for node {name}, which is not responding"))
+        }
+        Some(_) | None => PhaseAndReason::SETTLED,
     }
 }
 

@@ -208,6 +208,7 @@ async fn join(
         public_key: Default::default(),
         down_after_millis: None,
         unreachable_peers: Default::default(),
+        health: Default::default(),
     };
     let without_containers = manager::worker::start(
         row,

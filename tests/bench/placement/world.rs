@@ -294,6 +294,7 @@ fn node(number: usize) -> Node {
         public_key: String::new(),
         down_after_millis: None,
         unreachable_peers: Default::default(),
+        health: Default::default(),
     }
 }
 

@@ -107,7 +107,7 @@ fn task(name: &str, number: usize, words: &str) -> Task {
         replaces: None,
         failures: 0,
         restarts: 0,
-        avoided_node: None,
+        failed_nodes: 0,
         stopped_as_unhealthy: None,
         resources: BTreeMap::new(),
         start_after: Timestamp::EPOCH,

@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use scheduler::assignment::IngressPort;
 use scheduler::model::container::{Protocol, PublishMode, PublishedPort};
+use scheduler::model::node_health::UnpublishedPort;
 
 use super::ports::{HeldPort, host_addresses_towards};
 use super::{BoundPort, NetworkError, Networks, PortOwner, kernel};
@@ -24,6 +25,7 @@ type PortKey = (Option<IpAddr>, u16, Protocol);
 pub(super) struct IngressPorts {
     ports: Vec<IngressPort>,
     held: BTreeMap<PortKey, Vec<HeldPort>>,
+    unpublished: BTreeMap<PortKey, UnpublishedPort>,
 }
 
 impl IngressPorts {
@@ -31,7 +33,7 @@ impl IngressPorts {
     pub(super) fn recorded(ports: Vec<IngressPort>) -> Self {
         Self {
             ports,
-            held: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -90,8 +92,8 @@ impl Networks {
         self.state().ingress.wanted().to_vec()
     }
 
-    /// Publishes exactly these ports. A port that another program has bound is left out with a warning, and
-    /// tried again with the next call.
+    /// Publishes exactly these ports. A port that another program has bound is left out: see
+    /// [`Self::unpublished_ports`].
     ///
     /// # Errors
     ///
@@ -108,11 +110,27 @@ impl Networks {
             .await
     }
 
+    /// The ingress ports that this node could not bind at the last attempt.
+    pub fn unpublished_ports(&self) -> Vec<UnpublishedPort> {
+        self.state().ingress.unpublished.values().cloned().collect()
+    }
+
+    /// Publishes those of [`Self::unpublished_ports`] that have become free.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rules cannot be loaded.
+    pub async fn retry_unpublished_ports(&self) -> Result<(), NetworkError> {
+        self.bind_ingress(&self.ingress_ports());
+        self.update_and_commit(|_| ()).await
+    }
+
     /// Binds these ports where they are free, and releases all others.
     pub(super) fn bind_ingress(&self, ports: &[IngressPort]) {
         let _binding = self.bind_lock();
         let is_wanted = |held: &PortKey| ports.iter().any(|port| key(port) == *held);
         self.state().ingress.held.retain(|held, _| is_wanted(held));
+        let mut unpublished = BTreeMap::new();
         for port in ports {
             let addresses = self.host_addresses_of(port);
             if self.state().ingress.holds(port, &addresses) {
@@ -130,10 +148,20 @@ impl Networks {
                     ..
                 }) => {}
                 Err(error) => {
-                    tracing::warn!(service = port.service, %error, "cannot publish the port of a service on this node");
+                    if !self.state().ingress.unpublished.contains_key(&key(port)) {
+                        tracing::warn!(service = port.service, %error, "cannot publish the port of a service on this node");
+                    }
+                    let problem = UnpublishedPort {
+                        service: port.service.clone(),
+                        port: port.port,
+                        protocol: port.protocol,
+                        error: error.to_string(),
+                    };
+                    unpublished.insert(key(port), problem);
                 }
             }
         }
+        self.state().ingress.unpublished = unpublished;
     }
 
     fn has_bound_all(&self, ports: &[IngressPort]) -> bool {

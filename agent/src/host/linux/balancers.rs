@@ -22,6 +22,8 @@ use crate::system::error_chain::ErrorChain;
 
 /// After an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// While another program holds a published port.
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Applies each announced assignment until the host is dropped.
 pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Arc<Assignment>>) {
@@ -29,7 +31,7 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
     let mut published = host
         .upgrade()
         .map_or_else(Vec::new, |host| host.drivers.networks.ingress_ports());
-    while announced.changed().await.is_ok() {
+    while next_assignment(&host, &mut announced).await.is_some() {
         let assignment = announced.borrow_and_update().clone();
         let Some(host) = host.upgrade() else { return };
         let (is_published, is_routed, is_balanced) = tokio::join!(
@@ -52,10 +54,28 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
     }
 }
 
+/// Waits for an assignment, and meanwhile takes the ports that other programs release. `None` if the host is dropped.
+async fn next_assignment(
+    host: &Weak<LinuxHost>,
+    announced: &mut watch::Receiver<Arc<Assignment>>,
+) -> Option<()> {
+    let networks = host.upgrade()?.drivers.networks.clone();
+    loop {
+        let must_retry = !networks.unpublished_ports().is_empty();
+        tokio::select! {
+            changed = announced.changed() => return changed.ok(),
+            () = tokio::time::sleep(PORT_RETRY_INTERVAL), if must_retry => {}
+        }
+        if let Err(error) = networks.retry_unpublished_ports().await {
+            warn!(%error, "cannot publish the ports of services");
+        }
+    }
+}
+
 impl LinuxHost {
     /// Publishes the ingress ports if they have changed. Returns false after an error.
     async fn publish(&self, published: &mut Vec<IngressPort>, ports: &[IngressPort]) -> bool {
-        if published == ports {
+        if published == ports && self.drivers.networks.unpublished_ports().is_empty() {
             return true;
         }
         match self.drivers.networks.publish_ingress(ports).await {

@@ -2,7 +2,7 @@
 
 use agent::api::x::ServiceView;
 use agent::cluster::info::{ManagerStatus, NodeView};
-use scheduler::model::node::NodeStatus;
+use scheduler::model::node::NodeState;
 use scheduler::model::task::{HealthStatus, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase};
 
@@ -188,11 +188,14 @@ fn node_row(node: &NodeView) -> Row<'_> {
             node.running.to_string(),
             (node.cpu_millis / 1000).to_string(),
             output::binary_size(node.memory),
-            with_reason(&lower(&node.status), &node.status_reason),
+            match node.status_reason.as_str() {
+                "" => with_reason(&lower(&node.status), &node.condition_names()),
+                reason => with_reason(&lower(&node.status), reason),
+            },
         ],
         condition: match node.status {
-            NodeStatus::Ready => Condition::Good,
-            _ => Condition::Failed,
+            NodeState::Ready if node.conditions.is_empty() => Condition::Good,
+            NodeState::Ready | NodeState::Unknown | NodeState::Down => Condition::Failed,
         },
         service: None,
         containers: &[],

@@ -141,6 +141,7 @@ fn row(node: &NodeView) -> Value {
         "ManagerStatus": manager_status(node), "EngineVersion": node.engine_version,
         "TLSStatus": if node.needs_rotation { "Needs Rotation" } else { "Ready" },
         "Containers": node.running, "StatusReason": node.status_reason,
+        "Conditions": node.condition_names(),
     })
 }
 
@@ -159,7 +160,10 @@ fn table(nodes: &[NodeView]) -> String {
         table.row(vec![
             format!("{}{mark}", node.id),
             node.hostname.clone(),
-            status(node.status).to_owned(),
+            match node.condition_names().as_str() {
+                "" => status(node.status).to_owned(),
+                conditions => format!("{} ({conditions})", status(node.status)),
+            },
             availability(node.availability).to_owned(),
             manager_status(node).to_owned(),
             node.engine_version.clone(),
@@ -174,6 +178,9 @@ fn print_notes(nodes: &[NodeView]) {
         output::note(format!("{}: {}", node.hostname, node.status_reason));
     }
     for node in nodes {
+        for condition in &node.conditions {
+            output::note(format!("{}: {}", node.hostname, condition.message));
+        }
         for (other, since) in &node.unreachable_peers {
             output::note(unreachable_peers(
                 &node.hostname,

@@ -26,6 +26,9 @@ pub(super) fn render(node: &NodeView) -> String {
     if !node.status_reason.is_empty() {
         line(" Message:", &node.status_reason);
     }
+    for condition in &node.conditions {
+        line(" Condition:", &condition.message);
+    }
     line(" Since:", &node.status_since);
     line(" Availability:", availability(node.availability));
     if let Some(address) = node.address {

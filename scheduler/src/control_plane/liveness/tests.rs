@@ -14,7 +14,11 @@ fn state(nodes: &str) -> State {
             id: NodeId::new(word.trim_matches('-')),
             description: NodeDescription::default(),
             labels: Default::default(),
-            availability: Availability::Active,
+            availability: if word.starts_with("drained") {
+                Availability::Drain
+            } else {
+                Availability::Active
+            },
             role: Role::Worker,
             status: if down {
                 NodeStatus::Down
@@ -28,6 +32,7 @@ fn state(nodes: &str) -> State {
             public_key: String::new(),
             down_after_millis: word.starts_with("slow").then_some(20_000),
             unreachable_peers: Default::default(),
+            health: Default::default(),
         }))
     });
     let batch = Batch {
@@ -59,6 +64,7 @@ fn check(nodes: &str, seconds: &str, expected: &str) {
         .into_iter()
         .map(|change| format!("{} {:?} {}", change.node, change.status, change.reason))
         .map(|text| text.trim().to_lowercase())
+        .map(|text| text.replace(" no heartbeat; its containers are not replaced yet", ""))
         .collect();
     let suspects = liveness.suspects(&state, &own);
     changes.extend(suspects.iter().map(|node| format!("{node}?")));
@@ -90,8 +96,16 @@ fn a_heartbeat_makes_a_node_ready_again() {
 
 #[test]
 fn marks_no_node_as_down_during_a_disruption() {
-    check("a b c", ".|.|.|.|.|.|.", "b?, c?, disrupted");
-    check("a b c d", "b|b|b|b|b|b", "c?, d?, disrupted");
+    check(
+        "a b c",
+        ".|.|.|.|.|.|.",
+        "b unknown, c unknown, b?, c?, disrupted",
+    );
+    check(
+        "a b c d",
+        "b|b|b|b|b|b",
+        "c unknown, d unknown, c?, d?, disrupted",
+    );
     check("a b", ".|.|.|.|.|.", "b down no heartbeat for 6 s, b?");
     check(
         "a b c d",
@@ -101,9 +115,30 @@ fn marks_no_node_as_down_during_a_disruption() {
 }
 
 #[test]
+fn three_dead_hosts_of_five_are_marked_as_down_in_the_end() {
+    let down = ["c", "d", "e"].map(|name| format!("{name} down no heartbeat for 41 s"));
+    let expected = format!("{}, c?, d?, e?", down.join(", "));
+    check("a b c d e", &"b|".repeat(40), &expected);
+}
+
+#[test]
+fn a_leader_that_hears_no_node_waits_for_five_minutes() {
+    let unknown = "b unknown, c unknown, b?, c?, disrupted";
+    check("a b c", &".|".repeat(290), unknown);
+    let down = "b down no heartbeat for 311 s, c down no heartbeat for 311 s, b?, c?";
+    check("a b c", &".|".repeat(310), down);
+}
+
+#[test]
+fn a_drained_node_is_not_spared_during_a_disruption() {
+    let expected = "b unknown, drained down no heartbeat for 7 s, b?, drained?, disrupted";
+    check("a b drained", ".|.|.|.|.|.|.", expected);
+}
+
+#[test]
 fn restarts_the_timeouts_after_a_disruption() {
     let silence = ".|.|.|.|.|.|.|.|";
-    check("a b c", &format!("{silence}b|b|b"), "c?");
+    check("a b c", &format!("{silence}b|b|b"), "c unknown, c?");
     let down = "c down no heartbeat for 15 s, c?";
     check("a b c", &format!("{silence}b|b|b|b|b|b|b"), down);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::model::id::NodeId;
 use crate::model::node::Node;
 use crate::model::task::Task;
-use crate::reconcile::place::unschedulable::IneligibleReason;
+use crate::reconcile::place::unschedulable::{IneligibleReason, Shortage};
 use crate::state::State;
 use crate::state::resource_usage::{Claim, HostPort, Load, holds_resources};
 
@@ -65,22 +65,25 @@ impl NodeCapacity {
             return None;
         }
         let (all, load) = (&self.node.description, &self.load);
-        let fits = |requested: u64, taken: u128, all: u64| {
-            requested == 0 || all == 0 || taken + u128::from(requested) <= u128::from(all)
+        let shortage = |needed: u64, taken: u128, all: u64| {
+            let free = u64::try_from(taken).map_or(0, |taken| all.saturating_sub(taken));
+            (needed > free).then_some(Shortage { needed, free })
         };
-        if !fits(claim.cpu, load.cpu, all.cpu_millis) {
-            return Some(IneligibleReason::TooFewCpus);
+        if all.cpu_millis > 0
+            && let Some(shortage) = shortage(claim.cpu, load.cpu, all.cpu_millis)
+        {
+            return Some(IneligibleReason::TooFewCpus(shortage));
         }
-        if !fits(claim.memory, load.memory, all.memory) {
-            return Some(IneligibleReason::TooLittleMemory);
+        if all.memory > 0
+            && let Some(shortage) = shortage(claim.memory, load.memory, all.memory)
+        {
+            return Some(IneligibleReason::TooLittleMemory(shortage));
         }
-        let short = claim.generic.iter().find(|(kind, requested)| {
-            let taken = load.generic.get(*kind).copied().unwrap_or(0);
-            taken + u128::from(**requested) > u128::from(all.count_of(kind))
-        });
-        if let Some((kind, _)) = short {
-            let resource = kind.clone();
-            return Some(IneligibleReason::TooFewResources { resource });
+        for (kind, needed) in &claim.generic {
+            let taken = load.generic.get(kind).copied().unwrap_or(0);
+            if let Some(shortage) = shortage(*needed, taken, all.count_of(kind)) {
+                return Some(IneligibleReason::TooFewResources(kind.clone(), shortage));
+            }
         }
         let taken = |port: &&HostPort| load.ports.iter().any(|other| other.overlaps(port));
         let port = claim.ports.iter().find(taken)?;

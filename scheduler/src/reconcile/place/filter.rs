@@ -2,7 +2,7 @@
 
 use super::constraint::{Constraint, canonical_architecture};
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, Node, NodeStatus};
+use crate::model::node::{Availability, Node, NodeState};
 use crate::model::service::ServiceSpec;
 use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
 use crate::reconcile::slot;
@@ -86,8 +86,10 @@ pub(super) fn homes(state: &State, spec: &ServiceSpec) -> Vec<(String, NodeId)> 
 
 /// The status or availability that excludes new containers.
 fn unavailable(node: &Node) -> Option<IneligibleReason> {
-    if node.status == NodeStatus::Down {
-        return Some(IneligibleReason::Down);
+    match node.state() {
+        NodeState::Down => return Some(IneligibleReason::Down),
+        NodeState::Unknown => return Some(IneligibleReason::Unresponsive),
+        NodeState::Ready => {}
     }
     match node.availability {
         Availability::Drain => Some(IneligibleReason::Drained),

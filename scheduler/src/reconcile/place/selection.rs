@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use crate::model::id::NodeId;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::task::{DesiredState, Task};
+use crate::reconcile::place::avoid::AvoidedNodes;
 use crate::reconcile::place::capacity::{Capacities, NodeCapacity};
 use crate::reconcile::place::node_tree::NodeTree;
 use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
@@ -32,6 +33,8 @@ pub(super) struct NodeSelection {
     branches: Vec<Branch>,
     /// Nodes that were taken out of the tree.
     taken_out: Vec<usize>,
+    /// Avoided nodes that have had their turn.
+    last_resorts: Vec<usize>,
     /// Set when no eligible node is left: the result for all further containers.
     refused: Option<Unschedulable>,
 }
@@ -99,6 +102,7 @@ impl NodeSelection {
             demand,
             branches: branches.collect(),
             taken_out: Vec::new(),
+            last_resorts: Vec::new(),
             refused: None,
         };
         for (node, containers) in &selection.demand.of_service {
@@ -118,7 +122,7 @@ impl NodeSelection {
         selection
     }
 
-    /// Selects the best node for the next container, and reserves its resources there. The avoided node is
+    /// Selects the best node for the next container, and reserves its resources there. An avoided node is
     /// only used if no other is eligible.
     ///
     /// # Errors
@@ -129,33 +133,57 @@ impl NodeSelection {
         tree: &mut NodeTree,
         capacities: &mut Capacities,
         suspects: &BTreeSet<NodeId>,
-        avoided: Option<&NodeId>,
+        avoided: &AvoidedNodes,
     ) -> Result<NodeId, Unschedulable> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
         }
-        let avoided = avoided.and_then(|node| capacities.number(node));
-        let (mut last, mut chosen) = (None, None);
+        let mut chosen = None;
         while let Some(best) = self.pop(0, tree, capacities) {
             let capacity = capacities.nodes.get(best);
-            if capacity.is_none_or(|capacity| self.demand.full(capacity, best).is_some()) {
+            let Some(capacity) = capacity.filter(|free| self.demand.full(free, best).is_none())
+            else {
                 continue;
-            }
-            if avoided != Some(best) {
+            };
+            if avoided.get(&capacity.node.id).is_none() {
                 chosen = Some(best);
                 break;
             }
-            last = Some(best);
+            self.last_resorts.push(best);
         }
-        if let Some(last) = last.filter(|_| chosen.is_some()) {
-            self.add(last, tree, capacities);
-        }
-        let taken = chosen.or(last);
+        let taken = chosen.or_else(|| self.pop_last_resort(capacities, avoided));
         if let Some(node) = taken.and_then(|node| self.take(node, tree, capacities)) {
             return Ok(node);
         }
         let refused = self.refusal(tree, capacities, suspects);
         Err(self.refused.insert(refused).clone())
+    }
+
+    /// Takes the avoided node with the least serious problem; of these one with few containers of the service, and then
+    /// the one whose failure is the oldest.
+    fn pop_last_resort(
+        &mut self,
+        capacities: &Capacities,
+        avoided: &AvoidedNodes,
+    ) -> Option<usize> {
+        let rank = |(position, node): (usize, &usize)| {
+            let avoidance = avoided.get(&capacities.nodes.get(*node)?.node.id)?;
+            let rank = self.demand.rank(*node, capacities);
+            Some((
+                avoidance.severity,
+                rank.of_service,
+                avoidance.until,
+                rank,
+                position,
+            ))
+        };
+        let (.., position) = self
+            .last_resorts
+            .iter()
+            .enumerate()
+            .filter_map(rank)
+            .min()?;
+        Some(self.last_resorts.swap_remove(position))
     }
 
     /// Returns the nodes to the tree for the next service.
@@ -253,16 +281,11 @@ impl NodeSelection {
         capacities: &Capacities,
         suspects: &BTreeSet<NodeId>,
     ) -> Unschedulable {
-        let mut refused: BTreeMap<IneligibleReason, usize> = BTreeMap::new();
-        for (number, capacity) in capacities.nodes.iter().enumerate() {
+        let reasons = (capacities.nodes.iter().enumerate()).filter_map(|(number, capacity)| {
             let ineligible_reason = tree.ineligible_reason(capacity, suspects);
-            if let Some(ineligible_reason) =
-                ineligible_reason.or_else(|| self.demand.full(capacity, number))
-            {
-                *refused.entry(ineligible_reason).or_default() += 1;
-            }
-        }
-        Unschedulable::Refused(refused)
+            ineligible_reason.or_else(|| self.demand.full(capacity, number))
+        });
+        Unschedulable::summarize(reasons)
     }
 }
 

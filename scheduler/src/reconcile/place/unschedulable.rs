@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::model::container::Protocol;
+use crate::model::quantity::{Bytes, Cpus};
 
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,9 +54,12 @@ pub enum IneligibleReason {
     MaxReplicasReached {
         max: u32,
     },
-    TooFewCpus,
-    TooLittleMemory,
-    TooFewResources {
+    TooFewCpus(Shortage),
+    TooLittleMemory(Shortage),
+    /// Generic resources of a kind.
+    TooFewResources(String, Shortage),
+    /// Another container has the generic resources that this one was granted.
+    ResourceTaken {
         resource: String,
     },
     PortTaken {
@@ -64,7 +68,66 @@ pub enum IneligibleReason {
     },
 }
 
+/// A reservation that exceeds the unreserved part of a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shortage {
+    pub needed: u64,
+    pub free: u64,
+}
+
+impl IneligibleReason {
+    /// The reason as a statement about one node. [`Display`](fmt::Display) writes what follows a number of nodes.
+    pub fn explain(&self) -> String {
+        match self {
+            Self::ConstraintNotMet { constraint } => format!("does not match `{constraint}`"),
+            Self::OtherPlatform { platform } => format!("platform is not {platform}"),
+            Self::MaxReplicasReached { max } => format!("at `max_replicas_per_node` ({max})"),
+            Self::TooFewCpus(Shortage { needed, free }) => {
+                format!("needs {}, {} free", Cpus(*needed), Cpus(*free))
+            }
+            Self::TooLittleMemory(Shortage { needed, free }) => {
+                format!("needs {} of memory, {} free", Bytes(*needed), Bytes(*free))
+            }
+            Self::TooFewResources(kind, Shortage { needed, free }) => {
+                format!("needs {needed} of `{kind}`, {free} free")
+            }
+            Self::PortTaken { port, protocol } => {
+                format!("port {port}/{} is in use", protocol.as_str())
+            }
+            other => other.to_string(),
+        }
+    }
+
+    fn shortage_mut(&mut self) -> Option<&mut Shortage> {
+        match self {
+            Self::TooFewCpus(shortage)
+            | Self::TooLittleMemory(shortage)
+            | Self::TooFewResources(_, shortage) => Some(shortage),
+            _ => None,
+        }
+    }
+}
+
 impl Unschedulable {
+    /// Counts the reasons of all nodes. Nodes that lack the same resource count together, with the most that is free on one.
+    pub(super) fn summarize(reasons: impl Iterator<Item = IneligibleReason>) -> Self {
+        let mut groups: BTreeMap<IneligibleReason, (u64, usize)> = BTreeMap::new();
+        for mut reason in reasons {
+            let shortage = reason.shortage_mut();
+            let free = shortage.map_or(0, |shortage| std::mem::take(&mut shortage.free));
+            let (most_free, count) = groups.entry(reason).or_default();
+            *most_free = free.max(*most_free);
+            *count += 1;
+        }
+        let counted = groups.into_iter().map(|(mut reason, (most_free, count))| {
+            if let Some(shortage) = reason.shortage_mut() {
+                shortage.free = most_free;
+            }
+            (reason, count)
+        });
+        Self::Refused(counted.collect())
+    }
+
     /// The same reason for all of `count` nodes.
     pub fn refused(reason: IneligibleReason, count: usize) -> Self {
         Self::Refused(BTreeMap::from([(reason, count)]))
@@ -88,9 +151,15 @@ impl fmt::Display for IneligibleReason {
                 )
             }
             Self::MaxReplicasReached { max } => write!(f, "with {max} of its containers already"),
-            Self::TooFewCpus => f.write_str("with too few CPUs"),
-            Self::TooLittleMemory => f.write_str("with too little memory"),
-            Self::TooFewResources { resource } => write!(f, "with too few of `{resource}`"),
+            Self::TooFewCpus(_) => write!(f, "with too few CPUs ({})", self.explain()),
+            Self::TooLittleMemory(Shortage { needed, free }) => {
+                let (needed, free) = (Bytes(*needed), Bytes(*free));
+                write!(f, "with too little memory (needs {needed}, {free} free)")
+            }
+            Self::TooFewResources(kind, Shortage { needed, free }) => {
+                write!(f, "with too few of `{kind}` (needs {needed}, {free} free)")
+            }
+            Self::ResourceTaken { resource } => write!(f, "with its `{resource}` taken"),
             Self::PortTaken { port, protocol } => {
                 write!(f, "with port {port}/{} taken", protocol.as_str())
             }

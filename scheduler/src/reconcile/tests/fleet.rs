@@ -54,6 +54,8 @@ pub(super) struct Fleet {
     pub(super) now: Timestamp,
     cache: ReconcileCache,
     ids: IdGenerator,
+    /// Nodes that cannot prepare any container, with their error.
+    pub(super) rejecting: BTreeMap<&'static str, &'static str>,
     /// Services whose containers fail on a node, with the node.
     failing: BTreeSet<(String, String)>,
     /// Maximum and minimum of simultaneously serving containers, by service.
@@ -73,6 +75,7 @@ impl Fleet {
             now: Timestamp::from_nanos(1_000_000_000_000),
             cache: ReconcileCache::default(),
             ids: IdGenerator::new([7; 32]),
+            rejecting: BTreeMap::new(),
             failing: BTreeSet::new(),
             most: BTreeMap::new(),
             fewest: BTreeMap::new(),
@@ -294,6 +297,14 @@ impl Fleet {
             };
             Some(Change::Observe(task.id.clone(), Box::new(status)))
         };
+        if let Some(error) = self.rejecting.get(task.node.as_ref()?.as_str())
+            && task.desired <= DesiredState::Running
+            && state < TaskState::Ready
+        {
+            let status = Box::new(TaskStatus::new(TaskState::Rejected, self.now, *error));
+            let is_due = task.start_after <= self.now;
+            return is_due.then(|| Change::Observe(task.id.clone(), status));
+        }
         let fate = self.fates.get(&self.image(task)).copied();
         let with_health = |status| {
             let health = Health {

@@ -170,7 +170,7 @@ fn task<'a>(
         waits_for: Default::default(),
         failures: 0,
         restarts: 0,
-        avoided_node: None,
+        failed_nodes: 0,
         stopped_as_unhealthy: None,
         resources: BTreeMap::new(),
         start_after: Timestamp::EPOCH,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::StatusCode;
 use scheduler::control_plane::command::{Command, NodeUpdate};
 use scheduler::control_plane::find_node;
-use scheduler::model::node::{Availability, Node, NodeStatus, Role};
+use scheduler::model::node::{Availability, Node, Role};
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -148,11 +148,11 @@ fn view(context: &Context, state: &State, node: &Node) -> Value {
         "Spec": spec,
         "Description": description(state, node, &seen),
         "Status": {
-            "State": match node.status {
-                NodeStatus::Ready => "ready",
-                NodeStatus::Down => "down",
+            "State": seen.status,
+            "Message": match node.status_reason.as_str() {
+                "" => seen.condition_names(),
+                reason => reason.to_owned(),
             },
-            "Message": node.status_reason,
             "Addr": address.ip().to_string(),
         },
     });

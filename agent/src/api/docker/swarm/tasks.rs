@@ -6,7 +6,7 @@ use scheduler::control_plane::find_node;
 use scheduler::model::container::PublishMode;
 use scheduler::model::id::NodeId;
 use scheduler::model::network::Attachment;
-use scheduler::model::node::NodeStatus;
+use scheduler::model::node::NodeState;
 use scheduler::model::service::{Service, ServiceMode, ServiceSpec};
 use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use scheduler::state::State;
@@ -87,7 +87,7 @@ pub(super) fn swarm_state(state: &State, task: &Task) -> TaskState {
 
 pub(super) fn is_down(state: &State, node: Option<&NodeId>) -> bool {
     node.and_then(|id| state.nodes.get(id))
-        .is_some_and(|node| node.status == NodeStatus::Down)
+        .is_some_and(|node| node.state() != NodeState::Ready)
 }
 
 /// `GET /tasks`

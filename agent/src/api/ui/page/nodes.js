@@ -28,11 +28,14 @@ function makeNode(picture) {
   const node = element("article", { class: "node" }, element("h3", {}, name, role, state), chart, use, cells, loss);
   const update = ({ node: row, filter, selected, containers, points }) => {
     shown = row;
+    const { conditions = [] } = row;
     const isDown = row.status !== "ready";
     setText(name, row.hostname);
     setText(role, ROLES[row.manager] ?? row.role);
-    setText(state, isDown ? `down for ${age(row.status_since)}` : row.availability === "active" ? "" : row.availability);
-    setAttribute(node, "class", `node ${isDown ? "bad" : ""}`);
+    const notes = [row.availability !== "active" && row.availability, ...conditions.map(({ name }) => name)].filter(Boolean);
+    setText(state, isDown ? `${row.status === "down" ? "down" : "not responding"} for ${age(row.status_since)}` : [...new Set(notes)].join(", "));
+    setAttribute(state, "title", conditions.map(({ message }) => message).join("\n"));
+    setAttribute(node, "class", `node ${isDown || conditions.length ? "bad" : ""}`);
     setAttribute(loss, "hidden", picture.nodes.length < 2 || isDown);
     showUse(row, points, use, chart);
     setAttribute(cells, "class", containers.length > MAX_NAMED ? "cells dense" : "cells");

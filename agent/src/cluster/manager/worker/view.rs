@@ -185,7 +185,7 @@ fn task(assigned: &AssignedTask, node: &Node, status: Option<TaskStatus>) -> Tas
         replaces: assigned.replaces.clone(),
         failures: assigned.failures,
         restarts: assigned.restarts,
-        avoided_node: None,
+        failed_nodes: 0,
         stopped_as_unhealthy: None,
         resources: assigned.resources.clone(),
         start_after: assigned.start_after,

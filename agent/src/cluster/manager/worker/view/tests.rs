@@ -24,6 +24,7 @@ fn node() -> Arc<Node> {
         public_key: String::new(),
         down_after_millis: None,
         unreachable_peers: Default::default(),
+        health: Default::default(),
     })
 }
 

@@ -1,0 +1,133 @@
+//! The health of a node beyond its heartbeat: disk, memory, clock and published ports.
+//!
+//! Nodes report thresholds that they have crossed, not current readings, so that the replicated state changes only when a
+//! problem begins or ends.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::container::Protocol;
+use super::quantity::Bytes;
+
+/// What the leader knows about the health of a node. The default is a healthy node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeHealth {
+    pub host: HostProblems,
+    /// How far the node's clock is ahead of the leader's; zero if the difference is negligible.
+    pub clock_offset_seconds: i64,
+    /// Its heartbeats have timed out together with those of many other nodes, so it is not marked as down yet.
+    pub is_unresponsive: bool,
+}
+
+/// The problems that a node detects on its own host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostProblems {
+    pub disk: Option<DiskPressure>,
+    /// Fewer bytes of memory than this are available.
+    pub memory_below: Option<u64>,
+    pub unpublished_ports: Vec<UnpublishedPort>,
+}
+
+/// A file system of the node on which new containers are likely to fail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskPressure {
+    pub path: String,
+    pub cause: DiskProblem,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskProblem {
+    BytesBelow(u64),
+    InodesBelow(u64),
+    ReadOnly,
+}
+
+/// A published port of a service that the node cannot bind. The node keeps trying.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnpublishedPort {
+    /// As in [`IngressPort::service`](crate::assignment::IngressPort::service).
+    pub service: String,
+    pub port: u16,
+    pub protocol: Protocol,
+    pub error: String,
+}
+
+/// One problem of a node, for placement and for display.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeCondition {
+    DiskPressure(DiskPressure),
+    MemoryPressure {
+        below: u64,
+    },
+    /// Compared with the majority of the nodes; positive if the clock is ahead.
+    ClockSkew {
+        seconds: i64,
+    },
+    PortConflict(UnpublishedPort),
+}
+
+impl NodeHealth {
+    /// True if there is nothing to store.
+    pub fn is_good(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl NodeCondition {
+    /// The short name for tables.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::DiskPressure(_) => "disk pressure",
+            Self::MemoryPressure { .. } => "memory pressure",
+            Self::ClockSkew { .. } => "clock skew",
+            Self::PortConflict(_) => "port conflict",
+        }
+    }
+}
+
+impl fmt::Display for NodeCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DiskPressure(DiskPressure { path, cause }) => match cause {
+                DiskProblem::BytesBelow(bytes) => {
+                    write!(
+                        f,
+                        "less than {} of disk space is free in {path}",
+                        Bytes(*bytes)
+                    )
+                }
+                DiskProblem::InodesBelow(count) => {
+                    write!(f, "fewer than {count} inodes are free in {path}")
+                }
+                DiskProblem::ReadOnly => write!(f, "the file system of {path} is read-only"),
+            },
+            Self::MemoryPressure { below } => {
+                write!(f, "less than {} of memory is available", Bytes(*below))
+            }
+            Self::ClockSkew { seconds } => {
+                let direction = if *seconds > 0 { "ahead of" } else { "behind" };
+                let seconds = seconds.unsigned_abs();
+                write!(
+                    f,
+                    "the clock is {seconds} seconds {direction} the rest of the cluster"
+                )
+            }
+            Self::PortConflict(UnpublishedPort {
+                service,
+                port,
+                protocol,
+                error,
+            }) => {
+                let protocol = protocol.as_str();
+                write!(
+                    f,
+                    "cannot publish port {port}/{protocol} of service {service}: {error}"
+                )
+            }
+        }
+    }
+}
