@@ -192,12 +192,29 @@ pub(crate) fn existing(services: &[String], stack: &StackStatus) -> Vec<String> 
     services.iter().filter(exists).cloned().collect()
 }
 
-/// Removes the containers of services that the Compose files do not have.
+/// The containers of `run` that have exited. They count as orphans.
+pub(crate) fn exited_one_offs(stack: &StackStatus) -> impl Iterator<Item = &ContainerStatus> {
+    let containers = stack
+        .services
+        .iter()
+        .flat_map(|service| &service.containers);
+    containers.filter(|container| container.one_off && container.state.is_terminal())
+}
+
+/// Removes the containers of services that the Compose files do not have, and those that `run` has left.
 pub(crate) async fn remove_orphans(
     context: &Context,
     client: &Client,
     stack: &StackStatus,
 ) -> Result<(), CliError> {
+    for container in exited_one_offs(stack) {
+        let path = format!("/containers/{}", container.id);
+        match client.call(Method::DELETE, &path).await {
+            // Another command has removed or started it in the meantime.
+            Err(error) if matches!(error.status(), Some(404 | 409)) => {}
+            removed => removed?,
+        }
+    }
     let project = context.load_names()?;
     let declared = project.services();
     let orphans: Vec<String> = stack

@@ -378,7 +378,7 @@ fn load_into(
         files,
         steps: options.steps,
     };
-    normalize::normalize(&mut model, &context, &selection, problems);
+    normalize::normalize(&mut model, &context, problems);
     if options.steps.check_consistency {
         consistency::check(&model, &selection, problems);
     }
@@ -394,7 +394,8 @@ fn load_into(
         };
     // Runs after errors too, because it may find more of them.
     let (stack, builds, base_builds) = if is_complete {
-        let (stack, mut builds) = resolve::stack(&model, &context, link_aliases, problems);
+        let (stack, mut builds) =
+            resolve::stack(&model, &context, &selection, link_aliases, problems);
         let mut base_builds = match &all {
             Some(all) => base::load_bases(&builds, all, options, &context, problems),
             None => BTreeMap::new(),

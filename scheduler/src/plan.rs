@@ -133,7 +133,7 @@ pub struct Placement {
 /// A network, volume, secret or config that is created, replaced or removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResourcePlan {
-    /// `network`, `volume`, `secret` or `config`.
+    /// `network`, `volume`, `secret`, `config`, or `container` for one of `run`.
     pub kind: String,
     pub name: String,
     pub action: String,
@@ -176,6 +176,7 @@ pub fn deployment(
     let deployed = draft.state().clone();
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), &name);
+    plan.resources.extend(removed_one_offs(state, &deployed));
     let restarts = restarts(state, &deployed, &name);
     for service in &mut plan.services {
         let row = deployed.service_named(&name, &service.name);
@@ -206,6 +207,23 @@ pub fn deployment(
         });
     }
     Ok(plan)
+}
+
+/// The containers of `run` that `--remove-orphans` removes.
+fn removed_one_offs(before: &State, deployed: &State) -> Vec<ResourcePlan> {
+    let is_removed = |service: &&Arc<Service>| {
+        let after = deployed.service(&service.id);
+        service.is_one_off()
+            && service.removal.is_none()
+            && after.is_none_or(|after| after.removal.is_some())
+    };
+    let removal = |service: &Arc<Service>| ResourcePlan {
+        kind: "container".to_owned(),
+        name: service.container_name(1),
+        action: "remove".to_owned(),
+    };
+    let services = before.services.values();
+    services.filter(is_removed).map(removal).collect()
 }
 
 /// Foretells a command about the services of a stack: a restart, a rollback, another scale.

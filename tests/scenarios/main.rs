@@ -28,6 +28,7 @@ mod endings;
 mod engine_api;
 mod examples;
 mod failover;
+mod flags;
 mod full_disks;
 mod hooks;
 mod hosts;

@@ -50,6 +50,7 @@ mod jobs;
 pub(in crate::api) mod login;
 mod overview;
 mod plan;
+mod pull_override;
 mod run;
 mod stack_actions;
 pub mod ui_tokens;
@@ -201,8 +202,10 @@ pub struct DeployRequest {
     pub stack: Stack,
     /// The node resolves `pins` and `logins` itself and ignores those of the request.
     pub options: DeployOptions,
-    /// `--pull`: overrides the pull policy of every service.
+    /// `--pull`: overrides the pull policy of every service, for this request.
     pub pull: Option<PullPolicy>,
+    /// Services whose images the client has just built: they are not pulled.
+    pub built: Vec<String>,
     /// The images of a plan, together with `planned_base`.
     pub pins: BTreeMap<String, ImagePin>,
     /// Base64 of Docker's `X-Registry-Config` JSON (registry → credentials) of the user, if any.
@@ -276,6 +279,10 @@ pub struct RunRequest {
     pub no_deps: bool,
     /// `--use-aliases`: reachable by the service's names.
     pub use_aliases: bool,
+    /// As [`DeployRequest::pull`].
+    pub pull: Option<PullPolicy>,
+    /// As [`DeployRequest::built`].
+    pub built: Vec<String>,
     pub registry_auth: Option<String>,
 }
 

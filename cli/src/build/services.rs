@@ -1,12 +1,11 @@
 //! Builds the images of services, those first that others are based on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use agent::build::{BuildRequest, TemporaryContext};
 use futures::future::try_join_all;
 use scheduler::compose::{Project, ServiceBuild};
-use scheduler::model::container::{PullPolicy, Resources};
+use scheduler::model::container::Resources;
 
 use super::progress::BuildProgress;
 use super::{Built, SentContexts, build, fetch_context, service_request};
@@ -151,14 +150,14 @@ pub(crate) async fn unbuilt(
     Ok(services)
 }
 
-/// Builds what a project needs before its containers start. Images that were built are not pulled any more.
+/// Builds what a project needs before its containers start. Returns the services whose images were built.
 pub(crate) async fn build_for(
     context: &Context,
     client: &Client,
-    project: &mut Project,
+    project: &Project,
     policy: BuildPolicy,
     quiet: bool,
-) -> Result<(), CliError> {
+) -> Result<Vec<String>, CliError> {
     let mut wanted: BTreeMap<String, ServiceBuild> = BTreeMap::new();
     let mut candidates: Vec<&String> = project.builds.keys().collect();
     while let Some(service) = candidates.pop() {
@@ -184,7 +183,7 @@ pub(crate) async fn build_for(
         }
     }
     if wanted.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let mode = if quiet {
         ProgressMode::Quiet
@@ -197,12 +196,7 @@ pub(crate) async fn build_for(
         context, client, &wanted, &unlimited, &progress,
     ))
     .await?;
-    for service in wanted.keys() {
-        if let Some(service) = project.stack.services.get_mut(service) {
-            Arc::make_mut(&mut service.container).pull_policy = PullPolicy::Missing;
-        }
-    }
-    Ok(())
+    Ok(wanted.into_keys().collect())
 }
 
 /// True if the node has the image.

@@ -34,8 +34,8 @@ pub(crate) struct Args {
     /// Suppress the build output
     #[arg(long)]
     quiet_build: bool,
-    /// Accepted for compatibility with Docker Compose: there are no prompts
-    #[arg(short, long = "yes", hide = true)]
+    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data
+    #[arg(short, long = "yes")]
     yes: bool,
     /// Services to create [default: all]
     services: Vec<String>,
@@ -54,6 +54,7 @@ impl Args {
             build: self.build,
             no_build: self.no_build,
             quiet_build: self.quiet_build,
+            yes: self.yes,
             services: self.services,
             ..up::Args::default()
         };

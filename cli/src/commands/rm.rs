@@ -9,6 +9,7 @@ use scheduler::model::id::ContainerId;
 use scheduler::status::{ContainerStatus, StackStatus};
 
 use super::CommandResult;
+use crate::connect::Client;
 use crate::converge;
 use crate::converge::{Convergence, stack_path};
 use crate::deploy;
@@ -33,6 +34,16 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// `rm --force --stop SERVICES`
+    pub(super) fn forced(services: Vec<String>) -> Self {
+        Self {
+            force: true,
+            stop: true,
+            volumes: false,
+            services,
+        }
+    }
+
     pub(crate) async fn run(mut self, context: &Context) -> CommandResult {
         let names = context.project_names()?;
         let project = names.name.clone();
@@ -51,7 +62,17 @@ impl Args {
             Some(services) => self.services = services,
             None => return Ok(nothing_to_remove()),
         }
-        let containers = self.containers_to_remove(&before);
+        self.remove(context, &client, &before).await
+    }
+
+    /// Removes the containers of the selected services, and waits until they are gone.
+    pub(super) async fn remove(
+        &self,
+        context: &Context,
+        client: &Client,
+        before: &StackStatus,
+    ) -> CommandResult {
+        let containers = self.containers_to_remove(before);
         if containers.is_empty() {
             return Ok(nothing_to_remove());
         }
@@ -65,14 +86,14 @@ impl Args {
             .map(|container| container.id.clone())
             .collect();
         let request = ServicesRequest {
-            services: deploy::existing(&self.services, &before),
+            services: deploy::existing(&self.services, before),
             volumes: self.volumes,
             stop: self.stop,
             ..ServicesRequest::default()
         };
-        let path = stack_path(&project, "/rm");
-        let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
-        let mut status_diff = StatusDiff::new(&before, Intent::Stop);
+        let path = stack_path(&before.name, "/rm");
+        let accepted = deploy::send_request(client, Method::POST, &path, &request).await?;
+        let mut status_diff = StatusDiff::new(before, Intent::Stop);
         let mut progress = context.progress("Removing");
         let goal = |stack: &StackStatus| {
             let exists = stack
@@ -87,8 +108,8 @@ impl Args {
             }
         };
         let converging = converge::converge(
-            &client,
-            &project,
+            client,
+            &before.name,
             accepted.revision,
             &mut status_diff,
             &mut progress,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use agent::api::x::{RunCreated, RunRequest};
 use hyper::Method;
 use scheduler::compose;
-use scheduler::model::container::ContainerSpec;
+use scheduler::model::container::{ContainerSpec, PullPolicy};
 use scheduler::model::service::{
     Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
@@ -94,8 +94,8 @@ pub(crate) struct Args {
     /// Use the service's network aliases in the networks that the container connects to
     #[arg(long)]
     use_aliases: bool,
-    /// Accepted for compatibility with Docker Compose: STDIN is always forwarded
-    #[arg(short, long, hide = true)]
+    /// Keep STDIN open even if not attached
+    #[arg(short, long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     interactive: bool,
     /// Accepted for compatibility with Docker Compose: a TTY is the default
     #[arg(short, long, hide = true)]
@@ -130,33 +130,29 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let mut project = context.load_to_run(ServiceSelection::new(
+        let project = context.load_to_run(ServiceSelection::new(
             std::slice::from_ref(&self.target.name),
             dependencies(self.no_deps),
         ))?;
-        if project.stack.services.contains_key(&self.target.name) {
-            let client = context.node().await?;
-            let policy = BuildPolicy::of_flags(self.build, false);
-            build_for(context, &client, &mut project, policy, self.quiet_build).await?;
-        }
         let Some(service) = project.stack.services.get(&self.target.name) else {
             return Err(CliError::new(format!(
                 "no such service: {}",
                 self.target.name
             )));
         };
-        let tty = if self.detach {
-            TtyMode::None
-        } else {
-            exec_session::tty_mode(self.no_tty)
-        };
-        let spec = self.spec(context, service, &project, tty)?;
+        let tty = exec_session::tty_mode(self.no_tty);
+        let mut spec = self.spec(context, service, &project, tty)?;
         let conditions = if self.no_deps {
             DependencyConditions::new()
         } else {
             service.depends_on.clone()
         };
         let client = context.node().await?;
+        let policy = BuildPolicy::of_flags(self.build, false);
+        let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        if built.contains(&self.target.name) {
+            Arc::make_mut(&mut spec.container).pull_policy = PullPolicy::Missing;
+        }
         let before = converge::status(&client, &project.name).await?;
         if self.remove_orphans {
             deploy::remove_orphans(context, &client, &before).await?;
@@ -172,6 +168,8 @@ impl Args {
             name: self.name.clone(),
             no_deps: self.no_deps,
             use_aliases: self.use_aliases,
+            pull: self.pull.and_then(Pull::policy),
+            built,
             stack: project.stack,
         };
         let path = stack_path(&project.name, "/run");
@@ -241,7 +239,7 @@ impl Args {
         container.console_size = terminal::size(std::io::stdout())
             .filter(|_| container.tty)
             .map(|size| (size.rows, size.columns));
-        container.stdin_open = !self.detach;
+        container.stdin_open = self.interactive;
         container.stdin_once = container.stdin_open;
         container.pull_policy = self
             .pull
@@ -346,7 +344,11 @@ impl Args {
             client,
             container: &created.id,
             tty,
-            stdin: StdinMode::Forwarded(keys.unwrap_or_else(DetachKeys::docker_default)),
+            stdin: if self.interactive {
+                StdinMode::Forwarded(keys.unwrap_or_else(DetachKeys::docker_default))
+            } else {
+                StdinMode::Closed
+            },
             outputs: AttachedOutputs::ALL,
             signals: SignalTarget::Container,
         };

@@ -32,6 +32,7 @@ use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
 
 mod attached;
+mod changed_volumes;
 
 /// Create and start containers
 #[derive(Debug, Default, clap::Args)]
@@ -128,7 +129,7 @@ pub(crate) struct Args {
     /// Apply a plan of `plan --out`, if the stack has not changed since
     #[arg(long, value_name = "FILE", conflicts_with_all = ["services", "scale", "force_recreate", "no_recreate", "no_deps", "pull", "renew_anon_volumes", "always_recreate_deps", "build", "watch"])]
     pub(super) plan_file: Option<PathBuf>,
-    /// Assume "yes" as answer to all prompts and run non-interactively
+    /// Assume "yes" as answer to all prompts: recreate volumes whose options have changed, which deletes their data
     #[arg(short, long = "yes")]
     pub(super) yes: bool,
     /// Services to start [default: all]
@@ -243,9 +244,12 @@ impl Args {
         context: &Context,
     ) -> Result<(Option<Client>, DeployRequest), CliError> {
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
-        let project = context.load_for_up(selection)?;
+        let mut project = context.load_for_up(selection)?;
         self.check_service_names(&project.stack)?;
         let client = context.existing_node().await?;
+        if let Some(client) = client.as_ref().filter(|_| self.yes) {
+            changed_volumes::preview(client, &mut project.stack).await?;
+        }
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
         let unbuilt = unbuilt(client.as_ref(), &project, policy).await?;
         for service in &unbuilt {
@@ -256,7 +260,7 @@ impl Args {
         // A plan is that of `up -d`.
         let options = DeployOptions {
             rerun: Vec::new(),
-            ..self.options(&project)
+            ..self.options(context, &project)
         };
         let request = DeployRequest {
             unbuilt,
@@ -299,12 +303,12 @@ impl Args {
             return self.planned(context, file).await;
         }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
-        let mut project = context.load_for_up(selection)?;
+        let project = context.load_for_up(selection)?;
         self.check_service_names(&project.stack)?;
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, self.no_build);
-        build_for(context, &client, &mut project, policy, self.quiet_build).await?;
-        let options = self.options(&project);
+        let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
+        let options = self.options(context, &project);
         let scope: Vec<String> = options
             .dependencies
             .select(&project.stack, &self.services)
@@ -313,12 +317,19 @@ impl Args {
         if context.parallel() != usize::MAX {
             let containers = scope
                 .iter()
+                .filter(|name| !built.contains(name))
                 .filter_map(|name| project.stack.services.get(name))
                 .map(|service| service.container.as_ref());
             let policy = self.pull.and_then(Pull::policy);
             pull::pull_ahead(context, &client, containers, policy, self.quiet_pull).await?;
         }
-        let before = converge::status(&client, &project.name).await?;
+        let mut before = converge::status(&client, &project.name).await?;
+        let changed =
+            changed_volumes::confirmed(&client, &project.stack, &before, self.yes).await?;
+        if !changed.is_empty() {
+            changed_volumes::remove(context, &client, &project.stack, &changed).await?;
+            before = converge::status(&client, &project.name).await?;
+        }
         Ok(PreparedDeployment {
             client,
             to_complete: services_to_complete(
@@ -330,7 +341,10 @@ impl Args {
                 .filter(|name| scope.contains(name))
                 .cloned()
                 .collect(),
-            request: self.request(project.stack, options),
+            request: DeployRequest {
+                built,
+                ..self.request(project.stack, options)
+            },
             scope,
             before,
         })
@@ -364,7 +378,7 @@ impl Args {
         }
     }
 
-    fn options(&self, project: &Project) -> DeployOptions {
+    fn options(&self, context: &Context, project: &Project) -> DeployOptions {
         DeployOptions {
             services: self.services.clone(),
             rerun: self.rerun(project),
@@ -387,6 +401,7 @@ impl Args {
             } else {
                 Orphans::Keep
             },
+            all_resources: context.global.all_resources,
             disabled: project.excluded_services.iter().cloned().collect(),
             start: self.start(),
             anonymous_volumes: if self.renew_anon_volumes {
@@ -449,11 +464,16 @@ impl Args {
         };
         let mut status_diff = self.status_diff(deployment, intent);
         let mut progress = context.progress(title);
+        let exited: BTreeSet<_> = deploy::exited_one_offs(&deployment.before)
+            .map(|container| &container.task)
+            .collect();
         let begun = RefCell::new(BTreeSet::new());
         let has_reached = |stack: &StackStatus| {
             begun.borrow_mut().extend(deployment.wanted_services(stack));
             let convergence = converge::reached(stack, &deployment.scope, goal);
-            let is_pending = self.remove_orphans && converge::has_leaving_services(stack)
+            let has_orphans = converge::has_leaving_services(stack)
+                || deploy::exited_one_offs(stack).any(|container| exited.contains(&container.task));
+            let is_pending = self.remove_orphans && has_orphans
                 || self.wait && !converge::have_completed(stack, &deployment.to_complete);
             match convergence {
                 Convergence::Reached if is_pending => Convergence::Pending,

@@ -84,6 +84,7 @@ pub(super) struct Volume {
     scope: String,
     mountpoint: String,
     labels: Option<BTreeMap<String, String>>,
+    pub(super) options: Option<BTreeMap<String, String>>,
 }
 
 const TITLES: [(&str, &str); 1] = [("Name", "VOLUME NAME")];

@@ -98,10 +98,10 @@ fn load_alone(
     problems: &mut Problems,
 ) -> Builds {
     let selection = normalize::select(&mut model, options, problems);
-    normalize::normalize(&mut model, context, &selection, problems);
+    normalize::normalize(&mut model, context, problems);
     consistency::check(&model, &selection, problems);
     normalize::drop_unused(&mut model);
-    resolve::stack(&model, context, BTreeMap::new(), problems).1
+    resolve::stack(&model, context, &selection, BTreeMap::new(), problems).1
 }
 
 /// Replaces `service:OTHER` in the contexts by the other service's image.

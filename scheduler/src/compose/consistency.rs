@@ -26,7 +26,7 @@ pub(super) fn check(model: &Node, selection: &Selection, problems: &mut Problems
         .into_iter()
         .flat_map(Node::entries)
         .collect();
-    let is_empty = services.is_empty() && selection.disabled.is_empty();
+    let is_empty = services.is_empty() && selection.disabled.is_empty() && !selection.has_resources;
     if is_empty && problems.is_to_run() && !problems.has_errors() {
         problems
             .error(model.span, "the files declare no service")
@@ -322,6 +322,9 @@ impl ServiceChecker<'_> {
         {
             if services.contains_key(name) {
                 self.check_health_condition(name, entry, services);
+                continue;
+            }
+            if selection.not_selected.contains(name) {
                 continue;
             }
             if let Some(profiles) = selection.disabled.get(name) {

@@ -8,7 +8,7 @@ use super::diagnostic::{Problems, Span};
 use super::document::{Entry, Map, Node, Value};
 use super::environment;
 use super::lint::Allowances;
-use super::{Files, LoadOptions, Steps};
+use super::{Files, LoadOptions, Resources, Steps};
 use crate::control_plane::command::Dependencies;
 
 /// The sections whose entries services refer to by name, besides `services`.
@@ -37,7 +37,9 @@ pub(super) struct Selection {
     /// `service_completed_successfully`.
     pub(super) run_to_completion: BTreeSet<String>,
     /// Active services that are neither named on the command line nor needed by a named one.
-    not_selected: BTreeSet<String>,
+    pub(super) not_selected: BTreeSet<String>,
+    /// `--all-resources` selects networks or volumes, so the project needs no service.
+    pub(super) has_resources: bool,
 }
 
 impl Selection {
@@ -59,7 +61,15 @@ pub(super) fn select(
     options: &LoadOptions,
     problems: &mut Problems,
 ) -> Selection {
-    let mut selection = Selection::default();
+    let is_declared = |section: &str| {
+        let section = model.get(section);
+        section.is_some_and(|section| section.entries().next().is_some())
+    };
+    let mut selection = Selection {
+        has_resources: options.steps.resources == Resources::All
+            && (is_declared("networks") || is_declared("volumes")),
+        ..Selection::default()
+    };
     let mut active: BTreeSet<String> = options.profiles.iter().cloned().collect();
     for name in &options.services {
         match model
@@ -107,7 +117,7 @@ pub(super) fn select(
             is_selected
         });
         for entry in services.values_mut() {
-            remove_excluded_dependencies(&mut entry.node, &selection);
+            remove_disabled_dependencies(&mut entry.node, &selection);
         }
     }
     selection
@@ -150,15 +160,15 @@ fn select_services(services: &Map, options: &LoadOptions) -> BTreeSet<String> {
     selected
 }
 
-/// Removes dependencies on services that are not selected, and optional ones on disabled services. A required
-/// dependency on a disabled service stays, and is reported later.
-fn remove_excluded_dependencies(service: &mut Node, selection: &Selection) {
+/// Removes optional dependencies on disabled services. A required one stays, and is reported later.
+///
+/// Dependencies on services that are not selected stay too: `--no-deps` does not change a service's definition.
+fn remove_disabled_dependencies(service: &mut Node, selection: &Selection) {
     if let Some(dependencies) = service.get_mut("depends_on").and_then(Node::as_map_mut) {
         dependencies.retain(|name, entry| {
             let is_optional = entry.node.get_bool("required") == Some(false);
             let is_disabled = selection.disabled.contains_key(name.as_str());
-            let is_selected = !selection.not_selected.contains(name.as_str());
-            is_selected && !(is_optional && is_disabled)
+            !(is_optional && is_disabled)
         });
     }
 }
@@ -172,12 +182,7 @@ fn profiles_of(service: &Node) -> Vec<String> {
 }
 
 /// Adds defaults, implied settings and final names to the tree.
-pub(super) fn normalize(
-    model: &mut Node,
-    context: &LoadContext<'_>,
-    selection: &Selection,
-    problems: &mut Problems,
-) {
+pub(super) fn normalize(model: &mut Node, context: &LoadContext<'_>, problems: &mut Problems) {
     let mut needs_default = None;
     if let Some(services) = model.get_mut("services").and_then(Node::as_map_mut) {
         services.sort_keys();
@@ -200,7 +205,7 @@ pub(super) fn normalize(
                 copy_scale(service);
             }
             if context.steps.normalize {
-                add_implied_dependencies(service, selection);
+                add_implied_dependencies(service);
                 if let Some(span) = attach_default_network(service, entry.key) {
                     needs_default = Some(span);
                 }
@@ -271,17 +276,14 @@ fn implied_dependencies(service: &Node) -> Vec<ImpliedDependency> {
     implied
 }
 
-/// Adds the implied dependencies to `depends_on`, except those on services that are not selected.
-fn add_implied_dependencies(service: &mut Node, selection: &Selection) {
+/// Adds the implied dependencies to `depends_on`.
+fn add_implied_dependencies(service: &mut Node) {
     for dependency in implied_dependencies(service) {
         let ImpliedDependency {
             name,
             span,
             restart,
         } = dependency;
-        if selection.not_selected.contains(&name) {
-            continue;
-        }
         if service.get("depends_on").is_none() {
             service.set("depends_on", Node::map([], span));
         }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use super::diagnostic::Problems;
 use super::document::{Entry, Node};
-use super::normalize::LoadContext;
+use super::normalize::{LoadContext, Selection};
 use super::value;
 use crate::model::stack::{ContentSpec, Stack};
 use crate::reconcile::own_volumes;
@@ -38,6 +38,7 @@ pub(super) struct Resolver<'a> {
     pub(super) model: &'a Node,
     pub(super) context: &'a LoadContext<'a>,
     pub(super) problems: &'a mut Problems,
+    selection: &'a Selection,
     link_aliases: LinkAliases,
 }
 
@@ -47,6 +48,7 @@ pub(super) type LinkAliases = BTreeMap<String, BTreeSet<String>>;
 pub(super) fn stack(
     model: &Node,
     context: &LoadContext<'_>,
+    selection: &Selection,
     link_aliases: LinkAliases,
     problems: &mut Problems,
 ) -> (Stack, BTreeMap<String, ServiceBuild>) {
@@ -54,6 +56,7 @@ pub(super) fn stack(
         model,
         context,
         problems,
+        selection,
         link_aliases,
     };
     let secrets = resolver.contents("secrets");

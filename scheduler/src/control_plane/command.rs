@@ -369,6 +369,8 @@ pub struct DeployOptions {
     /// Overrides the number of replicas.
     pub scale: BTreeMap<String, u32>,
     pub orphans: Orphans,
+    /// `--all-resources`: also creates the networks and volumes that no selected service uses.
+    pub all_resources: bool,
     /// Services that are in the files but not selected, by name or by profile: they are not orphans.
     pub disabled: BTreeSet<String>,
     /// Resolved images by service, as far as they are known: containers with another image are

@@ -3,7 +3,7 @@
 mod check;
 mod takeover;
 
-pub(super) use check::ports_are_free;
+pub(super) use check::{Used, ports_are_free};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,15 +54,17 @@ pub(super) fn deploy_because(
     let before = draft.state().clone();
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
-    if options.dependencies == Dependencies::Ignore {
-        drop_unselected_dependencies(&mut stack, &selected);
-    }
     if options.recreate != Recreate::Never {
         takeover::take_over(draft, &stack, &selected);
     }
     check::check(draft.state(), &stack, &selected, options)?;
     record_stack(draft, &stack, options);
-    let replaced_networks = ensure_resources(draft, &stack, &selected)?;
+    let used = if options.all_resources {
+        check::Used::all(&stack)
+    } else {
+        check::Used::by(&stack, &selected)
+    };
+    let replaced_networks = ensure_resources(draft, &stack, &used)?;
 
     let mut changed = BTreeSet::new();
     let mut replaced = BTreeSet::new();
@@ -84,6 +86,9 @@ pub(super) fn deploy_because(
                 changed.insert(name.clone());
                 replaced.insert(name.clone());
             }
+        }
+        if options.dependencies == Dependencies::Ignore {
+            skip_dependencies(draft, &stack.name, name, &selected);
         }
     }
     if options.start == Start::Now {
@@ -116,6 +121,11 @@ pub(super) fn deploy_because(
     former_content::remove_unused(draft, &stack.name);
     let stop_first = stop_first(draft.state(), &stack.name, &replaced);
     let orphans = orphans(draft, &stack, options);
+    if options.orphans == Orphans::Remove && cause == DeploymentCause::Up {
+        for one_off in services::exited_one_offs(draft.state(), &stack.name) {
+            services::remove(draft, &one_off, StopRequest::default());
+        }
+    }
     let changed: Vec<String> = changed.into_iter().collect();
     let entry = HistoryEntry {
         by: options.by.clone(),
@@ -262,10 +272,17 @@ pub(super) fn check_container_name_replicas(spec: &ServiceSpec) -> Result<(), Co
     }
 }
 
-fn drop_unselected_dependencies(stack: &mut Stack, selected: &BTreeSet<String>) {
-    for spec in stack.services.values_mut() {
-        spec.depends_on.retain(|name, _| selected.contains(name));
-    }
+/// Records the dependencies that the deployment leaves out (`--no-deps`). The definition keeps them.
+fn skip_dependencies(draft: &mut Draft<'_>, stack: &str, name: &str, selected: &BTreeSet<String>) {
+    let Some(service) = draft.state().service_named(stack, name).cloned() else {
+        return;
+    };
+    let dependencies = service.spec.depends_on.keys();
+    let skipped = dependencies.filter(|name| !selected.contains(*name));
+    let skipped: BTreeSet<String> = skipped.cloned().collect();
+    services::update(draft, &service, |service| {
+        service.rollout.skipped_dependencies = skipped;
+    });
 }
 
 fn record_stack(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) {
@@ -312,7 +329,7 @@ pub(super) fn ensure_service_resources(
     missing
         .configs
         .retain(|_, spec| used.configs.contains(&spec.name));
-    ensure_resources(draft, &missing, &selected)?;
+    ensure_resources(draft, &missing, &used)?;
     Ok(Reply::Done)
 }
 
@@ -321,9 +338,8 @@ pub(super) fn ensure_service_resources(
 fn ensure_resources(
     draft: &mut Draft<'_>,
     stack: &Stack,
-    selected: &BTreeSet<String>,
+    used: &check::Used,
 ) -> Result<BTreeMap<String, String>, CommandError> {
-    let used = check::Used::by(stack, selected);
     let mut replaced_networks = BTreeMap::new();
     for spec in stack.networks.values() {
         if !spec.external && used.networks.contains(&spec.name) {
@@ -387,6 +403,7 @@ fn set_service(
     };
     let mut service = base;
     service.removal = None;
+    service.rollout.skipped_dependencies.clear();
     if returns {
         service.return_to_version(draft.phase_start());
     }
@@ -423,6 +440,7 @@ fn set_service(
         if options.recreate != Recreate::Never {
             service.resume(draft.phase_start());
         }
+        service.stop = stop_request(options);
         service.stopped_slots.clear();
         if let Some(job) = service.job_mut() {
             job.resume();

@@ -234,6 +234,15 @@ pub enum CommandError {
     ContainerRunning { name: String },
     #[error("cannot join network of a non running container: {name}")]
     JoinsStoppedContainer { name: String },
+    #[error(
+        "service `{service}` cannot share `{kind}` with service `{owner}`, which has no container"
+    )]
+    SharedServiceMissing {
+        service: String,
+        /// `network`, `pid`, `ipc` or `volumes`.
+        kind: StaticText,
+        owner: String,
+    },
     #[error("cannot link to a non running container: {name} as {alias}")]
     LinksStoppedContainer { name: String, alias: String },
     #[error("cannot link to {name}, as it does not belong to the default network")]
@@ -309,6 +318,12 @@ impl CommandError {
             Self::JobRunning { service } => Some(format!(
                 "Follow it with `wharfie job logs -f {service}`, or end it with `wharfie kill {service}`."
             )),
+            Self::SharedServiceMissing { owner, .. } => {
+                Some(format!("Create it first with `wharfie up -d {owner}`."))
+            }
+            Self::VolumeChanged { .. } => Some(
+                "Restore its `driver_opts`, or give it another name. `wharfie up --yes` recreates the volume, which deletes its data.".into(),
+            ),
             Self::PlanOutdated { .. } => Some("Make a new plan with `wharfie plan`.".into()),
             Self::LinksOtherNetwork { .. } => {
                 Some("Put both on a network of their own (`docker network create`).".into())
@@ -368,7 +383,6 @@ impl CommandError {
             | Self::CannotConnect { .. }
             | Self::NetworkExists { .. }
             | Self::NetworkPredefined { .. }
-            | Self::VolumeChanged { .. }
             | Self::ContentInUse { .. }
             | Self::ContentExists { .. }
             | Self::VolumeNotCopied { .. }

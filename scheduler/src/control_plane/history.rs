@@ -3,7 +3,7 @@
 //! A record holds the definition that the stack had afterwards, so that `rollback --to` needs no files. The last
 //! [`KEPT`] are kept, and are removed with the stack.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Dependencies, DeployOptions, Orphans, Reply};
@@ -122,6 +122,9 @@ pub(super) fn record(
             .collect(),
         ..file.clone()
     };
+    if let Some(last) = last {
+        add_unselected_resources(&mut definition, &last.definition);
+    }
     former_content::restore(draft.state(), &mut definition);
     if entry.changed.is_empty() && last.is_some_and(|last| last.definition == definition) {
         return;
@@ -168,6 +171,48 @@ pub(super) fn record(
         definition,
         outcome: None,
     })));
+}
+
+/// `up SERVICE` sends only the resources of the selected services. Adds those of the other services from the last record.
+fn add_unselected_resources(definition: &mut Stack, last: &Stack) {
+    fn add<T: Clone>(
+        own: &mut BTreeMap<String, T>,
+        last: &BTreeMap<String, T>,
+        used: &BTreeSet<String>,
+        name: impl Fn(&T) -> &String,
+    ) {
+        for (key, spec) in last {
+            if used.contains(name(spec)) && !own.values().any(|own| name(own) == name(spec)) {
+                own.entry(key.clone()).or_insert_with(|| spec.clone());
+            }
+        }
+    }
+    let all = definition.services.keys().cloned().collect();
+    let used = deploy::Used::by(definition, &all);
+    add(
+        &mut definition.networks,
+        &last.networks,
+        &used.networks,
+        |spec| &spec.name,
+    );
+    add(
+        &mut definition.volumes,
+        &last.volumes,
+        &used.volumes,
+        |spec| &spec.name,
+    );
+    add(
+        &mut definition.secrets,
+        &last.secrets,
+        &used.secrets,
+        |spec| &spec.name,
+    );
+    add(
+        &mut definition.configs,
+        &last.configs,
+        &used.configs,
+        |spec| &spec.name,
+    );
 }
 
 /// The services whose update had not ended before a deployment that selects them, and leaves them as they are.

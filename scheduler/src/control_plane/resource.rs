@@ -340,7 +340,20 @@ pub(super) fn ensure_volume(
     stack: &str,
     spec: &VolumeSpec,
 ) -> Result<(), CommandError> {
-    add_volume(draft, Some(stack), spec)
+    add_volume(draft, Some(stack), spec)?;
+    // Docker Compose recreates a volume for new labels. Here they change in place, and the data stays.
+    let known = draft.state().volumes.get(&spec.name);
+    if let Some(known) = known.filter(|known| known.stack.as_deref() == Some(stack)) {
+        let mut labels = known.spec.labels.clone();
+        labels.retain(|key, _| key.starts_with("com.docker."));
+        labels.extend(spec.labels.clone());
+        if labels != known.spec.labels {
+            let mut volume = Volume::clone(known);
+            volume.spec.labels = labels;
+            draft.push(Change::SetVolume(Arc::new(volume)));
+        }
+    }
+    Ok(())
 }
 
 fn add_volume(

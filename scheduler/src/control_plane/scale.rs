@@ -9,6 +9,7 @@ use super::history::{self, HistoryEntry};
 use super::services;
 use crate::model::deployment::DeploymentCause;
 use crate::model::service::{Service, ServiceMode};
+use crate::model::task::StopRequest;
 use crate::state::{Change, Draft};
 
 /// Stopped containers start again, as with a deployment.
@@ -33,6 +34,7 @@ pub(super) fn scale(
         scaled.keep_scale();
         scaled.stopped_slots.clear();
         if scaled != *service {
+            scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
             draft.push(Change::SetService(Arc::new(scaled)));
         }

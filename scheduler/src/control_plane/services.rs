@@ -74,6 +74,18 @@ fn of_stack(state: &State, stack: &str) -> Vec<Arc<Service>> {
         .collect()
 }
 
+/// The containers of `run` that have exited.
+pub(super) fn exited_one_offs(state: &State, stack: &str) -> Vec<Arc<Service>> {
+    let mut services = of_stack(state, stack);
+    services.retain(|service| {
+        let mut tasks = state.slots(&service.id).values();
+        service.is_one_off()
+            && service.removal.is_none()
+            && tasks.any(|task| task.status.state.is_terminal())
+    });
+    services
+}
+
 /// Removes the secrets and configs of a stack without a record.
 fn remove_contents(draft: &mut Draft<'_>, stack: &str) {
     let state = draft.state();
@@ -230,10 +242,15 @@ pub(super) fn start(
             .filter(|task| task.desired != DesiredState::Remove)
             .map(|task| task.slot)
             .collect();
+        await_dependencies(draft, &service);
         update(draft, &service, |service| {
             service
                 .stopped_slots
                 .retain(|slot| !existing.contains(slot));
+            if service.stopped_slots.is_empty() {
+                // The signal and timeout of the last `stop` or `kill` do not apply to later stops.
+                service.stop = StopRequest::default();
+            }
             if let Some(job) = service.job_mut() {
                 job.resume();
             }
@@ -246,6 +263,16 @@ pub(super) fn start(
         rerun_ended(draft, &service, scope);
     }
     Ok(Reply::Done)
+}
+
+/// Ends the effect of `up --no-deps`, except for dependencies that were never deployed.
+fn await_dependencies(draft: &mut Draft<'_>, service: &Service) {
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let mut skipped = service.rollout.skipped_dependencies.clone();
+    skipped.retain(|name| draft.state().service_named(stack, name).is_none());
+    update(draft, service, |service| {
+        service.rollout.skipped_dependencies = skipped;
+    });
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -454,6 +481,7 @@ pub(super) fn restart_dependents(
             } else {
                 WaitsFor::Dependencies
             };
+            await_dependencies(draft, &service);
             restart_service(draft, &service, &StopRequest::default(), waits_for);
             restarted.insert(service.spec.name.clone());
         }

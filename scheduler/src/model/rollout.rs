@@ -16,9 +16,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::service::{
-    Canary, FailureAction, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+    AnonymousVolumes, Canary, FailureAction, Service, ServiceMode, ServiceSpec, UpdateConfig,
+    UpdateOrder,
 };
-use super::task::{DRAIN_TIMEOUT, Task};
+use super::task::{DRAIN_TIMEOUT, StopRequest, Task};
 use super::time::Timestamp;
 
 /// The progress of a service towards its current version.
@@ -49,6 +50,10 @@ pub struct Rollout {
     /// The containers after the canaries may be replaced as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_promoted: bool,
+    /// The dependencies that the last deployment left out (`--no-deps`). New containers do not wait for them; `start`
+    /// and restarts do.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipped_dependencies: BTreeSet<String>,
 }
 
 /// The moment in which a phase of a rollout starts.
@@ -196,6 +201,7 @@ impl Service {
     /// A user abandons an update by deploying the previous definition again. The caller has already set `version`.
     pub fn return_to_version(&mut self, start: PhaseStart) {
         self.rollout.previous = None;
+        self.anonymous_volumes = AnonymousVolumes::TakeOver;
         self.rollout
             .enter(RolloutPhase::Updating, String::new(), start);
         // The version is known: canaries would only delay the way back.
@@ -255,6 +261,9 @@ impl Service {
         }
         let spec = Arc::new(spec);
         let mut service = self.clone();
+        // `--renew-anon-volumes` and `--timeout` applied to the update, not to its rollback.
+        service.anonymous_volumes = AnonymousVolumes::TakeOver;
+        service.stop = StopRequest::default();
         // A completed version stays a target: the user can roll forward to it again.
         let was_completed = self.rollout.is_finished();
         service.rollout.previous = was_completed.then_some(self.version);

@@ -45,7 +45,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         .filter(|service| service.removal.is_some() && has_live_container(state, service))
         .cloned()
         .collect();
-    let mut gates: BTreeMap<ServiceId, Gate> = BTreeMap::new();
+    let mut gates: BTreeMap<(ServiceId, WaitsFor), Gate> = BTreeMap::new();
     let mut open = Vec::new();
     for task in waiting {
         if let Some(reason) = previous_run(draft.state(), &task) {
@@ -64,8 +64,11 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             continue;
         }
         let gate = gates
-            .entry(service.id.clone())
-            .or_insert_with(|| gate(draft.state(), &service));
+            .entry((service.id.clone(), task.waits_for))
+            .or_insert_with(|| {
+                let state = draft.state();
+                check_dependencies(state, &service, task.waits_for, MAX_DEPENDENCY_DEPTH)
+            });
         match &with_wave(draft.state(), &service, &task, gate.clone()) {
             Gate::Open => open.push(task.clone()),
             Gate::Failed(_) if task.waits_for == WaitsFor::UnfailedDependencies => {
@@ -117,7 +120,7 @@ fn is_exempt(service: &Service, task: &Task) -> bool {
 
 /// The worst result of all dependencies of a service.
 pub fn gate(state: &State, service: &Service) -> Gate {
-    check_dependencies(state, service, MAX_DEPENDENCY_DEPTH)
+    check_dependencies(state, service, WaitsFor::Dependencies, MAX_DEPENDENCY_DEPTH)
 }
 
 /// The result for one task, which may ignore some or all of the dependencies.
@@ -125,10 +128,12 @@ pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
     match task.waits_for {
         WaitsFor::Nothing => Gate::Open,
         WaitsFor::Dependencies => with_wave(state, service, task, gate(state, service)),
-        WaitsFor::UnfailedDependencies => match gate(state, service) {
-            Gate::Failed(_) => Gate::Open,
-            gate => gate,
-        },
+        WaitsFor::UnfailedDependencies => {
+            match check_dependencies(state, service, task.waits_for, MAX_DEPENDENCY_DEPTH) {
+                Gate::Failed(_) => Gate::Open,
+                gate => gate,
+            }
+        }
     }
 }
 
@@ -144,7 +149,7 @@ fn with_wave(state: &State, service: &Service, task: &Task, conditions: Gate) ->
 }
 
 /// Checks the dependencies, and their own ones up to `depth`.
-fn check_dependencies(state: &State, service: &Service, depth: usize) -> Gate {
+fn check_dependencies(state: &State, service: &Service, waits_for: WaitsFor, depth: usize) -> Gate {
     let Some(stack) = &service.stack else {
         return Gate::Open;
     };
@@ -157,7 +162,7 @@ fn check_dependencies(state: &State, service: &Service, depth: usize) -> Gate {
         }
     }
     let mut waiting = None;
-    for (name, dependency) in conditions(service) {
+    for (name, dependency) in conditions(service, waits_for) {
         match check_dependency(state, service, name, dependency, depth) {
             Gate::Open => {}
             // An optional dependency is waited for as long as it can still start.
@@ -181,20 +186,24 @@ fn is_unhealthy(state: &State, stack: &str, name: &str) -> bool {
     })
 }
 
-/// The conditions of `depends_on`, and those that shared namespaces and volumes imply.
-fn conditions(service: &Service) -> BTreeMap<&str, Dependency> {
+/// The conditions of `depends_on`, and those that shared namespaces and volumes imply. `--no-deps` suspends the former,
+/// but not for restarts by policy: after a reboot the stack starts in order.
+fn conditions(service: &Service, waits_for: WaitsFor) -> BTreeMap<&str, Dependency> {
     let implied = Dependency {
         condition: DependencyCondition::ServiceStarted,
         restart: false,
         required: true,
     };
     let shared = dependency::shared_with(&service.spec).into_iter();
+    let skipped = &service.rollout.skipped_dependencies;
+    let is_skipped = |name: &str| waits_for == WaitsFor::Dependencies && skipped.contains(name);
     let declared = &service.spec.depends_on;
     shared
         .map(|(_, name)| (name, implied))
         .chain(
             declared
                 .iter()
+                .filter(|(name, _)| !is_skipped(name))
                 .map(|(name, dependency)| (name.as_str(), *dependency)),
         )
         .collect()
@@ -288,7 +297,7 @@ fn gate_of_dependency(
     if depth == 0 {
         return Gate::Waiting(words);
     }
-    match check_dependencies(state, service, depth - 1) {
+    match check_dependencies(state, service, WaitsFor::Dependencies, depth - 1) {
         // The dependency itself is held back for good.
         Gate::Failed(reason) if !has_run(state, task) => Gate::Failed(reason),
         Gate::Failed(_) | Gate::Waiting(_) | Gate::Open => Gate::Waiting(words),

@@ -105,8 +105,8 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     if is_kept || is_way_back {
         return;
     }
-    let renewed =
-        service.is_some_and(|service| service.anonymous_volumes == AnonymousVolumes::Renew);
+    let renewed = task.version != successor.version
+        && service.is_some_and(|service| service.anonymous_volumes == AnonymousVolumes::Renew);
     let request = StopRequest {
         remove_volumes: renewed,
         ..StopRequest::default()

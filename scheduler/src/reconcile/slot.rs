@@ -118,7 +118,10 @@ pub fn make(
     replaces: Option<&Task>,
     node: Option<&NodeId>,
 ) -> Task {
-    let keeps_volumes = service.anonymous_volumes == AnonymousVolumes::TakeOver;
+    // `--renew-anon-volumes` applies to one update, not to later replacements within its version.
+    let keeps_volumes = |old: &&Task| {
+        service.anonymous_volumes == AnonymousVolumes::TakeOver || old.version == service.version
+    };
     let task = Task {
         id: draft.task_id(),
         container: draft.container_id(),
@@ -134,7 +137,7 @@ pub fn make(
         resources: BTreeMap::new(),
         waits_for: WaitsFor::Dependencies,
         replaces: replaces
-            .filter(|_| keeps_volumes)
+            .filter(keeps_volumes)
             .map(|old| old.container.clone()),
         failures: 0,
         restarts: 0,

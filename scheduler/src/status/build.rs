@@ -569,8 +569,10 @@ fn phase_behind_gate(gate: Gate, state: &State, service: &Service, reason: &str)
 /// The unhealthy dependency of a service. It is restarted and may recover, but clients are told now.
 fn unhealthy_dependency(state: &State, service: &Service) -> Option<String> {
     let dependencies = service.spec.depends_on.iter();
-    let mut healthy = dependencies.filter(|(_, dependency)| {
-        dependency.required && dependency.condition == DependencyCondition::ServiceHealthy
+    let mut healthy = dependencies.filter(|(name, dependency)| {
+        dependency.required
+            && dependency.condition == DependencyCondition::ServiceHealthy
+            && !service.rollout.skipped_dependencies.contains(*name)
     });
     healthy.find_map(|(name, _)| {
         let other = state.service_named(service.stack.as_deref()?, name)?;

@@ -14,6 +14,7 @@ use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
 use scheduler::state::State;
 
 use super::image_resolution::ResolvedImages;
+use super::pull_override::FilePolicies;
 use super::{Accepted, DeployRequest, deploy_check, exposed_port, image_resolution, login};
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
@@ -32,6 +33,8 @@ pub(super) struct Prepared {
     pins: BTreeMap<String, ImagePin>,
     /// As in [`DeployRequest::unbuilt`].
     pub(super) unbuilt: Vec<String>,
+    /// To be restored when the images are resolved.
+    pub(super) file_policies: FilePolicies,
     /// About the request itself.
     pub(super) warnings: Vec<String>,
 }
@@ -50,22 +53,20 @@ impl Prepared {
             mut stack,
             options,
             pull,
+            built,
             pins,
             registry_auth,
             unbuilt,
         } = request.json_exact().await?;
         check_name(&stack, name)?;
         let logins = login::parse(registry_auth.as_deref())?;
-        if let Some(policy) = pull {
-            for service in stack.services.values_mut() {
-                Arc::make_mut(&mut service.container).pull_policy = policy;
-            }
-        }
+        let file_policies = FilePolicies::replace(&mut stack, pull, &built);
         let options = DeployOptions { by, ..options };
         let prepared = Self::new(context, stack, options, logins).await?;
         Ok(Self {
             pins,
             unbuilt,
+            file_policies,
             ..prepared
         })
     }
@@ -94,6 +95,7 @@ impl Prepared {
             logins,
             pins: BTreeMap::new(),
             unbuilt: Vec::new(),
+            file_policies: FilePolicies::default(),
             warnings,
         })
     }
@@ -146,8 +148,19 @@ impl Prepared {
     }
 
     async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
-        let images = self.resolve_images(context).await?;
+        let mut images = self.resolve_images(context).await?;
+        let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
+        self.file_policies
+            .pull(
+                context,
+                &self.stack,
+                &selected,
+                &self.logins,
+                &mut images.pins,
+            )
+            .await?;
         self.fill_in_ports(context, &images.pins).await?;
+        self.file_policies.restore(&mut self.stack);
         let Self {
             stack,
             mut options,

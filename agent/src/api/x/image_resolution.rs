@@ -240,6 +240,23 @@ pub(super) async fn resolve(
     }
 }
 
+/// Pulls an image to this node if its policy says so: the pinned one, or the one that its name stands for.
+pub(super) async fn pull(
+    context: &Context,
+    resolution: &Resolution<'_>,
+    pin: Option<&ImagePin>,
+) -> Result<ImagePin, EngineError> {
+    let platform = resolution.spec.platform.as_deref();
+    let platform: Option<Platform> = platform.and_then(|platform| platform.parse().ok());
+    let login = resolution.login();
+    let request = ImageRequest {
+        pin,
+        ..resolution.image_request(platform.as_ref(), login.as_ref())
+    };
+    let image = context.puller.ensure(request).await?;
+    Ok(pin_of(&image, &resolution.spec.image))
+}
+
 /// Resolves an image as Docker Compose does.
 async fn resolve_on_single_host(
     context: &Context,

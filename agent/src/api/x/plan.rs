@@ -65,6 +65,7 @@ pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str)
         images.warnings.push(error.to_string());
     }
     images.warnings.append(&mut prepared.warnings);
+    prepared.file_policies.restore(&mut prepared.stack);
     prepared.options.pins = images.pins.clone();
     let state = context.state();
     let plan = plan::deployment(&state, prepared.stack, prepared.options, state.at)

@@ -12,6 +12,7 @@ use scheduler::model::container::NetworkMode;
 use scheduler::model::service::ServiceSpec;
 
 use super::deploy::check_name;
+use super::pull_override::FilePolicies;
 use super::{RunCreated, RunRequest, deploy_check, image_resolution, login};
 use crate::api::Context;
 use crate::api::error::EngineError;
@@ -91,7 +92,12 @@ async fn deploy_dependencies(
     }
     let selected = Dependencies::Include.select(&body.stack, &services);
     deploy_check::check(context, &body.stack, &selected, &BTreeMap::new()).await?;
-    let images = image_resolution::resolve_all(context, &body.stack, &selected, &logins).await?;
+    let mut stack = body.stack.clone();
+    let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
+    let mut images = image_resolution::resolve_all(context, &stack, &selected, &logins).await?;
+    file_policies
+        .pull(context, &stack, &selected, &logins, &mut images.pins)
+        .await?;
     let options = DeployOptions {
         services,
         pins: images.pins,

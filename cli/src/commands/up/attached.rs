@@ -409,8 +409,13 @@ impl AttachedSession<'_> {
 
     /// True if the end of a service's containers may end the command.
     fn is_watched(&self, service: &str) -> bool {
-        self.args.exit_code_from.as_deref() == Some(service)
-            || is_service_attached(self.args, &self.deployment, service)
+        let args = self.args;
+        // `--attach-dependencies` selects logs, not the services to wait for.
+        let is_dependency = args.attach_dependencies
+            && !args.services.is_empty()
+            && !args.services.iter().any(|name| name == service);
+        args.exit_code_from.as_deref() == Some(service)
+            || !is_dependency && is_service_attached(args, &self.deployment, service)
     }
 
     fn has_ended(&self, service: &ServiceStatus) -> bool {

@@ -50,7 +50,11 @@ impl Resolver<'_> {
         self.check_templates(node);
         let model = self.model;
         let services = model.get("services");
-        let exists = |name: &str| services.is_some_and(|services| services.get(name).is_some());
+        let not_selected = &self.selection.not_selected;
+        let exists = |name: &str| {
+            not_selected.contains(name)
+                || services.is_some_and(|services| services.get(name).is_some())
+        };
         let container = self.container(name, node);
         let routes = self.routes(node, &container);
         let schedule = self.schedule(node);

@@ -109,11 +109,22 @@ fn selects_dependencies_unless_they_are_excluded() {
         names(&["web"], Dependencies::Include),
         "api vpn web needs 2"
     );
-    assert_eq!(names(&["web"], Dependencies::Ignore), "web needs 0");
+    assert_eq!(names(&["web"], Dependencies::Ignore), "web needs 2");
     // Aliases do not depend on the selection.
     let whole = load(text, &[], Dependencies::Include).unwrap().stack;
     let part = load(text, &["web"], Dependencies::Include).unwrap().stack;
     assert_eq!(part.services["api"], whole.services["api"]);
+}
+
+#[test]
+fn no_deps_does_not_change_the_definition_of_a_service() {
+    let text = "services:\n  web: {image: x, links: [api], volumes_from: [api], pid: 'service:vpn', \
+                depends_on: {db: {condition: service_healthy, restart: true}, cache: {condition: service_started, required: false}}}\n  \
+                api: {image: x}\n  vpn: {image: x}\n  db: {image: x}\n  cache: {image: x}\n";
+    let whole = load(text, &[], Dependencies::Include).unwrap().stack;
+    let alone = load(text, &["web"], Dependencies::Ignore).unwrap().stack;
+    assert_eq!(alone.services.len(), 1);
+    assert_eq!(alone.services["web"], whole.services["web"]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::control_plane::command::{DeployOptions, Orphans};
 use crate::control_plane::deploy::is_orphan;
 use crate::control_plane::error::{CommandError, ExternalResource};
 use crate::control_plane::resource::{self, ContentKind};
-use crate::dependency::DependencyGraph;
+use crate::dependency::{DependencyGraph, shared_with};
 use crate::model::container::{
     ContainerSpec, NamespaceMode, NetworkMode, Protocol, PublishMode, PublishedPort, Sibling,
 };
@@ -15,6 +15,7 @@ use crate::model::http_route::{HttpRoute, INGRESS_PORTS};
 use crate::model::id::NodeId;
 use crate::model::service::{Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
+use crate::model::task::DesiredState;
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -36,21 +37,22 @@ pub(super) fn check(
     cycles(state, stack, selected)?;
     external(state, stack, selected)?;
     joined(state, stack, selected)?;
+    shared_services(state, stack, selected)?;
     names(state, stack, selected, &is_replaced)?;
     ports(state, stack, selected, &is_replaced)?;
     routes(state, stack, selected, &is_replaced)
 }
 
 /// Final names of the resources that the selected services use.
-pub(super) struct Used {
-    pub(super) networks: BTreeSet<String>,
-    pub(super) volumes: BTreeSet<String>,
-    pub(super) secrets: BTreeSet<String>,
-    pub(super) configs: BTreeSet<String>,
+pub(in crate::control_plane) struct Used {
+    pub(in crate::control_plane) networks: BTreeSet<String>,
+    pub(in crate::control_plane) volumes: BTreeSet<String>,
+    pub(in crate::control_plane) secrets: BTreeSet<String>,
+    pub(in crate::control_plane) configs: BTreeSet<String>,
 }
 
 impl Used {
-    pub(super) fn by(stack: &Stack, selected: &BTreeSet<String>) -> Self {
+    pub(in crate::control_plane) fn by(stack: &Stack, selected: &BTreeSet<String>) -> Self {
         let mut used = Self {
             networks: BTreeSet::new(),
             volumes: BTreeSet::new(),
@@ -70,6 +72,32 @@ impl Used {
                 .extend(container.configs.iter().map(|grant| grant.source.clone()));
         }
         used
+    }
+
+    /// All resources of the stack, whether a service uses them or not.
+    pub(super) fn all(stack: &Stack) -> Self {
+        Self {
+            networks: stack
+                .networks
+                .values()
+                .map(|spec| spec.name.clone())
+                .collect(),
+            volumes: stack
+                .volumes
+                .values()
+                .map(|spec| spec.name.clone())
+                .collect(),
+            secrets: stack
+                .secrets
+                .values()
+                .map(|spec| spec.name.clone())
+                .collect(),
+            configs: stack
+                .configs
+                .values()
+                .map(|spec| spec.name.clone())
+                .collect(),
+        }
     }
 }
 
@@ -181,6 +209,33 @@ fn joined(state: &State, stack: &Stack, selected: &BTreeSet<String>) -> Result<(
             if !is_of_file && slot::joined(state, name).is_none() {
                 let container = name.clone();
                 return Err(CommandError::UnknownContainer { container });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A service whose namespaces or volumes are shared must have a container, unless it is deployed now.
+fn shared_services(
+    state: &State,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    let has_container = |name: &str| {
+        let owner = state.service_named(&stack.name, name);
+        owner.is_some_and(|owner| {
+            let mut tasks = state.slots(&owner.id).values();
+            owner.removal.is_none() && tasks.any(|task| task.desired != DesiredState::Remove)
+        })
+    };
+    for spec in services(stack, selected) {
+        for (kind, owner) in shared_with(spec) {
+            if !selected.contains(owner) && !has_container(owner) {
+                return Err(CommandError::SharedServiceMissing {
+                    service: spec.name.clone(),
+                    kind: kind.into(),
+                    owner: owner.to_owned(),
+                });
             }
         }
     }

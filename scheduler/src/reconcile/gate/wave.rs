@@ -86,6 +86,9 @@ fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Depende
     let (mut unvisited, mut waves) = (vec![service], Vec::new());
     while let Some(dependent) = unvisited.pop() {
         for (name, dependency) in &dependent.spec.depends_on {
+            if dependent.rollout.skipped_dependencies.contains(name) {
+                continue;
+            }
             let found = state.service_named(stack, name);
             let Some(other) = found.filter(|_| seen.insert(name)) else {
                 continue;

@@ -1,0 +1,130 @@
+//! Recreates volumes whose `driver_opts` have changed. That deletes their data, so it takes `--yes` or a confirmation.
+//!
+//! Without either, nothing happens here, and the node refuses the deployment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
+
+use hyper::Method;
+use scheduler::model::stack::Stack;
+use scheduler::status::StackStatus;
+
+use crate::commands::resource::{Filter, filters_parameter};
+use crate::commands::{prune, rm, volume};
+use crate::connect::{Client, escape, url};
+use crate::converge;
+use crate::docker::{Container, PROJECT_LABEL};
+use crate::error::CliError;
+use crate::output;
+use crate::project::Context;
+
+/// The existing options of each changed volume, by its name.
+pub(super) type ChangedVolumes = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The changed volumes, if the user agrees to recreate all of them.
+pub(super) async fn confirmed(
+    client: &Client,
+    stack: &Stack,
+    before: &StackStatus,
+    yes: bool,
+) -> Result<ChangedVolumes, CliError> {
+    if before.volumes.is_empty() || !yes && !io::stdin().is_terminal() {
+        return Ok(ChangedVolumes::new());
+    }
+    let mut changed = find(client, stack).await?;
+    let agrees = |name: &String| {
+        let question = format!(
+            "Volume {name} does not match its `driver_opts` in the Compose file. Recreating it deletes its data."
+        );
+        prune::ask(&question) == Some(true)
+    };
+    if !yes && !changed.keys().all(agrees) {
+        changed.clear();
+    }
+    Ok(changed)
+}
+
+/// Removes the volumes and the containers that use them. The deployment creates both again.
+pub(super) async fn remove(
+    context: &Context,
+    client: &Client,
+    stack: &Stack,
+    changed: &ChangedVolumes,
+) -> Result<(), CliError> {
+    let services = users(client, stack, changed).await?;
+    if !services.is_empty() {
+        let before = converge::status(client, &stack.name).await?;
+        rm::Args::forced(services)
+            .remove(context, client, &before)
+            .await?;
+    }
+    for name in changed.keys() {
+        let path = format!("/volumes/{}", escape(name));
+        client.call(Method::DELETE, &path).await?;
+        output::note(format!("Volume {name} Removed: its options have changed"));
+    }
+    Ok(())
+}
+
+/// Prints what `--yes` would recreate, and gives those volumes their existing options, so that the rest can be planned.
+pub(super) async fn preview(client: &Client, stack: &mut Stack) -> Result<(), CliError> {
+    let changed = find(client, stack).await?;
+    let services = users(client, stack, &changed).await?;
+    for spec in stack.volumes.values_mut() {
+        if let Some(options) = changed.get(&spec.name) {
+            let name = &spec.name;
+            output::line(format!("would recreate volume {name}, and delete its data"));
+            spec.driver_opts.clone_from(options);
+        }
+    }
+    for service in services {
+        output::line(format!(
+            "would recreate the containers of service {service}"
+        ));
+    }
+    Ok(())
+}
+
+/// The project's own volumes whose options differ from those in the file.
+async fn find(client: &Client, stack: &Stack) -> Result<ChangedVolumes, CliError> {
+    let mut changed = ChangedVolumes::new();
+    for known in volume::fetch(client).await? {
+        let is_own = known.label(PROJECT_LABEL) == Some(&stack.name);
+        let options = known.options.unwrap_or_default();
+        let mut specs = stack.volumes.values().filter(|spec| !spec.external);
+        if is_own && specs.any(|spec| spec.name == known.name && spec.driver_opts != options) {
+            changed.insert(known.name, options);
+        }
+    }
+    Ok(changed)
+}
+
+/// The services whose containers use the volumes. Fails for a container that the deployment would not create again.
+async fn users(
+    client: &Client,
+    stack: &Stack,
+    changed: &ChangedVolumes,
+) -> Result<Vec<String>, CliError> {
+    let mut services = BTreeSet::new();
+    for name in changed.keys() {
+        let filters = filters_parameter(&[Filter {
+            key: "volume".to_owned(),
+            value: name.clone(),
+        }]);
+        let path = url("/containers/json", &[("all", "1"), ("filters", &filters)]);
+        for container in client.get::<Vec<Container>>(&path).await? {
+            let is_deployed = container.label(PROJECT_LABEL) == stack.name
+                && stack.services.contains_key(container.service())
+                && !container.is_one_off();
+            if !is_deployed {
+                return Err(CliError::new(format!(
+                    "cannot recreate volume {name}: container {} uses it",
+                    container.name()
+                ))
+                .hint("Remove that container, or include its service in this command."));
+            }
+            services.insert(container.service().to_owned());
+        }
+    }
+    Ok(services.into_iter().collect())
+}

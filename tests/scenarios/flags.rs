@@ -1,0 +1,103 @@
+//! Flags of `up` and `run` do what they do in Docker Compose, for that one command.
+
+use crate::support::Host;
+
+const SLEEPS: &str = "image: busybox:1.35, init: true, command: sleep 1000";
+
+#[test]
+fn no_deps_and_pull_leave_the_stored_definition_alone() {
+    let host = Host::new();
+    let file = |version: u32| {
+        format!(
+            "services:
+  db: {{{SLEEPS}}}
+  app: {{{SLEEPS}, environment: {{V: '{version}'}}, depends_on: {{db: {{condition: service_started, restart: true}}}}}}
+  sidecar: {{{SLEEPS}, network_mode: 'service:db'}}
+"
+        )
+    };
+    host.compose("app", &file(1), "up -d --no-deps sidecar")
+        .fails_with(1)
+        .says("cannot share `network` with service `db`, which has no container");
+    host.compose("app", &file(1), "up -d --no-deps app")
+        .succeeds();
+    host.compose("app", &file(1), "ps").never_says("app-db-1");
+    host.compose("app", &file(1), "up -d").succeeds();
+    host.compose("app", &file(2), "up -d --no-deps --pull never app")
+        .succeeds();
+    host.compose("app", &file(2), "plan").says("Nothing to do");
+
+    let started = || host.inspect("app-app-1")["State"]["StartedAt"].clone();
+    let before = started();
+    host.compose("app", &file(2), "restart db").succeeds();
+    assert_ne!(started(), before, "`restart: true` still applies");
+
+    host.wharfie("container rm -f app-db-1").succeeds();
+    host.compose("app", &file(2), "up -d --no-deps sidecar")
+        .fails_with(1)
+        .says("wharfie up -d db");
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn one_off_and_attached_containers_end_when_they_do_in_docker_compose() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  dev: {{image: busybox:1.35, init: true, command: cat}}
+  db: {{{SLEEPS}}}
+  test: {{image: busybox:1.35, command: echo done, depends_on: [db]}}
+"
+    );
+    let compose = |words: &str| host.compose("app", &file, words).succeeds();
+    compose("run -d --name shell dev");
+    assert_eq!(host.inspect("shell")["Config"]["OpenStdin"], true);
+    compose("up --attach-dependencies test").says("done");
+    compose("run --name exited test");
+    compose("up -d --remove-orphans --dry-run db").says("container exited  remove");
+    compose("up -d --remove-orphans db");
+    host.wharfie("container inspect exited").fails_with(1);
+    assert_eq!(host.inspect("shell")["State"]["Running"], true);
+    compose("down -t 0");
+    host.leaves_nothing();
+}
+
+#[test]
+fn only_yes_recreates_a_volume_whose_options_have_changed() {
+    let host = Host::new();
+    let file = |volume: &str| {
+        format!(
+            "services:\n  db: {{{SLEEPS}, volumes: ['data:/data']}}\nvolumes:\n  data: {{{volume}}}\n"
+        )
+    };
+    host.compose("app", &file(""), "up -d").succeeds();
+    host.exec("app", "db", "touch /data/kept").succeeds();
+    host.compose("app", &file("labels: {backup: daily}"), "up -d -y")
+        .succeeds();
+    host.wharfie("volume inspect app_data").says("daily");
+
+    let tmpfs = file("driver_opts: {type: tmpfs, device: tmpfs}");
+    host.compose("app", &tmpfs, "up -d")
+        .fails_with(1)
+        .says("--yes");
+    host.compose("app", &tmpfs, "up -d -y --dry-run")
+        .succeeds()
+        .says("would recreate volume app_data");
+    host.exec("app", "db", "test -e /data/kept").succeeds();
+    host.compose("app", &tmpfs, "up -d -y").succeeds();
+    host.exec("app", "db", "grep 'tmpfs /data' /proc/mounts")
+        .succeeds();
+    host.compose("app", &tmpfs, "down -v -t 0").succeeds();
+
+    let resources = "volumes: {cache: }\nnetworks: {edge: }\n";
+    host.compose("app", resources, "up -d").fails_with(1);
+    host.compose("app", resources, "--all-resources up -d")
+        .succeeds();
+    host.wharfie("volume inspect app_cache").succeeds();
+    host.wharfie("network inspect app_edge").succeeds();
+    host.compose("app", resources, "--all-resources down -v")
+        .succeeds();
+    host.wharfie("volume inspect app_cache").fails_with(1);
+    host.leaves_nothing();
+}
