@@ -46,6 +46,7 @@ mod partitions;
 mod parts;
 mod pauses;
 mod process;
+mod propagation;
 mod quorum;
 mod reading;
 mod registry;

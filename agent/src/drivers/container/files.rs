@@ -162,7 +162,7 @@ impl Containers {
         };
         let root = RootDir::new(overlay.mount(None)?);
         for mount in binds(spec) {
-            if let Err(error) = rootfs::mount_all(&root, std::slice::from_ref(mount), None, None) {
+            if let Err(error) = rootfs::mount_entry(&root, mount, None, None) {
                 // The source may be missing, e.g. a directory that existed only during the run.
                 tracing::debug!(?error, "cannot mount a volume of a stopped container");
             }

@@ -161,17 +161,27 @@ fn set_mount_attributes(
 
 /// Attaches a detached mount on top of `target`.
 pub(super) fn attach_mount(mount: impl AsFd, target: impl AsFd) -> nix::Result<()> {
+    move_mount(mount.as_fd(), target.as_fd(), 0)
+}
+
+/// Makes a private mount a peer of another mount of the same file system. Needs Linux 5.15.
+pub(super) fn join_peer_group(mount: impl AsFd, peer: impl AsFd) -> nix::Result<()> {
+    const SET_GROUP: libc::c_uint = 0x100;
+    move_mount(peer.as_fd(), mount.as_fd(), SET_GROUP)
+}
+
+fn move_mount(from: BorrowedFd<'_>, to: BorrowedFd<'_>, flags: libc::c_uint) -> nix::Result<()> {
     const F_EMPTY_PATH: libc::c_uint = 0x4;
     const T_EMPTY_PATH: libc::c_uint = 0x40;
     // SAFETY: both paths are constant strings; the descriptors are borrowed.
     let result = unsafe {
         libc::syscall(
             libc::SYS_move_mount,
-            mount.as_fd().as_raw_fd(),
+            from.as_raw_fd(),
             c"".as_ptr(),
-            target.as_fd().as_raw_fd(),
+            to.as_raw_fd(),
             c"".as_ptr(),
-            F_EMPTY_PATH | T_EMPTY_PATH,
+            F_EMPTY_PATH | T_EMPTY_PATH | flags,
         )
     };
     Errno::result(result).map(drop)

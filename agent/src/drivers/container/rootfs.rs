@@ -25,9 +25,10 @@ use crate::system::namespace::in_user_namespace;
 use crate::system::xattrs::overlay_options;
 
 mod options;
+mod propagation;
 mod shared_shm;
 use options::MountOptions;
-pub(super) use options::root_propagation;
+pub(super) use propagation::{SharedBinds, detach_from_host};
 use shared_shm::SharedShm;
 
 /// The type of an entry that is no mount but a symlink, see [`ResolvedSource::Link`](super::spec::ResolvedSource::Link).
@@ -43,40 +44,38 @@ pub(super) struct Remap<'a> {
     pub(super) scratch: &'a Path,
 }
 
-/// Performs all mounts of the configuration, in its order.
-pub(super) fn mount_all(
+/// Performs one mount of the configuration.
+pub(super) fn mount_entry(
     root: &RootDir,
-    mounts: &[Mount],
+    entry: &Mount,
     cgroups: Option<&CgroupV1Mounts>,
     remap: Option<Remap<'_>>,
 ) -> Result<(), RuntimeError> {
-    for entry in mounts {
-        let mut options = MountOptions::parse(&entry.options);
-        if let Some(remap) = remap {
-            let data = options
-                .data
-                .iter()
-                .map(|option| remap.users.ids.host_option(option));
-            options.data = data.collect();
+    let mut options = MountOptions::parse(&entry.options);
+    if let Some(remap) = remap {
+        let data = options
+            .data
+            .iter()
+            .map(|option| remap.users.ids.host_option(option));
+        options.data = data.collect();
+    }
+    let shift = remap.filter(|_| options.idmap);
+    let target = entry.destination.as_path();
+    match entry.kind.as_deref().unwrap_or("none") {
+        _ if options.bind => bind(root, entry, &options, shift)?,
+        "bind" => bind(root, entry, &options, shift)?,
+        "overlay" if let Some(remap) = shift => shifted_overlay(root, target, &options, remap)?,
+        "cgroup" => match cgroups {
+            Some(v1_mounts) => cgroup_v1(root, target, v1_mounts, &options)?,
+            None => file_system(root, entry, "cgroup2", &options)?,
+        },
+        kind @ ("proc" | "sysfs" | "tmpfs" | "devpts" | "mqueue" | "cgroup2" | "overlay") => {
+            file_system(root, entry, kind, &options)?;
         }
-        let shift = remap.filter(|_| options.idmap);
-        let target = entry.destination.as_path();
-        match entry.kind.as_deref().unwrap_or("none") {
-            _ if options.bind => bind(root, entry, &options, shift)?,
-            "bind" => bind(root, entry, &options, shift)?,
-            "overlay" if let Some(remap) = shift => shifted_overlay(root, target, &options, remap)?,
-            "cgroup" => match cgroups {
-                Some(v1_mounts) => cgroup_v1(root, target, v1_mounts, &options)?,
-                None => file_system(root, entry, "cgroup2", &options)?,
-            },
-            kind @ ("proc" | "sysfs" | "tmpfs" | "devpts" | "mqueue" | "cgroup2" | "overlay") => {
-                file_system(root, entry, kind, &options)?;
-            }
-            LINK => link(root, entry).context("mount on", target)?,
-            other => {
-                let reason = format!("a mount of type `{other}` is not supported");
-                return Err(RuntimeError::new("mount on", target, reason));
-            }
+        LINK => link(root, entry).context("mount on", target)?,
+        other => {
+            let reason = format!("a mount of type `{other}` is not supported");
+            return Err(RuntimeError::new("mount on", target, reason));
         }
     }
     Ok(())
@@ -269,7 +268,12 @@ fn bind_source(source: &OwnedFd, target: &OwnedFd, options: &MountOptions) -> ni
 
 /// Sets the options of a detached mount, and attaches it to `target`.
 fn attach_clone(clone: &OwnedFd, target: &OwnedFd, options: &MountOptions) -> nix::Result<()> {
-    let propagation = options.propagation.unwrap_or(MsFlags::MS_PRIVATE);
+    let propagation = if options.is_shared() {
+        // Until the setup is complete: see [`propagation`].
+        MsFlags::MS_SLAVE
+    } else {
+        options.propagation.unwrap_or(MsFlags::MS_PRIVATE)
+    };
     let propagation_scope = if propagation.contains(MsFlags::MS_REC) {
         MountScope::Recursive
     } else {

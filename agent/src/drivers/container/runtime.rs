@@ -14,7 +14,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, socketpair};
@@ -29,7 +29,7 @@ use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
 use super::rootdir::{self, RootDir};
-use super::rootfs::{self, Remap};
+use super::rootfs::{self, Remap, SharedBinds};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user_namespace::{IdMap, OpenNamespace, UserNamespace};
 use super::{hook, init, sysctl};
@@ -123,13 +123,15 @@ impl Launch<'_> {
         setsid().context("create a session", "")?;
         join_new_keyring()?;
         let warnings = self.confinement.apply_limits()?;
-        let root = self.build_root(namespaces)?;
+        let mut shared_binds = rootfs::detach_from_host(&self.spec.mounts)?;
+        let root = self.build_root(namespaces, &mut shared_binds)?;
         hook::create_container(self.spec, self.id, self.bundle)?;
         // After the hooks, which are programs of the host and must not get the container's profile.
         self.confinement.set_apparmor_on_exec()?;
         let terminal = self.connect(streams, &root, progress)?;
         self.finish_root(&root, namespaces.user.as_ref())?;
         drop(root);
+        shared_binds.join_host()?;
         wait_at_gate(progress, warnings)?;
         if let Some(terminal) = terminal {
             kernel::set_controlling_terminal(&terminal)
@@ -141,10 +143,12 @@ impl Launch<'_> {
         exec_program(self.confinement, self.program, self.init)
     }
 
-    fn build_root(&self, namespaces: &Namespaces) -> Result<RootDir, RuntimeError> {
+    fn build_root(
+        &self,
+        namespaces: &Namespaces,
+        shared_binds: &mut SharedBinds,
+    ) -> Result<RootDir, RuntimeError> {
         let linux = &self.spec.linux;
-        let propagation = rootfs::root_propagation(linux.rootfs_propagation.as_deref());
-        set_propagation(propagation, &self.overlay.root)?;
         if namespaces.has_own_uts {
             self.set_host_name()?;
         }
@@ -157,7 +161,11 @@ impl Launch<'_> {
         }
         let root = RootDir::new(self.overlay.mount(remap)?);
         let mounts = &self.spec.mounts;
-        rootfs::mount_all(&root, mounts, self.cgroup.v1_mounts().as_ref(), remap)?;
+        let cgroups = self.cgroup.v1_mounts();
+        for entry in mounts {
+            rootfs::mount_entry(&root, entry, cgroups.as_ref(), remap)?;
+            shared_binds.record(&root, entry)?;
+        }
         rootfs::make_devices(
             &root,
             &linux.devices,
@@ -452,26 +460,6 @@ pub(super) fn exec_program(
     } else {
         program.execute(&path)
     })
-}
-
-/// Sets the mount propagation between container and host.
-fn set_propagation(flags: MsFlags, root: &Path) -> Result<(), RuntimeError> {
-    mount(None::<&str>, "/", None::<&str>, flags, None::<&str>)
-        .context("set propagation of", "/")?;
-    if !flags.contains(MsFlags::MS_SHARED) {
-        return Ok(());
-    }
-    // The overlay itself must not appear on the host, so the mount that holds its mount point becomes private.
-    for ancestor in root.ancestors().skip(1) {
-        let private = MsFlags::MS_PRIVATE;
-        match mount(None::<&str>, ancestor, None::<&str>, private, None::<&str>) {
-            Ok(()) => return Ok(()),
-            // `ancestor` is not a mount point.
-            Err(Errno::EINVAL) => {}
-            Err(errno) => return Err(errno).context("set propagation of", ancestor),
-        }
-    }
-    Ok(())
 }
 
 /// Makes the container's root the root of the mount namespace, and unmounts the old one.

@@ -1,11 +1,9 @@
 //! Mounts below a volume's directory. There is no list of them: the kernel's mount table is read each time.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -15,6 +13,7 @@ use scheduler::sha256::Sha256;
 
 use super::options::MountOptions;
 use super::{VolumeError, io_error};
+use crate::system::mount_table;
 
 /// Mounts a file system at the data directory, unless one is mounted there.
 pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeError> {
@@ -125,7 +124,17 @@ pub(super) fn open_beneath(directory: &Path, path: &Path) -> io::Result<OwnedFd>
 
 /// Unmounts everything at or below a directory, the last mounted first.
 pub(super) fn unmount_below(directory: &Path) -> Result<(), VolumeError> {
-    for path in mounted_below(directory)?.iter().rev() {
+    let mounted = mounted_below(directory)?;
+    // A bind mount is a peer of its source: unmounting what the host has mounted below it would unmount the original, too.
+    for path in &mounted {
+        let flags = MsFlags::MS_REC | MsFlags::MS_SLAVE;
+        match nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>) {
+            // Covered by a later mount, or unmounted meanwhile.
+            Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
+            Err(errno) => return Err(io_error("unmount", path)(errno.into())),
+        }
+    }
+    for path in mounted.iter().rev() {
         match umount2(path, MntFlags::UMOUNT_NOFOLLOW) {
             Ok(()) => {}
             Err(Errno::EBUSY) => return Err(VolumeError::Busy { path: path.clone() }),
@@ -147,59 +156,14 @@ fn mounted_below(directory: &Path) -> Result<Vec<PathBuf>, VolumeError> {
         directory,
         OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC),
     ) {
-        Ok(open) => fs::read_link(format!("/proc/self/fd/{}", open.as_raw_fd()))
-            .map_err(io_error("read", directory))?,
+        Ok(open) => mount_table::real_path(open).map_err(io_error("read", directory))?,
         Err(Errno::ENOENT) => return Ok(Vec::new()),
         Err(errno) => return Err(io_error("open", directory)(errno.into())),
     };
-    let table = Path::new("/proc/thread-self/mountinfo");
-    let table = fs::read(table).map_err(io_error("read", table))?;
-    Ok(mount_points(&table)
+    let table = mount_table::read().map_err(io_error("read", Path::new(mount_table::PATH)))?;
+    Ok(table
+        .into_iter()
+        .map(|entry| entry.mount_point)
         .filter(|path| path.starts_with(&directory))
         .collect())
-}
-
-/// Returns the fifth word of each line (proc_pid_mountinfo(5)).
-fn mount_points(table: &[u8]) -> impl Iterator<Item = PathBuf> {
-    table.split(|byte| *byte == b'\n').filter_map(|line| {
-        let word = line.split(|byte| *byte == b' ').nth(4)?;
-        Some(PathBuf::from(OsString::from_vec(unescape(word))))
-    })
-}
-
-/// Decodes spaces and backslashes, which the kernel writes as `\040` and `\134`.
-fn unescape(word: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(word.len());
-    let mut rest = word;
-    while let Some((first, after)) = rest.split_first() {
-        let octal = (*first == b'\\').then(|| after.get(..3)).flatten();
-        let value =
-            octal.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
-        match value {
-            Some(value) => {
-                bytes.push(value);
-                rest = after.get(3..).unwrap_or_default();
-            }
-            None => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    bytes
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escaped_mount_points_are_decoded() {
-        let table = b"36 35 98:0 / /mnt/a\\040b rw - ext4 /dev/x rw\n37 36 0:1 / /mnt/a\\134c rw - tmpfs t rw\nbroken\n";
-        let paths: Vec<_> = mount_points(table).collect();
-        assert_eq!(
-            paths,
-            [PathBuf::from("/mnt/a b"), PathBuf::from("/mnt/a\\c")]
-        );
-    }
 }

@@ -58,6 +58,12 @@ impl MountOptions {
         }
     }
 
+    /// True for `shared` and `rshared`.
+    pub(super) fn is_shared(&self) -> bool {
+        self.propagation
+            .is_some_and(|flags| flags.contains(MsFlags::MS_SHARED))
+    }
+
     /// The directories in an option of overlayfs: colons part them, and a backslash escapes the next character.
     pub(super) fn paths(&self, name: &str) -> Vec<PathBuf> {
         let mut data = self.data.iter();
@@ -121,15 +127,4 @@ impl MountOptions {
         self.flags &= !flag;
         self.attributes &= !attribute;
     }
-}
-
-/// The mount flags for `linux.rootfsPropagation`. The default is `rslave`: an unmount on the host also takes
-/// effect in the container, and mounts of the container do not appear on the host.
-pub(in crate::drivers::container) fn root_propagation(name: Option<&str>) -> MsFlags {
-    MsFlags::MS_REC
-        | match name {
-            Some("shared" | "rshared") => MsFlags::MS_SHARED,
-            Some("private" | "rprivate") => MsFlags::MS_PRIVATE,
-            _ => MsFlags::MS_SLAVE,
-        }
 }

@@ -1,0 +1,102 @@
+//! Reads the mount table of the calling thread's mount namespace.
+//!
+//! Source: proc_pid_mountinfo(5), proc_pid_fdinfo(5).
+
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::PathBuf;
+
+pub(crate) const PATH: &str = "/proc/thread-self/mountinfo";
+
+/// One line of the mount table.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct MountEntry {
+    pub(crate) id: u64,
+    /// Absolute, with all symbolic links resolved.
+    pub(crate) mount_point: PathBuf,
+    /// Mounts and unmounts below this mount propagate to its peers (mount_namespaces(7)).
+    pub(crate) is_shared: bool,
+}
+
+/// Returns all mounts, in the order of mounting.
+pub(crate) fn read() -> io::Result<Vec<MountEntry>> {
+    Ok(parse(&fs::read(PATH)?))
+}
+
+/// Returns the [`MountEntry::id`] of the mount that contains an open file.
+pub(crate) fn mount_id(file: impl AsFd) -> io::Result<u64> {
+    let number = file.as_fd().as_raw_fd();
+    let info = fs::read_to_string(format!("/proc/thread-self/fdinfo/{number}"))?;
+    info.lines()
+        .find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok())
+        .ok_or_else(|| io::Error::other("the kernel reports no mount id"))
+}
+
+/// Returns the path of an open file in the form that the mount table uses.
+pub(crate) fn real_path(file: impl AsFd) -> io::Result<PathBuf> {
+    let number = file.as_fd().as_raw_fd();
+    fs::read_link(format!("/proc/thread-self/fd/{number}"))
+}
+
+fn parse(table: &[u8]) -> Vec<MountEntry> {
+    let entry = |line: &[u8]| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let id = std::str::from_utf8(fields.next()?).ok()?.parse().ok()?;
+        let mount_point = OsString::from_vec(unescape(fields.nth(3)?)).into();
+        let mut optional_fields = fields.skip(1).take_while(|field| *field != b"-");
+        Some(MountEntry {
+            id,
+            mount_point,
+            is_shared: optional_fields.any(|field| field.starts_with(b"shared:")),
+        })
+    };
+    table
+        .split(|byte| *byte == b'\n')
+        .filter_map(entry)
+        .collect()
+}
+
+/// Decodes spaces and backslashes, which the kernel writes as `\040` and `\134`.
+fn unescape(word: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(word.len());
+    let mut rest = word;
+    while let Some((first, after)) = rest.split_first() {
+        let octal = (*first == b'\\').then(|| after.get(..3)).flatten();
+        let value =
+            octal.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
+        match value {
+            Some(value) => {
+                bytes.push(value);
+                rest = after.get(3..).unwrap_or_default();
+            }
+            None => {
+                bytes.push(*first);
+                rest = after;
+            }
+        }
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_escaped_mount_points_and_their_propagation() {
+        let table = b"36 35 98:0 / /mnt/a\\040b rw master:2 shared:7 - ext4 /dev/x rw
+37 36 0:1 / /mnt/a\\134c rw master:7 - tmpfs shared:1 rw
+broken
+";
+        let entry = |id, path: &str, is_shared| MountEntry {
+            id,
+            mount_point: path.into(),
+            is_shared,
+        };
+        let expected = [entry(36, "/mnt/a b", true), entry(37, "/mnt/a\\c", false)];
+        assert_eq!(parse(table), expected);
+    }
+}
