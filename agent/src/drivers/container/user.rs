@@ -2,7 +2,8 @@
 //!
 //!     "web:www-data" + group_add ["999"]  ──►  uid 1000, gid 33, groups [999], home /home/web
 //!
-//! Numbers are used directly and need no entry; names need one. A text that is neither a decimal
+//! Numbers are used directly and need no entry; names need one. A number is never looked up as a name, so that an image
+//! cannot overrule the ids that the operator has chosen. A text that is neither a decimal
 //! number below 2³¹ nor a name in the files is rejected, so that no invalid value ends up as uid 0.
 
 pub mod layers;
@@ -125,9 +126,12 @@ struct Account {
 
 fn find_account(name: &str, passwd: &[u8]) -> Result<Account, UserError> {
     let number = parse_id(name)?;
-    let entry = lines(passwd).filter_map(parse_passwd_line).find(|account| {
-        account.name.as_deref() == Some(name) || number.is_some_and(|uid| account.uid == uid)
-    });
+    let entry = lines(passwd)
+        .filter_map(parse_passwd_line)
+        .find(|account| match number {
+            Some(uid) => account.uid == uid,
+            None => account.name.as_deref() == Some(name),
+        });
     match (entry, number) {
         (Some(account), _) => Ok(account),
         (None, Some(uid)) => Ok(Account {
@@ -143,17 +147,16 @@ fn find_account(name: &str, passwd: &[u8]) -> Result<Account, UserError> {
 }
 
 fn find_group(name: &str, group_file: &[u8]) -> Result<u32, UserError> {
-    let number = parse_id(name)?;
-    let entry = lines(group_file)
-        .filter_map(parse_group_line)
-        .find(|group| group.name == name);
-    match (number, entry) {
-        (_, Some(group)) => Ok(group.gid),
-        (Some(gid), None) => Ok(gid),
-        (None, None) => Err(UserError::UnknownGroup {
-            group: name.to_owned(),
-        }),
+    if let Some(gid) = parse_id(name)? {
+        return Ok(gid);
     }
+    lines(group_file)
+        .filter_map(parse_group_line)
+        .find(|group| group.name == name)
+        .map(|group| group.gid)
+        .ok_or_else(|| UserError::UnknownGroup {
+            group: name.to_owned(),
+        })
 }
 
 fn groups_of_member<'a>(

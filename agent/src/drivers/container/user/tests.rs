@@ -12,6 +12,7 @@ www-data:x:33:web,other
 adm:x:4:web
 web:x:1001:
 huge:x:4294967296:web
+8:x:0:
 ";
 
 /// Compares the result, as `uid:gid groups home`, or the error.
@@ -62,9 +63,11 @@ fn a_number_needs_no_entry() {
 }
 
 #[test]
-fn a_name_of_digits_is_found_as_name_or_number() {
-    check("7", "", "70:71 [] /seven");
+fn an_image_cannot_redefine_a_number() {
+    check("7", "", "7:0 [] /");
     check("70", "", "70:71 [] /seven");
+    check("7:8", "", "7:8 [] /");
+    check("web", "8", "1000:1001 [4, 8, 33] /srv/web");
 }
 
 #[test]
