@@ -162,7 +162,8 @@ async fn serve(
     check_host()?;
     process::raise_open_file_limit();
     process::reset_umask();
-    process::create_directory(&config.data_root)?;
+    let sockets = config.listen.iter().chain(&config.read_only_socket);
+    process::create_data_root(&config.data_root, sockets)?;
     process::create_directory(&config.exec_root)?;
     let for_containers = ApiSockets::path(&config.exec_root);
     process::create_directory(for_containers.parent().unwrap_or(&config.exec_root))?;

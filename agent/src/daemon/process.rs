@@ -1,10 +1,10 @@
 //! The node's process towards the system: lock, directories, pidfile, limits, systemd.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 
@@ -41,6 +41,33 @@ pub(super) fn create_directory(path: &Path) -> Result<(), RunError> {
             path: path.to_owned(),
             source,
         })
+}
+
+/// The directories of the data root that hold files of images and containers.
+pub(super) const CONTAINER_DATA: [&str; 4] = ["build", "containers", "images", "volumes"];
+
+/// Creates the data root, and closes it to other users, also if it exists.
+///
+/// Containers decide the owners and modes of their files. A user who reached a set-user-id program or a device node among
+/// them would be root. If one of `sockets` is inside of the data root, its clients may pass through, and only
+/// [`CONTAINER_DATA`] is closed.
+pub(super) fn create_data_root<'a>(
+    root: &Path,
+    mut sockets: impl Iterator<Item = &'a PathBuf>,
+) -> Result<(), RunError> {
+    let close = |path: &Path| {
+        create_directory(path)?;
+        fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|source| RunError::Io {
+            action: "change the mode of",
+            path: path.to_owned(),
+            source,
+        })
+    };
+    if sockets.any(|socket| socket.starts_with(root)) {
+        (CONTAINER_DATA.iter()).try_for_each(|name| close(&root.join(name)))
+    } else {
+        close(root)
+    }
 }
 
 /// Locks the data root for the life of the process; the kernel releases the lock after a crash.

@@ -45,7 +45,7 @@ pub fn user_remap(
         let owner = owner.to_owned();
         found.ok_or(UserRemapError { file, owner })
     };
-    let of_data = ["build", "containers", "images", "volumes"].map(|name| data_root.join(name));
+    let of_data = super::process::CONTAINER_DATA.map(|name| data_root.join(name));
     let of_runs = ["build", "secrets"].map(|name| exec_root.join(name));
     Ok(UserRemap {
         users: range("/etc/subuid", user)?,

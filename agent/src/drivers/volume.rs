@@ -88,10 +88,9 @@ pub struct Volumes {
 impl Volumes {
     /// Opens the directory, finishes interrupted removals, and restores damaged records from their copies.
     pub fn open(root: &Path) -> Result<Self, VolumeError> {
-        // Containers with user ids other than root must get through to the data, but need not list it.
         fs::DirBuilder::new()
             .recursive(true)
-            .mode(0o711)
+            .mode(0o700)
             .create(root)
             .map_err(io_error("create", root))?;
         for entry in fs::read_dir(root)
