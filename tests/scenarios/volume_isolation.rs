@@ -46,3 +46,37 @@ fn users_of_the_host_cannot_reach_the_files_of_containers() {
     }
     host.wharfie("-p app down -v").succeeds();
 }
+
+#[test]
+fn a_volume_whose_server_does_not_answer_holds_up_no_other() {
+    let mut host = Host::bare();
+    host.resolv_conf("nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
+    let name_server = host.udp_socket("127.0.0.1:53");
+    name_server.set_read_timeout(Some(PATIENCE)).unwrap();
+    host.start_agent();
+    host.import("busybox", "busybox:1.35", &[]);
+
+    let nfs = "{driver_opts: {type: nfs, o: 'addr=nas.example', device: ':/export'}}";
+    let mut waiting = host
+        .command(binary())
+        .arg("-f")
+        .arg(host.project("nfs", &stack(nfs)))
+        .args(["up", "-d"])
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut query = [0; 512];
+    // The node is resolving the server's name now.
+    while !query.windows(3).any(|label| label == b"nas") {
+        name_server.recv(&mut query).unwrap();
+    }
+    host.compose("plain", &stack("{}"), "up -d --wait")
+        .succeeds();
+    host.wharfie("-p plain down -v").succeeds();
+    assert_eq!(waiting.try_wait().unwrap(), None);
+
+    // The resolver's next query is refused, so that it gives up.
+    drop(name_server);
+    waiting.kill().unwrap();
+    waiting.wait().unwrap();
+}

@@ -22,14 +22,14 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use scheduler::model::id::ContainerId;
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::system::durable;
 use crate::system::tasks::blocking;
@@ -81,8 +81,10 @@ pub struct AnonymousOwner {
 #[derive(Clone)]
 pub struct Volumes {
     root: Arc<Path>,
-    /// Serializes all changes, which are rare and mostly short.
+    /// Serializes the changes of records, which are rare and short.
     change_lock: Arc<Mutex<()>>,
+    /// Serializes the work on the data of each volume, which may wait for a server. Taken before `change_lock`.
+    data_locks: Arc<Mutex<BTreeMap<String, Weak<Mutex<()>>>>>,
 }
 
 impl Volumes {
@@ -111,6 +113,7 @@ impl Volumes {
         let volumes = Self {
             root: root.into(),
             change_lock: Arc::default(),
+            data_locks: Arc::default(),
         };
         for (name, stored) in volumes.read_all()? {
             if let (None, Err(error)) = (stored, volumes.read(&name)) {
@@ -191,16 +194,19 @@ impl Volumes {
     ///
     /// `subpath` must exist in the volume, and its links must not lead out of the volume.
     pub async fn attach(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
-        let (name, subpath) = (name.to_owned(), subpath.map(str::to_owned));
-        self.change(move |volumes| {
-            let stored = volumes.read_or_restore(&name)?;
-            let data = volumes.data_path(&name);
+        let subpath = subpath.map(str::to_owned);
+        self.with_data(name, move |volumes, name| {
+            let stored = {
+                let _lock = volumes.change_lock.blocking_lock();
+                volumes.read_or_restore(name)?
+            };
+            let data = volumes.data_path(name);
             if let Some(options) = MountOptions::parse(&stored.spec)? {
                 mounts::mount(&options, &data)?;
             }
             match subpath {
                 None => Ok(data),
-                Some(subpath) => mounts::bind_subpath(&volumes.root.join(&name), &data, &subpath),
+                Some(subpath) => mounts::bind_subpath(&volumes.root.join(name), &data, &subpath),
             }
         })
         .await
@@ -208,9 +214,10 @@ impl Volumes {
 
     /// Undoes [`Self::attach`]. The caller makes sure that no container uses the volume any more.
     pub async fn detach(&self, name: &str) -> Result<(), VolumeError> {
-        let name = checked(name)?.to_owned();
-        self.change(move |volumes| mounts::unmount_below(&volumes.root.join(&name)))
-            .await
+        self.with_data(name, |volumes, name| {
+            mounts::unmount_below(&volumes.root.join(name))
+        })
+        .await
     }
 
     /// Copies the image's directory at `target` to an empty volume, with owners, modes and attributes.
@@ -224,12 +231,12 @@ impl Volumes {
         layers: &[PathBuf],
         target: &str,
     ) -> Result<(), VolumeError> {
-        let (name, layers, target) = (name.to_owned(), layers.to_vec(), target.to_owned());
-        self.change(move |volumes| {
-            volumes.read(&name)?;
+        let (layers, target) = (layers.to_vec(), target.to_owned());
+        self.with_data(name, move |volumes, name| {
+            volumes.read(name)?;
             populate::populate(
-                &volumes.root.join(&name),
-                &volumes.data_path(&name),
+                &volumes.root.join(name),
+                &volumes.data_path(name),
                 &layers,
                 &target,
             )
@@ -241,16 +248,19 @@ impl Volumes {
     ///
     /// File systems that `driver_opts` have mounted are unmounted first, and keep their data.
     pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
-        let name = checked(name)?.to_owned();
-        self.change(move |volumes| {
-            let path = volumes.root.join(&name);
+        self.with_data(name, |volumes, name| {
+            let path = volumes.root.join(name);
             mounts::unmount_below(&path)?;
             let removing = volumes.root.join(format!("{REMOVING}{name}"));
             // The rest of an earlier attempt that failed half way.
             if removing.exists() {
                 delete(&removing)?;
             }
-            match fs::rename(&path, &removing) {
+            let renamed = {
+                let _lock = volumes.change_lock.blocking_lock();
+                fs::rename(&path, &removing)
+            };
+            match renamed {
                 Ok(()) => delete(&removing),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 Err(error) => Err(io_error("remove", &path)(error)),
@@ -288,6 +298,32 @@ impl Volumes {
         let _lock = self.change_lock.lock().await;
         let volumes = self.clone();
         blocking(move || work(&volumes)).await
+    }
+
+    /// Runs work on the data of one volume. Other volumes do not wait for it.
+    async fn with_data<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Self, &str) -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, VolumeError> {
+        let (volumes, name) = (self.clone(), checked(name)?.to_owned());
+        let lock = self.lock_data(&name).await;
+        blocking(move || {
+            // The work goes on if its caller is cancelled.
+            let _lock = lock;
+            work(&volumes, &name)
+        })
+        .await
+    }
+
+    async fn lock_data(&self, name: &str) -> OwnedMutexGuard<()> {
+        let mut locks = self.data_locks.lock().await;
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let in_use = locks.get(name).and_then(Weak::upgrade);
+        let lock = in_use.unwrap_or_default();
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        drop(locks);
+        lock.lock_owned().await
     }
 
     fn create(&self, mut stored: StoredVolume) -> Result<PathBuf, VolumeError> {

@@ -58,6 +58,7 @@ impl StagedVolume {
     pub(crate) async fn replace(self, name: &str, now: Timestamp) -> Result<(), VolumeError> {
         let name = checked(name)?.to_owned();
         let volumes = self.volumes.clone();
+        let _lock = volumes.lock_data(&name).await;
         volumes
             .change(move |volumes| {
                 let stored = match volumes.read_or_restore(&name) {
