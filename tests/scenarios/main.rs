@@ -67,4 +67,5 @@ mod ui;
 mod updates;
 mod user_namespaces;
 mod view;
+mod volume_isolation;
 mod watch;

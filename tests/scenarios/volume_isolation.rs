@@ -80,3 +80,14 @@ fn a_volume_whose_server_does_not_answer_holds_up_no_other() {
     waiting.kill().unwrap();
     waiting.wait().unwrap();
 }
+
+#[test]
+fn volumes_that_cannot_be_listed_are_an_error() {
+    let host = Host::new();
+    let (volumes, aside) = (host.path("data/volumes"), host.path("aside"));
+    std::fs::rename(&volumes, &aside).unwrap();
+    for command in ["volume ls", "volume prune -f", "system df"] {
+        host.wharfie(command).fails_with(1).says("cannot read");
+    }
+    std::fs::rename(&aside, &volumes).unwrap();
+}

@@ -50,7 +50,10 @@ impl VolumeSizes {
 
     /// Leaves out volumes without a name of their own, and those whose data is somewhere else.
     async fn count(&self) {
-        let all = self.volumes.list().await.unwrap_or_default();
+        let all = match self.volumes.list().await {
+            Ok(all) => all,
+            Err(error) => return tracing::warn!(%error, "cannot measure the volumes"),
+        };
         let is_counted = |name: &String| {
             let stored = all.get(name).and_then(Option::as_ref);
             stored.is_some_and(|stored| {

@@ -266,7 +266,11 @@ async fn list_anonymous_volumes(
     context: &Context,
 ) -> BTreeMap<ContainerId, BTreeMap<String, String>> {
     let mut by_container: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for (name, volume) in context.volumes.list().await.unwrap_or_default() {
+    // `ps` must go on working: it is how an operator looks at a node whose disk fails.
+    let listed = context.volumes.list().await.inspect_err(|error| {
+        tracing::warn!(%error, "showing containers without their anonymous volumes");
+    });
+    for (name, volume) in listed.into_iter().flatten() {
         if let Some(owner) = volume.and_then(|volume| volume.anonymous) {
             let volumes = by_container.entry(owner.container).or_default();
             volumes.insert(owner.target, name);

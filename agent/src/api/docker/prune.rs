@@ -131,7 +131,7 @@ pub(in crate::api) async fn volumes(context: &Context, request: &ApiRequest) -> 
         .iter()
         .any(|all| matches!(all.as_str(), "1" | "true"));
     let state = context.state();
-    let rows = vol::all(context, &state).await;
+    let rows = vol::all(context, &state).await?;
     let sizes = usage::volume_sizes(context, rows.keys()).await;
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
     for (name, row) in rows {

@@ -66,7 +66,7 @@ pub(in crate::api) async fn df(context: &Context, request: &ApiRequest) -> ApiRe
         add("Containers", "ContainerUsage", usage, rows);
     }
     if is_requested("volume") {
-        let rows = volume_rows(context, &state).await;
+        let rows = volume_rows(context, volumes::all(context, &state).await?, &state).await;
         let size = |row: &Value| number(&row["UsageData"]["Size"]);
         let usage = Usage::of(&rows, size, |row| row["UsageData"]["RefCount"] != 0);
         add("Volumes", "VolumeUsage", usage, rows);
@@ -147,8 +147,11 @@ fn image_rows(context: &Context, state: &State) -> Vec<Value> {
         .collect()
 }
 
-async fn volume_rows(context: &Context, state: &State) -> Vec<Value> {
-    let mut volumes = volumes::all(context, state).await;
+async fn volume_rows(
+    context: &Context,
+    mut volumes: BTreeMap<String, volumes::VolumeRow>,
+    state: &State,
+) -> Vec<Value> {
     volumes.retain(|name, row| {
         let is_on_this_node = context.volumes.data_path(name).exists();
         is_on_this_node && row.spec.driver_opts.is_empty()

@@ -59,7 +59,7 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
     let filters = Filters::read(&request.params, &known_filters)?;
     let names = filters.names()?;
     let state = context.state();
-    let rows = all(context, &state).await;
+    let rows = all(context, &state).await?;
     let ref_counts = count_refs(&state, &rows);
     let volumes: Vec<Value> = rows
         .iter()
@@ -78,8 +78,11 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
 }
 
 /// All volumes by name: those of the cluster's state, and the anonymous ones of this host.
-pub(super) async fn all(context: &Context, state: &State) -> BTreeMap<String, VolumeRow> {
-    let stored = context.volumes.list().await.unwrap_or_default();
+pub(super) async fn all(
+    context: &Context,
+    state: &State,
+) -> Result<BTreeMap<String, VolumeRow>, EngineError> {
+    let stored = context.volumes.list().await?;
     let anonymous = stored.into_iter().filter_map(|(name, volume)| {
         // A volume with a damaged description is not listed: without its owner, `prune` might remove it.
         let volume = volume?;
@@ -94,7 +97,7 @@ pub(super) async fn all(context: &Context, state: &State) -> BTreeMap<String, Vo
         .volumes
         .iter()
         .map(|(name, volume)| (name.clone(), VolumeRow::named(volume)));
-    anonymous.chain(named).collect()
+    Ok(anonymous.chain(named).collect())
 }
 
 /// The number of containers, running or not, that have each volume.
@@ -154,7 +157,7 @@ pub(super) fn describe(context: &Context, row: &VolumeRow) -> Value {
 
 /// `GET /volumes/{name}`
 pub(in crate::api) async fn inspect(context: &Context, name: &str) -> ApiResult {
-    let rows = all(context, &context.state()).await;
+    let rows = all(context, &context.state()).await?;
     let row = rows
         .get(name)
         .ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
@@ -265,7 +268,7 @@ pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineEr
 }
 
 async fn remove_anonymous(context: &Context, name: &str) -> Result<(), EngineError> {
-    let stored = context.volumes.list().await.unwrap_or_default();
+    let stored = context.volumes.list().await?;
     let volume = stored
         .get(name)
         .ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
