@@ -11,6 +11,7 @@ pub(crate) mod formats;
 pub mod host_network;
 pub(crate) mod http_client;
 pub(crate) mod interface_counters;
+pub(crate) mod listener;
 pub(crate) mod mount_table;
 pub(crate) mod namespace;
 pub(crate) mod nfnetlink;

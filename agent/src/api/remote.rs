@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -18,18 +19,18 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio::io::{Interest, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
-use crate::system::tasks;
+use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After an error of `accept`, such as too many open files.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Connections whose client has not shown a certificate yet.
+const HANDSHAKE_LIMITS: PermitLimits = PermitLimits::shared(256);
 /// Seconds without traffic after which the other end is asked whether it still exists, and between the questions.
 const KEEPALIVE: u32 = 15;
 
@@ -258,25 +259,25 @@ pub(super) async fn serve(
     shutdown: CancellationToken,
 ) {
     let tls = Arc::new(tls);
-    loop {
-        let accepted = tokio::select! {
-            () = shutdown.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let Ok((stream, client)) = accepted else {
-            sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
+    let handshakes = ConnectionPermits::new(HANDSHAKE_LIMITS);
+    let serving = listener::serve(&listener, &handshakes, |stream, client, permit| {
         let (tls, socket) = (tls.clone(), socket.clone());
-        tasks::spawn(async move {
-            if let Err(error) = pass_on(stream, &tls, &socket).await {
+        async move {
+            if let Err(error) = pass_on(stream, permit, &tls, &socket).await {
                 tracing::info!(%client, %error, "a remote client's connection has failed");
             }
-        });
-    }
+        }
+        .boxed()
+    });
+    shutdown.run_until_cancelled(serving).await;
 }
 
-async fn pass_on(stream: TcpStream, tls: &ServerTls, socket: &Path) -> io::Result<()> {
+async fn pass_on(
+    stream: TcpStream,
+    handshake_permit: ConnectionPermit,
+    tls: &ServerTls,
+    socket: &Path,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     setsockopt(&stream, sockopt::KeepAlive, &true)?;
     setsockopt(&stream, sockopt::TcpKeepIdle, &KEEPALIVE)?;
@@ -286,6 +287,7 @@ async fn pass_on(stream: TcpStream, tls: &ServerTls, socket: &Path) -> io::Resul
     let stream = TcpStream::from_std(stream)?;
     let acceptor = TlsAcceptor::from(tls.config());
     let mut client = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
+    drop(handshake_permit);
     let mut api = UnixStream::connect(socket).await?;
     tokio::select! {
         // Clients go away at any time.

@@ -14,7 +14,6 @@ pub mod address_book;
 mod admission;
 mod client;
 mod closable_stream;
-pub(crate) mod connection_permits;
 mod error;
 mod exchange;
 mod router;

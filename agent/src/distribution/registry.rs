@@ -24,19 +24,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::FutureExt as _;
 use http::header::{AUTHORIZATION, HOST, HeaderName, LINK, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, header};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use nix::sys::socket::{setsockopt, sockopt};
+use hyper_util::rt::TokioIo;
 use scheduler::compose::settings::RegistrySettings;
 use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -47,15 +46,14 @@ use self::tls::{CertificateError, Certificates, Source};
 use self::uploads::Uploads;
 use super::PeerImages;
 use crate::cluster::manager::ManagerHandle;
-use crate::cluster::peer::connection_permits::{ConnectionPermit, ConnectionPermits, PermitLimits};
 use crate::drivers::image::Images;
 use crate::drivers::image::hosted::without_duplicates;
 use crate::system::body::Body;
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
-use crate::system::tasks;
+use crate::system::listener::{self, ConnectionPermits, PermitLimits};
 
-/// The oldest connection is closed if all are taken. Engines open up to five for a push.
+/// Engines open up to five connections for a push.
 const CONNECTION_LIMITS: PermitLimits = PermitLimits {
     total: 512,
     per_address: 128,
@@ -63,10 +61,8 @@ const CONNECTION_LIMITS: PermitLimits = PermitLimits {
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two requests of a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A client that takes nothing for so long is gone (tcp(7), TCP_USER_TIMEOUT).
-const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// After an error of `accept`, such as too many open files.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// For the head of a request, and for each part of an upload.
+const BUFFER_BYTES: usize = 128 << 10;
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 
@@ -150,41 +146,32 @@ impl HostedRegistry {
     /// Serves until `shutdown`.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
         let permits = ConnectionPermits::new(CONNECTION_LIMITS);
-        let mut cleanup = interval(CLEANUP_INTERVAL);
-        loop {
-            let accepted = tokio::select! {
-                () = shutdown.cancelled() => return,
-                _ = cleanup.tick() => {
-                    self.uploads.remove_idle(Instant::now());
-                    continue;
-                }
-                accepted = listener.accept() => accepted,
-            };
-            let Ok((stream, from)) = accepted else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            let (permit, shutdown) = (permits.take(from.ip()), shutdown.clone());
-            let connection = self.clone().serve_connection(stream, from, permit);
-            tasks::spawn(async move {
-                tokio::select! {
-                    () = connection => {}
-                    () = shutdown.cancelled() => {}
-                }
-            });
+        listener::configure(&listener);
+        let serving = listener::serve(&listener, &permits, |stream, from, permit| {
+            let connection = self.clone().serve_connection(stream, from);
+            let shutdown = shutdown.clone();
+            async move {
+                let _permit = permit;
+                shutdown.run_until_cancelled(connection).await;
+            }
+            .boxed()
+        });
+        tokio::select! {
+            () = serving => {}
+            () = self.remove_idle_uploads() => {}
+            () = shutdown.cancelled() => {}
         }
     }
 
-    async fn serve_connection(
-        self: Arc<Self>,
-        stream: TcpStream,
-        from: SocketAddr,
-        permit: ConnectionPermit,
-    ) {
-        let _ = stream.set_nodelay(true);
-        let unread = u32::try_from(UNREAD_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-        let _ = setsockopt(&stream, sockopt::TcpUserTimeout, &unread);
-        let _ = setsockopt(&stream, sockopt::KeepAlive, &true);
+    async fn remove_idle_uploads(&self) {
+        let mut cleanup = interval(CLEANUP_INTERVAL);
+        loop {
+            cleanup.tick().await;
+            self.uploads.remove_idle(Instant::now());
+        }
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream, from: SocketAddr) {
         let tls = match self.certificates.config() {
             Ok(tls) => tls,
             Err(error) => {
@@ -205,17 +192,11 @@ impl HostedRegistry {
             let registry = self.clone();
             async move { Ok::<_, Infallible>(registry.answer(request).await) }
         });
-        let serving = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
-            .serve_connection(TokioIo::new(stream), service);
-        tokio::select! {
-            // Clients go away at any time.
-            _ = serving => {}
-            () = permit.evicted.cancelled() => {
-                tracing::debug!(%from, "the registry has too many connections: closing the oldest one");
-            }
-        }
+        // Clients go away at any time.
+        let _ = listener::http1(IDLE_TIMEOUT)
+            .max_buf_size(BUFFER_BYTES)
+            .serve_connection(TokioIo::new(stream), service)
+            .await;
     }
 
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {

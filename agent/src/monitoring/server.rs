@@ -5,33 +5,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use http::{Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use ipnet::IpNet;
 use scheduler::compose::settings::MetricsSettings;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::warn;
 
 use super::{Exporter, TextFormat};
 use crate::system::body::Body;
 use crate::system::host_network;
-use crate::system::tasks;
+use crate::system::listener::{self, ConnectionPermits, PermitLimits};
 
 /// The address may belong to an interface that comes later, or to a program that ends.
 const BIND_INTERVAL: Duration = Duration::from_secs(10);
-/// After an error of `accept`, such as too many open files.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// Further clients wait.
-const MAX_CONNECTIONS: usize = 64;
+const CONNECTION_LIMITS: PermitLimits = PermitLimits::shared(64);
 /// Time for a client to send the head of a request, also of the next one.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(120);
-/// The longest life of a connection, so that silent clients do not keep others out.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Does nothing without an address.
 pub(super) async fn run(exporter: Arc<Exporter>, settings: MetricsSettings) {
@@ -51,20 +45,17 @@ pub(super) async fn run(exporter: Arc<Exporter>, settings: MetricsSettings) {
         }
         sleep(BIND_INTERVAL).await;
     };
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    // The semaphore is never closed.
-    while let Ok(permit) = permits.clone().acquire_owned().await {
-        let Ok((stream, client)) = listener.accept().await else {
-            sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
+    listener::configure(&listener);
+    let permits = ConnectionPermits::new(CONNECTION_LIMITS);
+    listener::serve(&listener, &permits, |stream, client, permit| {
         let (exporter, allowed) = (exporter.clone(), allowed.clone());
-        tasks::spawn(async move {
+        async move {
             let _permit = permit;
-            let connection = serve(stream, client.ip(), exporter, allowed);
-            let _ = timeout(CONNECTION_TIMEOUT, connection).await;
-        });
-    }
+            serve(stream, client.ip(), exporter, allowed).await;
+        }
+        .boxed()
+    })
+    .await;
 }
 
 async fn serve(stream: TcpStream, client: IpAddr, exporter: Arc<Exporter>, allowed: Arc<[IpNet]>) {
@@ -74,9 +65,7 @@ async fn serve(stream: TcpStream, client: IpAddr, exporter: Arc<Exporter>, allow
         async move { Ok::<_, Infallible>(answer(&exporter, &request, is_allowed).await) }
     });
     // Errors are those of clients that disconnect.
-    let _ = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+    let _ = listener::http1(HEAD_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
         .await;
 }

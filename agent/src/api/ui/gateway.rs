@@ -10,7 +10,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,9 +21,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use scheduler::model::ui_access::{UiAccess, UiToken};
 use serde::Deserialize;
 use serde_json::json;
@@ -44,19 +43,18 @@ use crate::api::x::ui_tokens::digest_of;
 use crate::cluster::identity::new_secret;
 use crate::system::body::{self, Body};
 use crate::system::clock::wall_time;
+use crate::system::listener::{self, ConnectionPermits, Listener, PermitLimits};
 use crate::system::tasks;
 use crate::system::time_format::unix_seconds;
 
-/// A page has two or three. Further clients wait.
-const MAX_CONNECTIONS: usize = 256;
+/// A page has two or three connections.
+const CONNECTION_LIMITS: PermitLimits = PermitLimits::shared(256);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a client to send the head of a request, also of the next one.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for a client to send the body of a request: a few hundred bytes.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: usize = 64 << 10;
-/// After an error of `accept`, such as too many open files.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A working day.
 const SESSION_SECONDS: u64 = 12 * 60 * 60;
@@ -72,9 +70,6 @@ const SESSION_PATH: &str = "/ui/session";
 const TICKET_PATH: &str = "/ui/ticket";
 /// The header with the half of a session that the page has.
 const PAGE_HEADER: &str = "wharfie-page";
-
-/// A connection, and the address of its client.
-type Accepted = (Box<dyn Connection>, IpAddr);
 
 /// A connection to the API's socket, on this host or on another.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -157,12 +152,8 @@ impl Gateway {
 
     /// Serves browsers until shutdown.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
-        let accept = || async {
-            let (stream, client) = listener.accept().await?;
-            let _ = stream.set_nodelay(true);
-            Ok((Box::new(stream) as Box<dyn Connection>, client.ip()))
-        };
-        self.accept_all(&|| accept().boxed(), shutdown).await;
+        listener::configure(&listener);
+        self.serve_all(listener, shutdown).await;
     }
 
     /// Serves the users of this host until shutdown.
@@ -171,44 +162,25 @@ impl Gateway {
         listener: UnixListener,
         shutdown: CancellationToken,
     ) {
-        let accept = || async {
-            let (stream, _) = listener.accept().await?;
-            Ok((
-                Box::new(stream) as Box<dyn Connection>,
-                Ipv4Addr::LOCALHOST.into(),
-            ))
-        };
-        self.accept_all(&|| accept().boxed(), shutdown).await;
+        self.serve_all(listener, shutdown).await;
     }
 
-    async fn accept_all<'a>(
-        self: Arc<Self>,
-        accept: &(dyn Fn() -> BoxFuture<'a, io::Result<Accepted>> + Sync),
-        shutdown: CancellationToken,
-    ) {
-        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        loop {
-            // The semaphore is never closed.
-            let Ok(permit) = permits.clone().acquire_owned().await else {
-                return;
-            };
-            let accepted = tokio::select! {
-                accepted = accept() => accepted,
-                () = shutdown.cancelled() => return,
-            };
-            let Ok((stream, client)) = accepted else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            let (gateway, shutdown) = (self.clone(), shutdown.clone());
-            tasks::spawn(async move {
+    async fn serve_all<L>(self: Arc<Self>, listener: L, shutdown: CancellationToken)
+    where
+        L: Listener,
+        L::Stream: Connection + 'static,
+    {
+        let permits = ConnectionPermits::new(CONNECTION_LIMITS);
+        let serving = listener::serve(&listener, &permits, |stream, client, permit| {
+            let connection = self.clone().serve_stream(Box::new(stream), client.ip());
+            let shutdown = shutdown.clone();
+            async move {
                 let _permit = permit;
-                tokio::select! {
-                    () = gateway.serve_stream(stream, client) => {}
-                    () = shutdown.cancelled() => {}
-                }
-            });
-        }
+                shutdown.run_until_cancelled(connection).await;
+            }
+            .boxed()
+        });
+        shutdown.run_until_cancelled(serving).await;
     }
 
     async fn serve_stream(self: Arc<Self>, stream: Box<dyn Connection>, client: IpAddr) {
@@ -228,9 +200,7 @@ impl Gateway {
             async move { Ok::<_, Infallible>(gateway.handle(client, request).await) }.boxed()
         });
         // Errors are those of clients that disconnect.
-        let _ = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIMEOUT)
+        let _ = listener::http1(HEAD_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service)
             .await;
     }

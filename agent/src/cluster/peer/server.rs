@@ -1,4 +1,9 @@
 //! The server side: accepts connections, authenticates the callers, and serves their requests.
+//!
+//!     accepted ─► permit of the handshakes ─► certificate of a member? ─yes─► a member's connection, without a time limit
+//!                                                 └─no─► permit of unauthenticated callers, for one small request
+//!
+//! A member needs its permit for milliseconds, so no number of unknown callers locks it out.
 
 use std::convert::Infallible;
 use std::io;
@@ -6,11 +11,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use nix::sys::resource::{Resource, getrlimit};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,13 +28,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::closable_stream::{ClosableStream, CloseHandle};
-use super::connection_permits::{ConnectionPermit, ConnectionPermits, PermitLimits};
 use super::{
     Admission, AdmissionError, Caller, CallerRole, Identities, Router, UpgradedStream, refuse,
     socket,
 };
 use crate::cluster::identity::NodeCertificate;
 use crate::system::body::Body;
+use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 use crate::system::tasks;
 
 /// Enough for 10,000 nodes with three connections each.
@@ -48,14 +54,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNAUTHENTICATED_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// hyper accepts no less than 8 KiB.
 const UNAUTHENTICATED_BUFFER_BYTES: usize = 16 * 1024;
+/// Members send images, and forward API requests with large headers.
+const MEMBER_BUFFER_BYTES: usize = 400 << 10;
 /// For the whole request: the leader needs some seconds to accept a new manager.
 const UNAUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(60);
 /// For the caller to read the TLS alert after a failed handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two requests of a connection. The client closes it earlier.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// After an error of accept(2), such as too many open files.
-const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The port for other nodes cannot be opened.
 #[derive(Debug, Error)]
@@ -85,11 +91,10 @@ pub struct PeerService {
     pub router: Router,
 }
 
-/// The limits for connections; see [`super::connection_permits`].
+/// The limits for connections after their handshake.
 #[derive(Clone)]
 struct ConnectionLimits {
     members: Arc<Semaphore>,
-    handshakes: ConnectionPermits,
     unauthenticated: ConnectionPermits,
 }
 
@@ -102,7 +107,6 @@ impl ConnectionLimits {
         });
         Self {
             members: Arc::new(Semaphore::new(members)),
-            handshakes: ConnectionPermits::new(HANDSHAKE_LIMITS),
             unauthenticated: ConnectionPermits::new(UNAUTHENTICATED_LIMITS),
         }
     }
@@ -112,29 +116,20 @@ impl ConnectionLimits {
 pub async fn serve(listener: TcpListener, service: PeerService, shutdown: CancellationToken) {
     let limits = ConnectionLimits::new();
     let admission_rx = service.admission.changes();
-    loop {
-        let accepted = tokio::select! {
-            () = shutdown.cancelled() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, from) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                warn!(%error, "cannot accept a connection from another node");
-                tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
-                continue;
-            }
-        };
+    let handler = |stream, from, handshake_permit| {
         let connection = IncomingConnection {
             from,
-            handshake_permit: limits.handshakes.take(from.ip()),
+            handshake_permit,
             service: service.clone(),
             admission_rx: admission_rx.clone(),
             limits: limits.clone(),
             shutdown: shutdown.clone(),
         };
-        tasks::spawn(connection.serve(stream));
-    }
+        connection.serve(stream).boxed()
+    };
+    let handshakes = ConnectionPermits::new(HANDSHAKE_LIMITS);
+    let serving = listener::serve(&listener, &handshakes, handler);
+    shutdown.run_until_cancelled(serving).await;
 }
 
 struct IncomingConnection {
@@ -181,9 +176,8 @@ impl IncomingConnection {
             let (router, caller) = (router.clone(), caller.clone());
             async move { Ok::<_, Infallible>(router.answer(Some(caller), request).await) }
         });
-        let served = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
+        let served = listener::http1(IDLE_TIMEOUT)
+            .max_buf_size(MEMBER_BUFFER_BYTES)
             .serve_connection(TokioIo::new(stream), handler)
             .with_upgrades()
             .await;
@@ -202,14 +196,7 @@ impl IncomingConnection {
         let (stream, close_handle) = ClosableStream::new(stream);
         let acceptor = TlsAcceptor::from(identity.server.clone());
         let accepting = acceptor.accept(stream).into_fallible();
-        let accepted = tokio::select! {
-            accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting) => accepted,
-            () = self.handshake_permit.evicted.cancelled() => {
-                debug!(%from, "too many connections: closing the oldest handshake");
-                return None;
-            }
-        };
-        match accepted {
+        match tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await {
             Ok(Ok(stream)) => Some((stream, close_handle)),
             Ok(Err((error, stream))) => {
                 debug!(%from, %error, "TLS handshake failed");
@@ -242,9 +229,7 @@ impl IncomingConnection {
                 })
             }
         });
-        let serving = hyper::server::conn::http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(UNAUTHENTICATED_HEADER_TIMEOUT)
+        let serving = listener::http1(UNAUTHENTICATED_HEADER_TIMEOUT)
             .max_buf_size(UNAUTHENTICATED_BUFFER_BYTES)
             .keep_alive(false)
             .serve_connection(TokioIo::new(stream), handler);

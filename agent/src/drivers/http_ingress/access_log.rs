@@ -30,6 +30,7 @@ use super::http1::ContainerBody;
 use super::proxy::Reply;
 use super::requests::RequestCounters;
 use super::table::Route;
+use crate::system::listener::ConnectionPermit;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Lines that the disk has not taken yet.
@@ -127,11 +128,13 @@ impl AccessLog {
         Ok(log)
     }
 
-    /// Writes the line when the answer has been sent, or broken off. The rest of the request is kept until then.
+    /// Writes the line when the answer has been sent, or broken off. The rest of the request and its permit are kept until
+    /// then.
     pub(super) fn follow(
         &self,
         line: AccessLine,
         request: SharedBody,
+        permit: Option<ConnectionPermit>,
         reply: Reply,
         backend: Option<SocketAddr>,
     ) -> Response<LoggedBody> {
@@ -144,6 +147,7 @@ impl AccessLog {
             backend,
             log: self.clone(),
             _request: request,
+            _permit: permit,
         })
     }
 }
@@ -227,6 +231,7 @@ pub(super) struct LoggedBody {
     backend: Option<SocketAddr>,
     log: AccessLog,
     _request: SharedBody,
+    _permit: Option<ConnectionPermit>,
 }
 
 impl Body for LoggedBody {

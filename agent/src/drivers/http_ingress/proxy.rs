@@ -35,6 +35,7 @@ use super::headers;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::table::{Route, RouteTable, host_name};
+use crate::system::listener::ConnectionPermit;
 use crate::system::tasks;
 
 /// A request waits this long for a container that accepts it.
@@ -56,15 +57,18 @@ pub(super) struct Origin {
     address: HeaderValue,
     /// `http` or `https`.
     scheme: &'static str,
+    /// Shared with the task of a connection that changes its protocol.
+    permit: Arc<ConnectionPermit>,
 }
 
 impl Origin {
-    pub(super) fn new(client: IpAddr, scheme: &'static str) -> Self {
+    pub(super) fn new(client: IpAddr, scheme: &'static str, permit: ConnectionPermit) -> Self {
         let address = HeaderValue::try_from(client.to_canonical().to_string());
         Self {
             client,
             address: address.unwrap_or_else(|_| HeaderValue::from_static("unknown")),
             scheme,
+            permit: Arc::new(permit),
         }
     }
 }
@@ -106,10 +110,12 @@ impl Proxy {
         origin: &Origin,
     ) -> Response<LoggedBody> {
         let line = AccessLine::new(&request, origin.client, self.route_of(&request));
+        // Each stream may need a connection to a container.
+        let permit = (request.version() == Version::HTTP_2).then(|| origin.permit.another());
         let request = SharedBody::of(request);
         let rest = request.body().again();
         let (reply, backend) = self.dispatch(request, origin).await;
-        self.access_log.follow(line, rest, reply, backend)
+        self.access_log.follow(line, rest, permit, reply, backend)
     }
 
     /// The route under which a request is counted, whatever its answer.
@@ -209,7 +215,7 @@ impl Proxy {
             // A container that was sent nothing of the body has not begun.
             let is_repeatable = body.is_whole() && (is_idempotent || !body.is_empty());
             match result {
-                Ok(response) => return (self.pass_on(response, upgrade), Some(backend)),
+                Ok(response) => return (self.pass_on(response, upgrade, origin), Some(backend)),
                 Err(RequestError::Connect) => refused.push(backend),
                 Err(RequestError::Request) if is_repeatable && !is_repeated => is_repeated = true,
                 Err(RequestError::Request) => return (broken_off(), Some(backend)),
@@ -249,17 +255,23 @@ impl Proxy {
     }
 
     /// The container's response. If it changes the protocol, as for WebSockets, both connections are joined.
-    fn pass_on(&self, mut response: Response<ContainerBody>, client: Option<OnUpgrade>) -> Reply {
+    fn pass_on(
+        &self,
+        mut response: Response<ContainerBody>,
+        client: Option<OnUpgrade>,
+        origin: &Origin,
+    ) -> Reply {
         let protocol = headers::remove_hop_by_hop(response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some((protocol, client)) = protocol.zip(client)
         {
             let server = hyper::upgrade::on(&mut response);
-            let upgraded = self.upgraded.clone();
+            let (upgraded, permit) = (self.upgraded.clone(), origin.permit.clone());
             tasks::spawn(async move {
                 let _upgraded = upgraded;
                 if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
-                    join(TokioIo::new(client), TokioIo::new(server)).await;
+                    let joined = join(TokioIo::new(client), TokioIo::new(server));
+                    permit.evicted.run_until_cancelled(joined).await;
                 }
             });
             headers::set_upgrade(response.headers_mut(), protocol);

@@ -9,7 +9,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,10 +20,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
+use nix::sys::resource::{Resource, getrlimit};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
@@ -31,21 +32,22 @@ use super::access_log::AccessLog;
 use super::proxy::{MAX_HEADERS, Origin, Proxy};
 use super::table::RouteTable;
 use super::tls;
+use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 use crate::system::tasks;
 
-/// Connections of clients; further ones wait. An idle one takes some 15 KB.
+/// Connections of clients, and requests on HTTP/2 connections. An idle connection takes some 15 KB.
 const MAX_CONNECTIONS: usize = 20_000;
-/// For a client to send a request's head, and for its TLS handshake.
+/// File descriptors for the listeners, the log, and each thread's runtime.
+const RESERVED_FILES: usize = 128;
+/// For a client's TLS handshake, and for the head of each request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a connection could not be accepted.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The servers of all threads.
 pub(super) struct Servers {
     servers: Vec<Arc<Server>>,
     /// The one that gets the next connection.
     next: AtomicUsize,
-    permits: Arc<Semaphore>,
+    permits: ConnectionPermits,
 }
 
 /// Serves connections on one thread.
@@ -75,7 +77,7 @@ impl Servers {
         Ok(Self {
             servers: (0..count).map(start).collect::<io::Result<_>>()?,
             next: AtomicUsize::new(0),
-            permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            permits: ConnectionPermits::new(connection_limits()),
         })
     }
 
@@ -88,30 +90,27 @@ impl Servers {
 
     /// Accepts connections until the task is aborted.
     pub(super) async fn accept(self: Arc<Self>, listener: TcpListener, is_tls: bool) {
-        loop {
-            // The semaphore is never closed.
-            let Ok(permit) = self.permits.clone().acquire_owned().await else {
-                return;
-            };
-            match listener.accept().await {
-                Ok((stream, client)) => self.serve(stream, client.ip(), is_tls, permit),
-                // For example without free file descriptors.
-                Err(_) => sleep(RETRY_INTERVAL).await,
-            }
-        }
+        listener::configure(&listener);
+        listener::accept_all(&listener, &self.permits, |stream, client, permit| {
+            // prlimit(1) may change the limit of open files at any time.
+            self.permits.set_limits(connection_limits());
+            self.serve(stream, client.ip(), is_tls, permit);
+        })
+        .await;
     }
 
     /// Hands a connection to the next thread.
-    fn serve(&self, stream: TcpStream, client: IpAddr, is_tls: bool, permit: OwnedSemaphorePermit) {
+    fn serve(&self, stream: TcpStream, client: IpAddr, is_tls: bool, permit: ConnectionPermit) {
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len();
         let server = self.servers[number].clone();
         let runtime = server.runtime.clone();
         tasks::spawn_on(&runtime, async move {
-            let _permit = permit;
             // From now on this thread waits for its data.
             let stream = stream.into_std().and_then(TcpStream::from_std);
             if let Ok(stream) = stream {
-                server.serve(stream, client, is_tls).await;
+                let evicted = permit.evicted.clone();
+                let serving = server.serve(stream, client, is_tls, permit);
+                evicted.run_until_cancelled(serving).await;
             }
         });
     }
@@ -142,6 +141,7 @@ impl Server {
             .http1()
             .timer(TokioTimer::new())
             .max_headers(MAX_HEADERS)
+            .max_buf_size(listener::MAX_HEAD_BYTES)
             .header_read_timeout(HEAD_TIMEOUT);
         builder
             .http2()
@@ -161,25 +161,24 @@ impl Server {
         graceful.unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, client: IpAddr, is_tls: bool) {
-        let _ = stream.set_nodelay(true);
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        client: IpAddr,
+        is_tls: bool,
+        permit: ConnectionPermit,
+    ) {
         if is_tls {
             let accepted = timeout(HEAD_TIMEOUT, self.tls.accept(stream)).await;
             if let Ok(Ok(stream)) = accepted
                 // An authority wants no more than the handshake.
                 && stream.get_ref().1.alpn_protocol() != Some(tls::ACME_TLS)
             {
-                // The first byte is waited for; what follows is read past this buffer.
-                let mut stream = BufReader::with_capacity(1, stream);
-                let first = timeout(HEAD_TIMEOUT, stream.fill_buf()).await;
-                if !matches!(first, Ok(Ok([_, ..]))) {
-                    return;
-                }
-                let origin = Origin::new(client, "https");
+                let origin = Origin::new(client, "https", permit);
                 self.serve_http(TokioIo::new(stream), origin).await;
             }
-        } else if let Ok(Ok(1..)) = timeout(HEAD_TIMEOUT, stream.peek(&mut [0])).await {
-            let origin = Origin::new(client, "http");
+        } else {
+            let origin = Origin::new(client, "http", permit);
             self.serve_http(TokioIo::new(stream), origin).await;
         }
     }
@@ -192,7 +191,10 @@ impl Server {
             return;
         };
         let shared = Arc::new((self.clone(), origin));
+        let has_request = Arc::new(AtomicBool::new(false));
+        let saw_request = has_request.clone();
         let service = service_fn(move |request: Request<Incoming>| {
+            saw_request.store(true, Ordering::Relaxed);
             let shared = shared.clone();
             async move {
                 let (server, origin) = &*shared;
@@ -204,7 +206,26 @@ impl Server {
             .serve_connection_with_upgrades(stream, service)
             .into_owned();
         drop(self);
-        // Clients go away at any time: that is no error of ours.
-        let _ = watcher.watch(connection).await;
+        // hyper has no deadline while it detects the HTTP version, nor for the first request of HTTP/2.
+        let no_request_in_time = async {
+            sleep(HEAD_TIMEOUT).await;
+            if has_request.load(Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            // Clients go away at any time: that is no error of ours.
+            _ = watcher.watch(connection) => {}
+            () = no_request_in_time => {}
+        }
     }
+}
+
+/// Each permit stands for two file descriptors: one for the client, and one for the container.
+fn connection_limits() -> PermitLimits {
+    let open_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
+    let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
+    let total = open_files.saturating_sub(RESERVED_FILES) / 2;
+    PermitLimits::shared(total.clamp(1, MAX_CONNECTIONS))
 }

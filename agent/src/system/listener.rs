@@ -1,0 +1,113 @@
+//! The accept loop of every listener that strangers can reach: the ingress, the port for other nodes, the registry, the web
+//! view, the metrics and the API over TCP.
+//!
+//!     accept ─► a permit for the client's address ─► the server's handler, until it ends or its permit is evicted
+//!
+//! The loop never waits for a free permit and never refuses a client: see [`permits`].
+
+mod permits;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioTimer;
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+
+pub(crate) use self::permits::{ConnectionPermit, ConnectionPermits, PermitLimits};
+use super::tasks;
+
+/// The limit for the head of an HTTP/1 request, as in nginx.
+pub(crate) const MAX_HEAD_BYTES: usize = 32 << 10;
+/// The pause after an error of accept(2), such as too many open files.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// A client that acknowledges or reads nothing for this long is disconnected.
+const SEND_TIMEOUT_MILLIS: u32 = 60_000;
+
+/// A listening socket.
+pub(crate) trait Listener: Sync {
+    type Stream;
+
+    fn next_client(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+}
+
+impl Listener for TcpListener {
+    type Stream = TcpStream;
+
+    async fn next_client(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        self.accept().await
+    }
+}
+
+/// All local clients count as the loopback address.
+impl Listener for UnixListener {
+    type Stream = UnixStream;
+
+    async fn next_client(&self) -> io::Result<(UnixStream, SocketAddr)> {
+        let (stream, _) = self.accept().await?;
+        Ok((stream, (Ipv4Addr::LOCALHOST, 0).into()))
+    }
+}
+
+/// Serves each connection in a task of its own, until this future is dropped. Open connections go on after that.
+///
+/// A handler is cancelled when its permit is evicted. It may drop the permit once the client has authenticated: the
+/// connection no longer counts then.
+pub(crate) async fn serve<L: Listener>(
+    listener: &L,
+    permits: &ConnectionPermits,
+    handler: impl Fn(L::Stream, SocketAddr, ConnectionPermit) -> BoxFuture<'static, ()>,
+) {
+    let spawn = |stream, client, permit: ConnectionPermit| {
+        let evicted = permit.evicted.clone();
+        tasks::spawn(evicted.run_until_cancelled_owned(handler(stream, client, permit)));
+    };
+    accept_all(listener, permits, spawn).await;
+}
+
+/// The loop of [`serve`], for a server that starts its own tasks. They must end when their permit is evicted.
+pub(crate) async fn accept_all<L: Listener>(
+    listener: &L,
+    permits: &ConnectionPermits,
+    start: impl Fn(L::Stream, SocketAddr, ConnectionPermit),
+) {
+    let mut is_failing = false;
+    loop {
+        match listener.next_client().await {
+            Ok((stream, client)) => {
+                is_failing = false;
+                start(stream, client, permits.take(client.ip()));
+                continue;
+            }
+            Err(error) if !is_failing => tracing::warn!(%error, "cannot accept a connection"),
+            Err(_) => {}
+        }
+        is_failing = true;
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
+    }
+}
+
+/// Disconnects clients that are gone or have stopped reading, and sends small responses without delay.
+///
+/// Accepted sockets inherit these options. Source: tcp(7), `TCP_USER_TIMEOUT`.
+pub(crate) fn configure(listener: &TcpListener) {
+    let configured = setsockopt(listener, sockopt::TcpNoDelay, &true)
+        .and_then(|()| setsockopt(listener, sockopt::KeepAlive, &true))
+        .and_then(|()| setsockopt(listener, sockopt::TcpUserTimeout, &SEND_TIMEOUT_MILLIS));
+    if let Err(error) = configured {
+        tracing::warn!(%error, "cannot set the options of a listening socket");
+    }
+}
+
+/// An HTTP/1 server that waits at most `head_timeout` for the head of each request, and bounds its size.
+pub(crate) fn http1(head_timeout: Duration) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(head_timeout)
+        .max_buf_size(MAX_HEAD_BYTES);
+    builder
+}
