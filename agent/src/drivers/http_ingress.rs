@@ -14,7 +14,7 @@
 //! | [`process`] | the process: its listening sockets, and its end |
 //! | [`server`] | the connections of clients, on several threads |
 //! | [`table`] | which service a request belongs to (pure) |
-//! | [`proxy`], [`headers`], [`body`] | passes a request on, also to a second container |
+//! | [`proxy`], [`framing`], [`headers`], [`body`] | passes a request on, also to a second container |
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`] | chooses the certificate |
 //! | [`access_log`], [`requests`] | a line for each request, and their numbers |
@@ -24,6 +24,7 @@ mod body;
 mod connection;
 mod control;
 mod driver;
+mod framing;
 mod headers;
 mod http1;
 mod http2;

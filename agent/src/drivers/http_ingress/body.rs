@@ -4,24 +4,34 @@
 //! |---|---|
 //! | a container refuses the connection | goes to the next one: nothing of it has been read |
 //! | the answer is complete before the client has sent everything | is read on and dropped, for [`MAX_LINGER`] |
+//! | the client stalls, or breaks the framing | fails, and remembers that the client is at fault |
 //!
 //! Many clients send their whole request before they read the answer. If the connection were closed meanwhile, they would
 //! see an error instead of the answer.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 use crate::system::tasks;
 
 const MAX_LINGER: Duration = Duration::from_secs(30);
+
+/// The reason why a client's body cannot be read.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum BodyError {
+    #[error("the request's body is malformed or incomplete")]
+    Broken,
+    #[error("the client has stopped sending the request's body")]
+    TimedOut,
+}
 
 /// A request's body that the next attempt can have, as long as none has read anything of it. The default is none.
 #[derive(Default)]
@@ -30,12 +40,16 @@ pub(super) struct SharedBody {
     unread: Option<Arc<Unread>>,
     /// Set by the first read.
     taken: Option<Incoming>,
+    /// Runs while the container waits for the client.
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 struct Unread {
     body: Mutex<Option<Incoming>>,
     /// In HTTP/2 the end of an answer tells the client to stop.
     is_http2: bool,
+    max_pause: Option<Duration>,
+    error: OnceLock<BodyError>,
 }
 
 impl Unread {
@@ -46,15 +60,21 @@ impl Unread {
 }
 
 impl SharedBody {
-    /// Lets several attempts share the body of a request.
-    pub(super) fn of(request: Request<Incoming>) -> Request<Self> {
+    /// Lets several attempts share the body of a request. It fails if the client sends nothing for `max_pause`.
+    pub(super) fn of(request: Request<Incoming>, max_pause: Option<Duration>) -> Request<Self> {
         let is_http2 = request.version() == Version::HTTP_2;
         request.map(|body| {
             let has_content = !body.is_end_stream();
-            let body = Mutex::new(Some(body));
+            let unread = Unread {
+                body: Mutex::new(Some(body)),
+                is_http2,
+                max_pause,
+                error: OnceLock::new(),
+            };
             Self {
-                unread: has_content.then(|| Arc::new(Unread { body, is_http2 })),
+                unread: has_content.then(|| Arc::new(unread)),
                 taken: None,
+                pause: None,
             }
         })
     }
@@ -64,7 +84,30 @@ impl SharedBody {
         Self {
             unread: self.unread.clone(),
             taken: None,
+            pause: None,
         }
+    }
+
+    /// The client's fault, if an attempt has met one.
+    pub(super) fn error(&self) -> Option<BodyError> {
+        self.unread.as_ref()?.error.get().copied()
+    }
+
+    fn fail(&mut self, error: BodyError) -> BodyError {
+        // There is nothing to linger for.
+        self.taken = None;
+        self.unread
+            .as_ref()
+            .map_or(error, |unread| *unread.error.get_or_init(|| error))
+    }
+
+    /// Ready once the client has been silent for too long.
+    fn poll_pause(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(limit) = self.unread.as_ref().and_then(|unread| unread.max_pause) else {
+            return Poll::Pending;
+        };
+        let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(limit)));
+        pause.as_mut().poll(context)
     }
 
     /// True for a request without a body.
@@ -91,23 +134,28 @@ impl SharedBody {
 
 impl Body for SharedBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.taken.is_none() {
             self.taken = self.unread.as_ref().and_then(|unread| unread.take());
         }
-        match &mut self.taken {
-            Some(body) => Pin::new(body).poll_frame(context),
-            None => Poll::Ready(None),
-        }
+        let Some(body) = &mut self.taken else {
+            return Poll::Ready(self.error().map(Err));
+        };
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
+            ready!(self.poll_pause(context));
+            return Poll::Ready(Some(Err(self.fail(BodyError::TimedOut))));
+        };
+        self.pause = None;
+        Poll::Ready(frame.map(|frame| frame.map_err(|_| self.fail(BodyError::Broken))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.look(Body::is_end_stream, true)
+        self.error().is_none() && self.look(Body::is_end_stream, true)
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -6,6 +6,7 @@
 //! | a container refuses the connection | the next container, for every method: nothing was sent |
 //! | a container ends the connection without an answer | once more if the method allows it, else 502 |
 //! | it answers before it has read the whole request | the client gets the answer |
+//! | the client's body is broken, or stalls | 400, or 408 |
 //! | the answer breaks off | the client's connection is closed |
 //!
 //! Source: RFC 9110, section 9.2.2 (idempotent methods).
@@ -17,10 +18,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{self, HeaderValue};
-use http::uri::{Authority, PathAndQuery};
+use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Uri, Version, request};
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use scheduler::model::http_route::BackendProtocol;
@@ -29,17 +30,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
-use super::body::SharedBody;
+use super::body::{BodyError, SharedBody};
 use super::connection::RequestError;
-use super::headers;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::table::{Route, RouteTable, host_name};
+use super::{framing, headers};
 use crate::system::listener::ConnectionPermit;
 use crate::system::tasks;
 
 /// A request waits this long for a container that accepts it.
 const MAX_WAIT: Duration = Duration::from_secs(10);
+/// The longest pause in the body of a request.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// After all containers have refused the connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -109,32 +112,40 @@ impl Proxy {
         request: Request<Incoming>,
         origin: &Origin,
     ) -> Response<LoggedBody> {
-        let line = AccessLine::new(&request, origin.client, self.route_of(&request));
+        let authority = framing::check(&request);
+        let route = authority
+            .as_ref()
+            .ok()
+            .and_then(|authority| self.route_of(authority.as_str(), request.uri()));
+        // The client of a gRPC stream may be silent for as long as it likes.
+        let may_pause = route
+            .as_ref()
+            .is_some_and(|route| route.protocol == BackendProtocol::H2c);
+        let line = AccessLine::new(&request, origin.client, route);
         // Each stream may need a connection to a container.
         let permit = (request.version() == Version::HTTP_2).then(|| origin.permit.another());
-        let request = SharedBody::of(request);
+        let request = SharedBody::of(request, (!may_pause).then_some(BODY_TIMEOUT));
         let rest = request.body().again();
-        let (reply, backend) = self.dispatch(request, origin).await;
+        let (reply, backend) = match authority {
+            Ok(authority) => self.dispatch(request, authority.as_str(), origin).await,
+            Err(error) => (text(error.status(), error.to_string()), None),
+        };
         self.access_log.follow(line, rest, permit, reply, backend)
     }
 
     /// The route under which a request is counted, whatever its answer.
-    fn route_of<B>(&self, request: &Request<B>) -> Option<Arc<Route>> {
-        let host = host_name(&authority(request)?);
+    fn route_of(&self, authority: &str, uri: &Uri) -> Option<Arc<Route>> {
         let table = self.table.borrow();
-        table.route(&host, request.uri().path()).cloned()
+        table.route(&host_name(authority), uri.path()).cloned()
     }
 
     async fn dispatch(
         &self,
         request: Request<SharedBody>,
+        authority: &str,
         origin: &Origin,
     ) -> (Reply, Option<SocketAddr>) {
-        let Some(authority) = authority(&request) else {
-            let reply = text(StatusCode::BAD_REQUEST, "the request names no host");
-            return (reply, None);
-        };
-        let host = host_name(&authority);
+        let host = host_name(authority);
         let table = self.table.borrow().clone();
         let path = request.uri().path();
         if let Some(answer) = table.challenge(path) {
@@ -157,7 +168,7 @@ impl Proxy {
             Some(route) if origin.scheme == "http" && table.redirects(&host, route) => {
                 (redirect(&host, request.uri()), None)
             }
-            Some(_) => self.forward(request, &authority, origin).await,
+            Some(_) => self.forward(request, authority, origin).await,
         }
     }
 
@@ -203,7 +214,10 @@ impl Proxy {
                     response.map(|response| response.map(ContainerBody::from))
                 }
                 BackendProtocol::Http => {
-                    let attempt = Request::from_parts(parts.clone(), body.again());
+                    let mut attempt = Request::from_parts(parts.clone(), body.again());
+                    if body.size_hint().exact().is_none() {
+                        framing::set_chunked(attempt.headers_mut());
+                    }
                     // After a kept connection has ended, others may have as well.
                     if may_share && !is_repeated {
                         self.http1.request(backend, attempt).await
@@ -216,6 +230,9 @@ impl Proxy {
             let is_repeatable = body.is_whole() && (is_idempotent || !body.is_empty());
             match result {
                 Ok(response) => return (self.pass_on(response, upgrade, origin), Some(backend)),
+                Err(_) if let Some(error) = body.error() => {
+                    return (bad_body(error), Some(backend));
+                }
                 Err(RequestError::Connect) => refused.push(backend),
                 Err(RequestError::Request) if is_repeatable && !is_repeated => is_repeated = true,
                 Err(RequestError::Request) => return (broken_off(), Some(backend)),
@@ -261,6 +278,10 @@ impl Proxy {
         client: Option<OnUpgrade>,
         origin: &Origin,
     ) -> Reply {
+        if framing::has_other_coding(response.headers()) {
+            let reason = "the container's response has a transfer coding other than `chunked`";
+            return text(StatusCode::BAD_GATEWAY, reason);
+        }
         let protocol = headers::remove_hop_by_hop(response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some((protocol, client)) = protocol.zip(client)
@@ -297,13 +318,6 @@ async fn join(client: TokioIo<Upgraded>, server: TokioIo<Upgraded>) {
     let _ = to_client.shutdown().await;
 }
 
-/// The host that a request is for: HTTP/2 has it in the address, HTTP/1.1 in a header.
-fn authority<B>(request: &Request<B>) -> Option<String> {
-    let header = || request.headers().get(header::HOST)?.to_str().ok();
-    let authority = request.uri().authority().map(Authority::as_str);
-    authority.or_else(header).map(str::to_owned)
-}
-
 fn text(status: StatusCode, text: impl Into<String>) -> Reply {
     let mut line = text.into();
     if status != StatusCode::OK {
@@ -321,6 +335,14 @@ fn text(status: StatusCode, text: impl Into<String>) -> Reply {
         HeaderValue::from_static("nosniff"),
     );
     reply
+}
+
+fn bad_body(error: BodyError) -> Reply {
+    let status = match error {
+        BodyError::Broken => StatusCode::BAD_REQUEST,
+        BodyError::TimedOut => StatusCode::REQUEST_TIMEOUT,
+    };
+    text(status, error.to_string())
 }
 
 fn broken_off() -> Reply {
