@@ -98,31 +98,29 @@ impl RouteTable {
         path: &str,
     ) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
         let route = self.route(host, path);
-        if is_plain(path) {
+        if is_plain(path) || !self.has_paths(host) {
             return Ok(route);
         }
         // Some programs read `//HOST/PATH` as an address.
         let after_host = path
             .strip_prefix("//")
-            .and_then(|rest| rest.split_once('/'));
-        let plain = match after_host {
-            Some((_, rest)) if self.has_paths(host) => self.route(host, &plain_path(rest)),
-            Some(_) | None => self.route(host, &plain_path(path)),
-        };
-        let is_same = match (route, plain) {
-            (Some(route), Some(plain)) => Arc::ptr_eq(route, plain),
-            (route, plain) => route.is_none() && plain.is_none(),
-        };
-        if is_same {
-            Ok(route)
-        } else {
-            Err(AmbiguousPath)
+            .and_then(|rest| Some(rest.split_once('/')?.1));
+        for reading in std::iter::once(path).chain(after_host) {
+            let other = self.route(host, &plain_path(reading)?);
+            if other.map(Arc::as_ptr) != route.map(Arc::as_ptr) {
+                return Err(AmbiguousPath);
+            }
         }
+        Ok(route)
     }
 
-    /// True if the paths of a host lead to different services.
+    /// True if the path decides where a request for this host goes.
     fn has_paths(&self, host: &str) -> bool {
-        self.routes.get(host).is_some_and(|routes| routes.len() > 1)
+        let has_paths = |host: &str| {
+            let mut routes = self.routes.get(host).into_iter().flatten();
+            routes.any(|route| route.path != "/")
+        };
+        has_paths(host) || wildcard(host).is_some_and(|host| has_paths(&host))
     }
 
     /// The route of a path as it is written.
@@ -209,28 +207,31 @@ fn is_plain(path: &str) -> bool {
         && !pairs.any(|pair| matches!(pair, b"//" | b"/."))
 }
 
-/// The path as the most lenient server reads it: decoded, with `\\` for `/`, without parameters (`;…`), empty and dot
-/// segments.
+/// The path as the most lenient server reads it: decoded, with `\\` for `/`, without parameters (`;…`), empty segments and `.`.
+///
+/// A `..` is refused. Servers differ in what they take for a segment, and so in what it removes.
 ///
 /// Source: RFC 3986, sections 3.3 and 5.2.4.
-fn plain_path(path: &str) -> String {
+fn plain_path(path: &str) -> Result<String, AmbiguousPath> {
     let mut decoded = path.as_bytes().to_vec();
     // Some servers decode twice.
     for _ in 0..3 {
         decoded = decode(&decoded);
     }
     let text = String::from_utf8_lossy(&decoded).replace('\\', "/");
+    if text.split(['/', ';', '\0']).any(|part| part == "..") {
+        return Err(AmbiguousPath);
+    }
     // For some servers the path ends there.
     let text = text.split('\0').next().unwrap_or_default();
     let mut segments: Vec<&str> = Vec::new();
     for segment in text.split('/') {
         match segment.split(';').next().unwrap_or_default() {
             "" | "." => {}
-            ".." => drop(segments.pop()),
             segment => segments.push(segment),
         }
     }
-    format!("/{}", segments.join("/"))
+    Ok(format!("/{}", segments.join("/")))
 }
 
 /// Replaces `%41` by `A`.
@@ -352,10 +353,21 @@ mod tests {
             "/x/%252e%252e/admin",
             "//a.test/admin",
             "/admin%00",
+            "//admin/users",
+            "/admin/a%2fb/../../index",
+            "/admin/%00/../../index",
         ];
         for path in ambiguous {
             assert_eq!(service(path), Err(AmbiguousPath), "{path}");
         }
+    }
+
+    #[test]
+    fn a_parent_segment_passes_only_where_the_path_decides_nothing() {
+        let table = table(&["a.test/pub web", "*.b.test/pub web", "c.test/ web"]);
+        let is_refused = |host: &str| table.route_of(host, "/pub/a%2fb/../../x").is_err();
+        assert!(is_refused("a.test") && is_refused("www.b.test"));
+        assert!(!is_refused("c.test"));
     }
 
     #[test]
