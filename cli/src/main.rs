@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         return agent::drivers::dns::run();
     }
     if agent::drivers::http_ingress::is_ingress() {
-        return agent::drivers::http_ingress::run();
+        return agent::drivers::http_ingress::run(agent::drivers::container::confine_self);
     }
     if agent::drivers::network::wireguard::userspace::is_wireguard() {
         return agent::drivers::network::wireguard::userspace::run();

@@ -50,6 +50,7 @@ mod user_namespace;
 pub(crate) use cgroup::shims::KeptShimCgroup;
 pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_limits};
 pub use cgroup_probe::unsupported_limits;
+pub use confine::confine_self;
 pub use cpus::{too_many_cpus, unavailable_cpuset};
 pub use driver::Containers;
 pub use session::{AttachInput, AttachOutput, ExecControl, ExecSession};

@@ -12,6 +12,7 @@
 //! | [`driver`] | the node's side: starts the process, and sends it each change |
 //! | [`control`] | the messages between both |
 //! | [`process`] | the process: its listening sockets, and its end |
+//! | [`privileges`] | what the process gives up before it accepts a connection |
 //! | [`server`] | the connections of clients, on several threads |
 //! | [`table`] | which service a request belongs to (pure) |
 //! | [`proxy`], [`framing`], [`headers`], [`body`] | passes a request on, also to a second container |
@@ -28,6 +29,7 @@ mod framing;
 mod headers;
 mod http1;
 mod http2;
+mod privileges;
 mod process;
 mod proxy;
 mod requests;
@@ -36,6 +38,7 @@ mod table;
 mod tls;
 
 pub use driver::{IngressError, IngressProcess};
+pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
 pub(crate) use tls::ACME_TLS;

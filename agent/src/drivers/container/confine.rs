@@ -3,10 +3,13 @@
 //! It is read from the OCI configuration before the fork and applied after it, in the only order that
 //! works. The container's first process and each exec use the same code, so that they cannot differ.
 
+use std::io;
+
 use nix::errno::Errno;
 use nix::sys::prctl::set_no_new_privs;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
+use scheduler::model::container::SeccompProfile;
 
 use super::apparmor;
 use super::capability::CapabilitySet;
@@ -205,6 +208,33 @@ impl Confinement {
         }
         Ok(())
     }
+}
+
+/// Confines a process of the engine like a container's: `id` becomes its user and group, it keeps only `capabilities`, and
+/// gets `no_new_privs` and the default seccomp filter. The caller must be the only thread.
+///
+/// # Errors
+///
+/// Fails if the process lacks the privileges for the change, or `id` is not mapped in its user namespace.
+pub fn confine_self(id: u32, capabilities: &[&str]) -> io::Result<()> {
+    let names: Vec<String> = capabilities.iter().map(|name| (*name).to_owned()).collect();
+    let capabilities = CapabilitySet::from_oci(&names);
+    let profile = seccomp::for_container(&SeccompProfile::Default, capabilities);
+    let filter = profile.and_then(|profile| profile.as_ref().map(seccomp::compile).transpose());
+    let confinement = Confinement {
+        uid: id,
+        gid: id,
+        groups: Vec::new(),
+        ids: None,
+        umask: 0o022,
+        capabilities,
+        no_new_privileges: true,
+        apparmor: None,
+        seccomp: filter.map_err(io::Error::other)?,
+        limits: Vec::new(),
+        oom_score_adj: None,
+    };
+    (confinement.apply()).map_err(|error| io::Error::other(error.message()))
 }
 
 /// Those of `wanted` that are in the bounding set of this process. Setting a capability that the kernel does not know would fail.

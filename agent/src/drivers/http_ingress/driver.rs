@@ -82,7 +82,10 @@ impl IngressProcess {
                 watcher.abort();
             }
             // An earlier process of the node may have left it.
-            let _ = self.configure(wanted).await;
+            if self.configure(wanted).await.is_ok() {
+                // The process has no right to remove its socket. If the ingress is needed again, a new process starts.
+                let _ = std::fs::remove_file(&self.companion.socket);
+            }
         } else {
             let applied = self.start_and_configure(wanted).await?;
             if applied.problems != state.problems {

@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access_log::{self, AccessLog};
 use super::control::{Applied, Request};
+use super::privileges::{self, Confine};
 use super::requests::RequestCounters;
 use super::server::Servers;
 use super::table::RouteTable;
@@ -37,7 +38,7 @@ const MAX_LAST_CONNECTION: Duration = Duration::from_secs(60 * 60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the ingress until no service has a host name any more.
-pub fn run() -> ExitCode {
+pub fn run(confine: Confine) -> ExitCode {
     // Without this the process would be called `exe`.
     let _ = nix::sys::prctl::set_name(c"wharfie-ingress");
     let mut arguments = std::env::args().skip(1);
@@ -54,7 +55,12 @@ pub fn run() -> ExitCode {
         .enable_all()
         .build();
     let served = runtime.and_then(|runtime| {
-        let served = serve(Path::new(&socket), Path::new(&log_directory), program);
+        let served = serve(
+            Path::new(&socket),
+            Path::new(&log_directory),
+            program,
+            confine,
+        );
         runtime.block_on(served)
     });
     match served {
@@ -63,13 +69,19 @@ pub fn run() -> ExitCode {
     }
 }
 
-async fn serve(socket: &Path, log_directory: &Path, program: String) -> io::Result<()> {
+async fn serve(
+    socket: &Path,
+    log_directory: &Path,
+    program: String,
+    confine: Confine,
+) -> io::Result<()> {
     let mut ports = take_over(socket).await;
     let control = companion::listen(socket)?;
+    privileges::drop_all(log_directory, confine)?;
     let (table_tx, table_rx) = watch::channel(Arc::default());
     let (upgraded_tx, mut upgraded_rx) = mpsc::channel(1);
     let requests = Arc::new(RequestCounters::default());
-    let access_log = AccessLog::open(log_directory, requests.clone())?;
+    let access_log = AccessLog::open(Path::new("."), requests.clone())?;
     let servers = Arc::new(Servers::start(&table_rx, &access_log, &upgraded_tx)?);
     drop(upgraded_tx);
     let mut terminate = signal(SignalKind::terminate())?;
@@ -93,8 +105,6 @@ async fn serve(socket: &Path, log_directory: &Path, program: String) -> io::Resu
                 servers.forget_others(&table);
                 requests.keep(&table);
                 if is_over {
-                    // A node that needs the ingress again starts another process.
-                    let _ = std::fs::remove_file(socket);
                     close(&mut ports).await;
                 } else {
                     problems.extend(listen(&mut ports, &servers));

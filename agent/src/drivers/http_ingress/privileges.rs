@@ -1,0 +1,34 @@
+//! Takes the privileges away from the ingress process, which parses TLS and HTTP of strangers.
+//!
+//! It keeps its sockets, sees only the directory of its access log, and may bind ports below 1024: another program may still
+//! hold port 80 when the ingress starts.
+
+use std::io;
+use std::os::unix::fs::{chroot, lchown};
+use std::path::Path;
+
+use crate::system::host_network;
+
+/// The user and the group of the process. Neither Debian nor systemd allocates this id, and unlike `nobody` it is not shared
+/// with other programs.
+const ID: u32 = 65520;
+
+/// Switches the calling thread to a user and a group, with only the named capabilities, `no_new_privs` and a seccomp filter.
+pub type Confine = fn(u32, &[&str]) -> io::Result<()>;
+
+/// Enters the directory of the access log, and drops all other privileges. The caller must be the only thread.
+///
+/// The ingress of a rootless node has no privileges on the host, and stays the node's user.
+pub(super) fn drop_all(log_directory: &Path, confine: Confine) -> io::Result<()> {
+    std::env::set_current_dir(log_directory)?;
+    if host_network::is_rootless() {
+        return Ok(());
+    }
+    chroot(".")?;
+    // An earlier release has written its log as root.
+    for entry in std::fs::read_dir(".")? {
+        lchown(entry?.path(), Some(ID), Some(ID))?;
+    }
+    lchown(".", Some(ID), Some(ID))?;
+    confine(ID, &["CAP_NET_BIND_SERVICE"])
+}
