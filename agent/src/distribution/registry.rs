@@ -239,7 +239,9 @@ impl HostedRegistry {
             }
             Route::Root => Ok(read::send_json(&json!({}))),
             Route::Token => {
-                let (token, life) = self.logins.token(access, now);
+                let Some((token, life)) = self.logins.token(login, now).await else {
+                    return Ok(self.ask_for_login(&route, &head));
+                };
                 let body = json!({ "token": token, "access_token": token, "expires_in": life });
                 Ok(read::send_json(&body))
             }

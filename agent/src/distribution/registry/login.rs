@@ -4,7 +4,8 @@
 //!
 //! Clients send the login with each request, and bcrypt is slow on purpose: a login that was right once is remembered as a
 //! keyed hash, in memory. With `anonymous-pull`, clients must be told that they may go on without a login, which only the
-//! tokens of Docker's scheme can do: `/token` gives one to everyone, and one that may push to users.
+//! tokens of Docker's scheme can do: `/token` gives one to everyone, and one that may push to users. Such a token
+//! is signed together with its user's hash, so that it ends when the user is removed or gets a new password.
 //!
 //! Source: github.com/distribution/distribution, "Token Authentication Specification".
 
@@ -78,12 +79,11 @@ impl Logins {
         };
         let (scheme, value) = header.split_once(' ').unwrap_or((header, ""));
         if scheme.eq_ignore_ascii_case("bearer") {
-            return self.access_of_token(value.trim(), now);
+            return self.access_of_token(value.trim(), now).await;
         }
-        let login = basic(value.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"));
-        match login {
-            Some((user, password)) if self.is_user(&user, &password).await => Access::Push,
-            _ => Access::None,
+        match self.authenticate(header).await {
+            Some(_) => Access::Push,
+            None => Access::None,
         }
     }
 
@@ -95,71 +95,78 @@ impl Logins {
         }
     }
 
-    /// A token for what the caller may do, and the seconds until it ends.
-    pub(super) fn token(&self, access: Access, now: u64) -> (String, u64) {
-        let life = TOKEN_LIFE.as_secs();
-        let claim = match access {
-            Access::Push => format!("push.{}", now + life),
-            Access::None | Access::Pull => format!("pull.{}", now + life),
+    /// A token for what the header `Authorization` allows, and the seconds until it ends.
+    ///
+    /// `None` for a wrong login, and for a token: it could be renewed for ever.
+    pub(super) async fn token(&self, header: Option<&str>, now: u64) -> Option<(String, u64)> {
+        let (user, hash) = match header {
+            Some(header) => self.authenticate(header).await?,
+            None => (String::new(), String::new()),
         };
-        (format!("{claim}.{}", self.sign(&claim)), life)
+        let life = TOKEN_LIFE.as_secs();
+        let claim = format!("{}.{}", hex::encode(user), now + life);
+        let signature = self.sign(&format!("{claim}\0{hash}"));
+        Some((format!("{claim}.{signature}"), life))
     }
 
-    fn access_of_token(&self, token: &str, now: u64) -> Access {
-        let parts = token.rsplit_once('.').and_then(|(claim, signature)| {
-            let (access, end) = claim.split_once('.')?;
-            let signature = blake3::Hash::from_hex(signature).ok()?;
+    /// A token is `USER.END.SIGNATURE`. The user is in hex, and empty for an anonymous caller.
+    async fn access_of_token(&self, token: &str, now: u64) -> Access {
+        let verified = async {
+            let (claim, signature) = token.rsplit_once('.')?;
+            let (user, end) = claim.split_once('.')?;
+            let user = String::from_utf8(hex::decode(user).ok()?).ok()?;
+            let (access, hash) = if user.is_empty() {
+                (self.anonymous(), String::new())
+            } else {
+                let users = self.read_users().await?;
+                (Access::Push, hash_of(&users, &user)?.to_owned())
+            };
             // Compared in constant time.
-            let is_valid = signature == self.sign(claim) && end.parse::<u64>().ok()? > now;
-            is_valid.then_some(access)
-        });
-        match parts {
-            Some("push") => Access::Push,
-            Some("pull") => self.anonymous(),
-            _ => Access::None,
-        }
+            let is_signed =
+                blake3::Hash::from_hex(signature).ok()? == self.sign(&format!("{claim}\0{hash}"));
+            (is_signed && end.parse::<u64>().ok()? > now).then_some(access)
+        };
+        verified.await.unwrap_or(Access::None)
     }
 
     fn sign(&self, text: &str) -> blake3::Hash {
         blake3::keyed_hash(&self.key, text.as_bytes())
     }
 
-    async fn is_user(&self, user: &str, password: &str) -> bool {
-        let Some(path) = self.htpasswd.clone() else {
-            return false;
-        };
-        let text = match tasks::spawn_blocking(move || read(&path)).await {
-            Ok(Ok(text)) => text,
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "the registry cannot check a login");
-                return false;
-            }
-            Err(_) => return false,
-        };
+    /// Checks a header with a user and a password. Returns the user, and the user's hash in the file.
+    async fn authenticate(&self, header: &str) -> Option<(String, String)> {
+        let (scheme, value) = header.split_once(' ')?;
+        let (user, password) =
+            basic(value.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let text = self.read_users().await?;
         // An unknown user takes as long as a wrong password.
-        let own = hash_of(&text, user);
-        let Some(hash) = own.or_else(|| users(&text).next().map(|(_, hash)| hash)) else {
-            return false;
-        };
+        let own = hash_of(&text, &user);
+        let hash = own.or_else(|| users(&text).next().map(|(_, hash)| hash))?;
         let (is_known, hash) = (own.is_some(), hash.to_owned());
         let login = *self.sign(&format!("{hash}\0{user}\0{password}")).as_bytes();
         if is_known && self.remembered().contains(&login) {
-            return true;
+            return Some((user, hash));
         }
-        let Ok(_permit) = self.checks.acquire().await else {
-            return false;
-        };
-        let password = password.to_owned();
-        let checked = tasks::spawn_blocking(move || bcrypt::verify(password, &hash));
-        let is_right = is_known && matches!(checked.await, Ok(Ok(true)));
-        if is_right {
-            let mut remembered = self.remembered();
-            if remembered.len() >= MAX_REMEMBERED {
-                remembered.clear();
-            }
-            remembered.insert(login);
+        let _permit = self.checks.acquire().await.ok()?;
+        let expected = hash.clone();
+        let checked = tasks::spawn_blocking(move || bcrypt::verify(password, &expected)).await;
+        if !(is_known && matches!(checked, Ok(Ok(true)))) {
+            return None;
         }
-        is_right
+        let mut remembered = self.remembered();
+        if remembered.len() >= MAX_REMEMBERED {
+            remembered.clear();
+        }
+        remembered.insert(login);
+        Some((user, hash))
+    }
+
+    /// The text of the users' file, as it is now.
+    async fn read_users(&self) -> Option<String> {
+        let path = self.htpasswd.clone()?;
+        let text = tasks::spawn_blocking(move || read(&path)).await.ok()?;
+        text.inspect_err(|error| tracing::warn!(%error, "the registry cannot check a login"))
+            .ok()
     }
 
     fn remembered(&self) -> std::sync::MutexGuard<'_, BTreeSet<[u8; 32]>> {
@@ -270,17 +277,35 @@ mod tests {
             logins.access(Some(&header), now).await
         };
         assert_eq!(logins.access(None, 0).await, Access::Pull);
-        let (token, life) = logins.token(Access::Pull, 100);
+        let (token, life) = logins.token(None, 100).await.unwrap();
         assert_eq!(access(&token, 100).await, Access::Pull);
         assert_eq!(access(&token, 100 + life).await, Access::None);
-        assert_eq!(
-            access(&token.replace("pull", "push"), 100).await,
-            Access::None
-        );
-        let (token, _) = logins.token(Access::Push, 100);
-        assert_eq!(access(&token, 100).await, Access::Push);
+        let later = token.replacen(&(100 + life).to_string(), "9999", 1);
+        assert_eq!(access(&later, 100).await, Access::None);
         let other = Logins::new(None, true);
         let header = format!("Bearer {token}");
         assert_eq!(other.access(Some(&header), 100).await, Access::None);
+    }
+
+    #[tokio::test]
+    async fn a_token_ends_with_its_users_password() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users");
+        std::fs::write(&path, ANNA).unwrap();
+        let logins = Logins::new(Some(path.clone()), true);
+        assert_eq!(logins.token(Some(&header("anna:wrong")), 0).await, None);
+        let login = header("anna:secret");
+        let (token, _) = logins.token(Some(&login), 0).await.unwrap();
+        let bearer = format!("Bearer {token}");
+        assert_eq!(logins.access(Some(&bearer), 0).await, Access::Push);
+        assert_eq!(logins.token(Some(&bearer), 0).await, None);
+
+        let (anonymous, _) = logins.token(None, 0).await.unwrap();
+        let forged = format!("Bearer {}{anonymous}", hex::encode("anna"));
+        assert_eq!(logins.access(Some(&forged), 0).await, Access::None);
+        for changed in [ANNA.replace("abc", "xyz"), ANNA.replace("anna", "ben")] {
+            std::fs::write(&path, changed).unwrap();
+            assert_eq!(logins.access(Some(&bearer), 0).await, Access::None);
+        }
     }
 }
