@@ -36,6 +36,7 @@ mod images;
 mod ingress;
 mod lan;
 mod lifecycle;
+mod listeners;
 mod lock;
 mod log_drivers;
 mod monitoring;
