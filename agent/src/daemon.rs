@@ -8,6 +8,7 @@ pub mod allocator;
 mod config;
 mod data_formats;
 mod drivers;
+mod host_shutdown;
 mod kept_sockets;
 pub mod log;
 mod node_id;
@@ -251,6 +252,7 @@ async fn serve(
         read_only_socket: config.read_only_socket.clone(),
         operation_errors: channels.operation_error_rx.clone(),
         events: Arc::new(Events::open(&config.data_root.join("events"))),
+        host_shutdown: Default::default(),
         execs: Default::default(),
         buildkit: Default::default(),
         quorum_backoff: Default::default(),

@@ -12,6 +12,7 @@
 //! ([`offline_restart`]).
 
 pub mod assignment_store;
+mod host_shutdown;
 mod offline_restart;
 mod operations;
 pub mod plan;
@@ -39,6 +40,7 @@ use crate::node::assignment_store::{LastKnown, OfflineRestarts};
 use crate::node::plan::{AssignmentSource, Wanted, plan};
 use crate::system::clock::Clock;
 
+pub use self::host_shutdown::HostShutdown;
 use self::offline_restart::{OfflineRestarter, RestartDecision};
 use self::operations::{FinishedOperation, InFlight, OperationBackoff};
 
@@ -80,6 +82,8 @@ pub struct NodeChannels {
     pub status_tx: watch::Sender<Arc<BTreeMap<TaskId, TaskStatus>>>,
     /// For clients that wait for an operation that fails.
     pub operation_error_tx: watch::Sender<OperationErrors>,
+    /// Stops the containers, not the loop.
+    pub host_shutdown: HostShutdown,
     /// Ends the loop, not the containers.
     pub shutdown: CancellationToken,
 }
@@ -123,8 +127,18 @@ pub async fn run<H: Host>(
     let first = channels.assignment_rx.borrow_and_update().clone();
     node.accept(first, AssignmentSource::Manager).await;
     loop {
-        node.set_manager_link(*channels.manager_link_rx.borrow_and_update());
+        let manager_link = *channels.manager_link_rx.borrow_and_update();
         node.observed.balancers_applied = *channels.balancers_applied_rx.borrow_and_update();
+        let is_stopping = channels.host_shutdown.stopping.is_cancelled();
+        if is_stopping {
+            // As between two sessions: nothing is reported, and nothing is restarted.
+            node.manager_link = ManagerLink::Reconnecting;
+            if node.stop_next_containers() {
+                channels.host_shutdown.stopped.cancel();
+            }
+        } else {
+            node.set_manager_link(manager_link);
+        }
         let wake_at = node.reconcile();
         node.publish_status();
         if let Some(report) = node.next_report()
@@ -142,7 +156,8 @@ pub async fn run<H: Host>(
             // A fixed order: the simulation must be able to repeat a run.
             biased;
             () = channels.shutdown.cancelled() => return Ok(()),
-            changed = channels.assignment_rx.changed() => {
+            () = channels.host_shutdown.stopping.cancelled(), if !is_stopping => {}
+            changed = channels.assignment_rx.changed(), if !is_stopping => {
                 if changed.is_err() {
                     return Ok(());
                 }

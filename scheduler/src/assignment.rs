@@ -42,6 +42,9 @@ pub struct Assignment {
     /// The desired role of the node; absent if the state does not know the node.
     #[serde(default)]
     pub role: Option<Role>,
+    /// The host is shutting down, and the containers that can run on other nodes have moved there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_handed_over: bool,
     pub tasks: Vec<Arc<AssignedTask>>,
     pub networks: Vec<AssignedNetwork>,
     /// Ports that this node publishes for services, wherever their containers are.
@@ -94,6 +97,12 @@ pub struct AssignedTask {
     pub interfaces: Vec<AssignedInterface>,
     /// Containers whose network, pid or ipc namespace or volumes it shares, by kind.
     pub joins: BTreeMap<String, ContainerId>,
+    /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<String>,
+    /// It belongs to no service: a client waits for the result of its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standalone: bool,
     pub replaces: Option<ContainerId>,
     /// The node restarts the container by this policy if no manager is reachable.
     #[serde(default)]

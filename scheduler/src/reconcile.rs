@@ -1,8 +1,8 @@
 //! Decides which changes lead from the actual to the desired state.
 //!
-//!     nodes ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─┐
-//!       ▲                                                                                                                                    │
-//!       └─────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────┘
+//!     nodes ─► schedule ─► copies ─► services ─► reschedule ─► rollout ─► restart ─► stop ─► gate ─► allocate ─► place ─► evaluate ─► reap ─► handover ─┐
+//!       ▲                                                                                                                                                │
+//!       └─────────────────────────────────────────────────────────── until nothing changes ──────────────────────────────────────────────────────────────┘
 //!
 //! Each pass adds changes of one kind to the draft of the previous ones. Passes store nothing: their
 //! progress is derived from the tasks, so that a new leader continues exactly where the last one stopped.
@@ -20,6 +20,7 @@ pub mod rollout;
 pub mod slot;
 
 mod ca_rotation;
+mod handover;
 mod nodes;
 pub(crate) mod reap;
 mod reschedule;
@@ -76,6 +77,7 @@ fn round(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Option<Timestamp>
     place::pass(draft, open);
     let next_evaluation = rollout::evaluate(draft, cache);
     reap::pass(draft);
+    handover::pass(draft);
     [
         next_run,
         next_expiry,

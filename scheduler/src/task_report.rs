@@ -43,6 +43,9 @@ pub struct HealthReport {
     pub problems: HostProblems,
     /// The date on the host when the report was sent.
     pub sent_at: Timestamp,
+    /// The node asks for its containers to be moved.
+    #[serde(default)]
+    pub is_shutting_down: bool,
 }
 
 /// A restart by the node itself. The container stays the same task: only a manager creates a new one.

@@ -31,6 +31,7 @@ mod failover;
 mod flags;
 mod full_disks;
 mod hooks;
+mod host_shutdown;
 mod hosts;
 mod images;
 mod ingress;

@@ -46,7 +46,7 @@ fn a_node_is_started_when_a_command_needs_it_and_finds_what_runs() {
     }
     // As before the removal of the Debian package.
     let stopped = wharfie("agent stop --containers").succeeds();
-    stopped.says("Containers stopped: 1.");
+    stopped.says("its containers are stopped");
     let left =
         host.shell("ip -o link | grep -vE ': (lo:|cable0@)'; nft list tables | grep wharfie");
     assert_eq!(left.stdout, "", "{left}");

@@ -84,6 +84,7 @@ impl Process {
             offline_restart_tx,
             status_tx: watch::channel(Arc::default()).0,
             operation_error_tx: watch::channel(Default::default()).0,
+            host_shutdown: Default::default(),
             shutdown: CancellationToken::new(),
         };
         runtime.spawn(run(machine.clone(), clock, last_known, channels));

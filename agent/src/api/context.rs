@@ -30,7 +30,7 @@ use crate::drivers::network::Networks;
 use crate::drivers::volume::Volumes;
 use crate::monitoring::Exporter;
 use crate::monitoring::history::History;
-use crate::node::OperationErrors;
+use crate::node::{HostShutdown, OperationErrors};
 
 /// Reporting routes takes milliseconds, unless the cluster has no leader.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,6 +64,7 @@ pub struct Context {
     pub read_only_socket: Option<PathBuf>,
     /// Operations that fail on this node at the moment.
     pub operation_errors: watch::Receiver<OperationErrors>,
+    pub(crate) host_shutdown: HostShutdown,
     pub(crate) events: Arc<Events>,
     pub(crate) execs: Execs,
     pub(crate) buildkit: BuildKit,

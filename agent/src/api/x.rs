@@ -17,6 +17,7 @@
 //! | `GET /x/images/files?id=`, `GET /x/images/archive?id=&name=` | → the files of an image, or images, as a tar archive |
 //! | `GET /x/images/transfer/{layers?image=,known?layer=}`, `GET /x/images/transfer?image=&known=` | → the layers of an image, those that a node has, and an archive without them |
 //! | `GET /x/host/containers` | → the details of containers that only this host knows, for managers |
+//! | `POST /x/host/shutdown` | → nothing, when this host's containers have moved or stopped; the daemon ends soon afterwards |
 //! | `GET /x/host/events` | → the events of handlers on this host, for managers |
 //! | `GET /x/host/stacks/{name}` | → this host's activity for the stack, one line after each change, for managers |
 //! | `POST /x/stacks/{name}/jobs/{service}` | → [`JobRequested`]: the service runs besides its schedule |
@@ -131,6 +132,7 @@ pub(super) async fn route(
         ("GET", ["host", "containers"]) => {
             container_details::host_containers(&context, &request).await
         }
+        ("POST", ["host", "shutdown"]) => shut_down_host(&context).await,
         ("GET", ["host", "events"]) => events::host_events(&context),
         ("GET", ["host", "stacks", name]) => Ok(watch::host_activity(context, name)),
         ("POST", ["host", "volumes", name, action]) => {
@@ -150,6 +152,13 @@ pub(super) async fn route(
         (_, ["cluster" | "nodes", ..]) => cluster::route(&context, request, method, path).await,
         _ => Err(EngineError::NoRoute),
     }
+}
+
+/// `POST /x/host/shutdown`
+async fn shut_down_host(context: &Context) -> ApiResult {
+    context.host_shutdown.handing_over.cancel();
+    context.host_shutdown.stopped.cancelled().await;
+    response::empty(http::StatusCode::NO_CONTENT)
 }
 
 /// `GET /x/stacks/{name}/why/{service}`

@@ -1,5 +1,5 @@
-//! Stops all containers of this host while no daemon runs, as a shutdown of the host does: before wharfie is removed, or for
-//! work on the host.
+//! Stops the containers that are left on this host while no daemon runs, and removes their networks and mounts: before
+//! wharfie is removed, or for work on the host. A running daemon stops them in order first: see `host_shutdown`.
 //!
 //!     stop signal ─► killed after a time limit ─► ports, interfaces, secrets ─► networks, host names ─► mounts of volumes
 //!
@@ -25,16 +25,16 @@ use crate::drivers::volume::Volumes;
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Stops the containers, and kills those that still run after `limit`. Returns how many there were.
+/// Stops the containers, and kills those that still run after `limit`.
 ///
 /// # Errors
 ///
 /// Returns [`RunError`] if the daemon runs, or something cannot be stopped or removed. Can be repeated.
-pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<usize, RunError> {
+pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<(), RunError> {
     let (root, exec_root) = (&config.data_root, &config.exec_root);
     if !root.join("containers").exists() {
         // No daemon ever ran here.
-        return Ok(0);
+        return Ok(());
     }
     process::create_directory(exec_root)?;
     let _lock = process::lock(root)?;
@@ -42,7 +42,7 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<u
     // Nothing else waits for the exits, which are far fewer than the channel holds.
     let (containers, _exit_event_rx) =
         Containers::open(&root.join("containers"), exec_root).await?;
-    let count = stop_all(&containers, limit).await?;
+    stop_all(&containers, limit).await?;
     remove_networks(config).await?;
     let secrets = Secrets::new(exec_root);
     for container in secrets.containers() {
@@ -52,12 +52,11 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<u
     for name in volumes.list().await?.keys() {
         volumes.detach(name).await?;
     }
-    Ok(count)
+    Ok(())
 }
 
-async fn stop_all(containers: &Arc<Containers>, limit: Duration) -> Result<usize, RunError> {
-    let stopping = running(containers).await?;
-    for id in &stopping {
+async fn stop_all(containers: &Arc<Containers>, limit: Duration) -> Result<(), RunError> {
+    for id in &running(containers).await? {
         containers.signal(id, containers.stop_signal(id)).await?;
     }
     let remaining = wait_for_exits(containers, limit).await?;
@@ -69,7 +68,7 @@ async fn stop_all(containers: &Arc<Containers>, limit: Duration) -> Result<usize
         Some(container) => Err(RunError::StillRunning {
             container: container.clone(),
         }),
-        None => Ok(stopping.len()),
+        None => Ok(()),
     }
 }
 

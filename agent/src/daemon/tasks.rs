@@ -19,6 +19,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::host_shutdown::{self, ShutdownChannels};
 use super::node_info::OwnDescription;
 use super::role::NodeRole;
 use super::{RunError, allocator};
@@ -190,6 +191,7 @@ impl Tasks {
         let health_checks = HealthChecks {
             directories: config.checked_directories,
             networks: config.drivers.networks.clone(),
+            host_shutdown: config.context.host_shutdown.clone(),
             manager_link_rx: channels.manager_link_rx.clone(),
             report_tx: channels.report_tx.clone(),
         };
@@ -228,6 +230,16 @@ impl Tasks {
             })
             .boxed(),
         );
+        background.spawn(
+            host_shutdown::run(ShutdownChannels {
+                stages: config.context.host_shutdown.clone(),
+                assignment_rx: config.assignment_rx.clone(),
+                manager_link_rx: channels.manager_link_rx.clone(),
+                raft_status_rx: manager.raft_status(),
+                exit: config.shutdown.clone(),
+            })
+            .boxed(),
+        );
         background.spawn(host_health::run(health_checks).boxed());
         background.spawn(config.monitoring.run(config.metrics).boxed());
         background.spawn(async move { config.own_description.watch_routes().await }.boxed());
@@ -253,6 +265,7 @@ impl Tasks {
             offline_restart_tx: channels.offline_restart_tx,
             status_tx: channels.status_tx,
             operation_error_tx: channels.operation_error_tx,
+            host_shutdown: config.context.host_shutdown.clone(),
             shutdown: config.shutdown.clone(),
         };
         let node_loop = node::run(host, config.clock, config.last_known, node_channels);

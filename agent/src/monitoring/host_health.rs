@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::host_usage::HostUsage;
 use crate::drivers::network::Networks;
-use crate::node::{ManagerLink, SessionReport};
+use crate::node::{HostShutdown, ManagerLink, SessionReport};
 use crate::system::clock::wall_time;
 use crate::system::tasks;
 
@@ -36,6 +36,7 @@ pub(crate) struct HealthChecks {
     /// Directories that new containers need room in. They may be on different file systems.
     pub(crate) directories: Arc<[PathBuf]>,
     pub(crate) networks: Arc<Networks>,
+    pub(crate) host_shutdown: HostShutdown,
     pub(crate) manager_link_rx: watch::Receiver<ManagerLink>,
     pub(crate) report_tx: mpsc::Sender<SessionReport>,
 }
@@ -59,10 +60,11 @@ pub(crate) async fn run(mut checks: HealthChecks) {
         }
         problems.unpublished_ports = checks.networks.unpublished_ports();
         let link = *checks.manager_link_rx.borrow_and_update();
+        let is_shutting_down = checks.host_shutdown.handing_over.is_cancelled();
         if let ManagerLink::Connected { session } = link {
-            let current = Some((session, problems.clone()));
+            let current = Some((session, problems.clone(), is_shutting_down));
             if reported != current || report_due <= Instant::now() {
-                let report = report(session, problems.clone());
+                let report = report(session, problems.clone(), is_shutting_down);
                 if checks.report_tx.send(report).await.is_err() {
                     return;
                 }
@@ -71,15 +73,20 @@ pub(crate) async fn run(mut checks: HealthChecks) {
         }
         tokio::select! {
             () = sleep(CHECK_INTERVAL) => {}
+            () = checks.host_shutdown.handing_over.cancelled(), if !is_shutting_down => {}
             Ok(()) = checks.manager_link_rx.changed() => {}
         }
     }
 }
 
-fn report(session: u64, problems: HostProblems) -> SessionReport {
+fn report(session: u64, problems: HostProblems, is_shutting_down: bool) -> SessionReport {
     let sent_at = wall_time();
     let report = Report {
-        health: Some(HealthReport { problems, sent_at }),
+        health: Some(HealthReport {
+            problems,
+            sent_at,
+            is_shutting_down,
+        }),
         ..Report::default()
     };
     SessionReport { session, report }

@@ -61,6 +61,7 @@ impl Bench {
             offline_restart_tx,
             status_tx: watch::channel(Arc::default()).0,
             operation_error_tx: watch::channel(super::OperationErrors::new()).0,
+            host_shutdown: Default::default(),
             shutdown: CancellationToken::new(),
         };
         let clock = Clock::start();

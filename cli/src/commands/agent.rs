@@ -3,6 +3,7 @@
 //! Options override the settings file.
 
 pub(crate) mod install;
+mod pre_stop;
 mod stop;
 
 use std::path::PathBuf;
@@ -82,6 +83,9 @@ enum Action {
     Install(install::Install),
     Uninstall(install::Uninstall),
     Stop(stop::Stop),
+    /// Stop the containers in order if the host is shutting down; for `ExecStop=` of the systemd unit
+    #[command(hide = true)]
+    PreStop,
 }
 
 impl Args {
@@ -89,7 +93,7 @@ impl Args {
     pub(crate) fn enter_namespaces(&self) -> Result<(), CliError> {
         let needs_them = match &self.action {
             Some(Action::Stop(stop)) => stop.containers,
-            Some(Action::Install(_) | Action::Uninstall(_)) => false,
+            Some(Action::Install(_) | Action::Uninstall(_) | Action::PreStop) => false,
             None => !self.validate,
         };
         let paths = NodePaths::own();
@@ -114,6 +118,11 @@ impl Args {
                 // Stopping does not need its ranges, which may be the reason for it.
                 settings.userns_remap = None;
                 return stop.run(&self.config(settings)?).await;
+            }
+            Some(Action::PreStop) => {
+                let settings = settings::load(self.config_file.as_deref())?;
+                let (sockets, _) = self.listen(&settings)?;
+                return pre_stop::run(&sockets).await;
             }
             None => {}
         }

@@ -43,6 +43,7 @@ use crate::model::container::{
 use crate::model::id::{ContainerId, NetworkId, NodeId};
 use crate::model::image::registry_of;
 use crate::model::network::{Attachment, Network};
+use crate::model::node_health::Handover;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::StoredContent;
 use crate::model::task::{DesiredState, Task, TaskState};
@@ -87,6 +88,7 @@ impl AssignmentInputs {
             managers: shared.managers.to_vec(),
             trusted_cas: shared.trusted_cas.to_vec(),
             role: state.nodes.get(node).map(|row| row.role),
+            is_handed_over: is_handed_over(state, node),
             tasks: rows.iter().filter_map(|row| self.assigned(row)).collect(),
             networks: used
                 .iter()
@@ -168,6 +170,11 @@ impl AssignmentInputs {
     }
 }
 
+fn is_handed_over(state: &State, node: &NodeId) -> bool {
+    let row = state.nodes.get(node);
+    row.is_some_and(|row| row.health.handover == Some(Handover::Complete))
+}
+
 pub(crate) fn epoch(state: &State) -> u64 {
     state.cluster.as_ref().map_or(0, |cluster| cluster.epoch)
 }
@@ -193,6 +200,8 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         joins: joined_containers(state, service, &spec.container, task),
+        depends_on: spec.depends_on.keys().cloned().collect(),
+        is_standalone: service.is_standalone(),
         replaces: task.replaces.clone(),
         restart: spec.restart.clone(),
         restarts: task.restarts,

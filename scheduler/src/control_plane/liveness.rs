@@ -122,7 +122,8 @@ impl Liveness {
         let suspect_after = suspect_after(state);
         let (mut ready, mut silent) = (0, 0);
         for (node, heartbeat) in state.nodes.values().zip(self.last_heartbeats.values()) {
-            if node.status == NodeStatus::Ready {
+            // The silence of a node that has announced its shutdown is no surprise.
+            if node.status == NodeStatus::Ready && !node.health.is_shutting_down() {
                 let is_silent = node.id != *own && self.since(heartbeat.at) >= suspect_after;
                 ready += 1;
                 silent += usize::from(is_silent);
@@ -159,8 +160,9 @@ impl Liveness {
             .down_after_millis
             .map_or(default_timeout, Duration::from_millis);
         let has_heartbeat = heartbeat.session.is_some();
-        let is_spared =
-            self.since_disruption() < timeout && node.availability != Availability::Drain;
+        let is_spared = self.since_disruption() < timeout
+            && node.availability != Availability::Drain
+            && !node.health.is_shutting_down();
         let status = if node.id == *own || has_heartbeat && silence < timeout {
             NodeState::Ready
         } else if silence < timeout || node.status == NodeStatus::Down {
@@ -176,6 +178,7 @@ impl Liveness {
         let reason = match status {
             NodeState::Ready => String::new(),
             NodeState::Unknown => "no heartbeat; its containers are not replaced yet".to_owned(),
+            NodeState::Down if node.health.is_shutting_down() => "it was shut down".to_owned(),
             NodeState::Down => format!("no heartbeat for {} s", silence.as_secs()),
         };
         Some(NodeStatusChange {

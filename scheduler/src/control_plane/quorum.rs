@@ -212,6 +212,7 @@ impl ControlPlane {
             self.status_changes = self.liveness.status_changes(&self.state, &self.node);
             self.check_returned_nodes();
             self.change_members(tick);
+            self.transfer_if_shutting_down(tick);
         }
     }
 
@@ -228,11 +229,28 @@ impl ControlPlane {
         self.group_state.disk = DiskState::Full {
             last_transfer: Some(tick),
         };
+        self.transfer_to_best_voter(tick);
+    }
+
+    /// Spares the cluster an election when the leader's host shuts down.
+    fn transfer_if_shutting_down(&mut self, tick: u64) {
+        let own = self.state.nodes.get(&self.node);
+        if own.is_some_and(|node| node.health.is_shutting_down()) && !self.raft.is_transferring() {
+            self.transfer_to_best_voter(tick);
+        }
+    }
+
+    /// Transfers the leadership to the reachable voter with the longest log whose host is not shutting down.
+    fn transfer_to_best_voter(&mut self, tick: u64) {
         let matched = self.raft.matched();
+        let leaving: BTreeSet<u64> = (self.state.nodes.values())
+            .filter(|node| node.health.is_shutting_down())
+            .map(|node| raft::raft_id(&node.id))
+            .collect();
         let voters = &self.raft.members().voters;
         let reachable = self.group_state.reachable(tick).map(|(id, _)| id);
         let transferee = reachable
-            .filter(|id| voters.contains(id))
+            .filter(|id| voters.contains(id) && !leaving.contains(id))
             .max_by_key(|id| matched.get(id).copied().unwrap_or(0));
         if let Some(transferee) = transferee {
             self.raft.transfer_leadership(transferee);

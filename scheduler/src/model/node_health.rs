@@ -19,6 +19,17 @@ pub struct NodeHealth {
     pub clock_offset_seconds: i64,
     /// Its heartbeats have timed out together with those of many other nodes, so it is not marked as down yet.
     pub is_unresponsive: bool,
+    /// Set from the beginning of the host's shutdown until the node's next start.
+    pub handover: Option<Handover>,
+}
+
+/// The move of containers away from a host that is shutting down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Handover {
+    InProgress,
+    /// The remaining containers cannot run elsewhere.
+    Complete,
 }
 
 /// The problems that a node detects on its own host.
@@ -68,12 +79,17 @@ pub enum NodeCondition {
         seconds: i64,
     },
     PortConflict(UnpublishedPort),
+    ShuttingDown,
 }
 
 impl NodeHealth {
     /// True if there is nothing to store.
     pub fn is_good(&self) -> bool {
         *self == Self::default()
+    }
+
+    pub fn is_shutting_down(&self) -> bool {
+        self.handover.is_some()
     }
 }
 
@@ -85,6 +101,7 @@ impl NodeCondition {
             Self::MemoryPressure { .. } => "memory pressure",
             Self::ClockSkew { .. } => "clock skew",
             Self::PortConflict(_) => "port conflict",
+            Self::ShuttingDown => "shutting down",
         }
     }
 }
@@ -105,6 +122,7 @@ impl fmt::Display for NodeCondition {
                 }
                 DiskProblem::ReadOnly => write!(f, "the file system of {path} is read-only"),
             },
+            Self::ShuttingDown => f.write_str("the host is shutting down"),
             Self::MemoryPressure { below } => {
                 write!(f, "less than {} of memory is available", Bytes(*below))
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::model::id::NodeId;
 use crate::model::node::{Node, NodeState};
-use crate::model::node_health::NodeCondition;
+use crate::model::node_health::{Handover, NodeCondition};
 use crate::state::{Change, Draft, State};
 use crate::task_report::HealthReport;
 
@@ -49,7 +49,8 @@ impl NodeConditions {
         let memory = (host.memory_below).map(|below| NodeCondition::MemoryPressure { below });
         let clock = is_skewed.then_some(NodeCondition::ClockSkew { seconds });
         let ports = (host.unpublished_ports.iter().cloned()).map(NodeCondition::PortConflict);
-        let conditions = [disk, memory, clock].into_iter().flatten();
+        let shutdown = (node.health.is_shutting_down()).then_some(NodeCondition::ShuttingDown);
+        let conditions = [shutdown, disk, memory, clock].into_iter().flatten();
         conditions.chain(ports).collect()
     }
 }
@@ -62,6 +63,8 @@ pub(super) fn record(draft: &mut Draft<'_>, node: &NodeId, report: &HealthReport
     let mut health = row.health.clone();
     health.host.clone_from(&report.problems);
     (health.host.unpublished_ports).truncate(MAX_UNPUBLISHED_PORTS);
+    let handover = health.handover.unwrap_or(Handover::InProgress);
+    health.handover = report.is_shutting_down.then_some(handover);
     // Seconds of a timestamp need 35 bits.
     let ahead = report.sent_at.since(draft.now).as_secs().cast_signed();
     let behind = draft.now.since(report.sent_at).as_secs().cast_signed();

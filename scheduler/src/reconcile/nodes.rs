@@ -17,7 +17,7 @@ use super::own_volumes;
 use super::slot::{self, RerunCause};
 use crate::assignment::build::spec_of;
 use crate::model::id::NodeId;
-use crate::model::node::{Node, NodeStatus};
+use crate::model::node::{Availability, Node, NodeStatus};
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -32,7 +32,11 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
                 // The node was removed, and its containers with it.
                 None => draft.push(Change::ForgetContainer(task.container.clone())),
                 Some(node) if node.status == NodeStatus::Down => replace_lost(draft, node, &task),
-                Some(node) => stop_bound(draft, node, &task),
+                Some(node) if node.availability == Availability::Drain => {
+                    stop_bound(draft, node, &task)
+                }
+                // It is shutting down, and stops the containers that stay there itself.
+                Some(_) => {}
             }
         }
     }

@@ -399,7 +399,7 @@ pub fn evaluate_nodes(
     Ok(capacities.nodes.iter().enumerate().map(answer).collect())
 }
 
-/// Finds containers whose node is not eligible any more: it is drained, or does not meet the constraints.
+/// Finds containers whose node is not eligible any more: it is drained or shutting down, or does not meet the constraints.
 /// Containers that cannot run elsewhere are never displaced.
 pub(super) struct Displaced<'a> {
     state: &'a State,
@@ -453,6 +453,8 @@ impl<'a> Displaced<'a> {
         let node = self.state.nodes.get(task.node.as_ref()?)?;
         let reason = if node.availability == Availability::Drain {
             IneligibleReason::Drained
+        } else if node.health.is_shutting_down() && is_movable(self.state, self.service, task) {
+            IneligibleReason::ShuttingDown
         } else if let Some(container) = self.left_behind(task) {
             return Some(IneligibleReason::ApartFromContainer { container });
         } else {

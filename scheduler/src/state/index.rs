@@ -7,7 +7,7 @@
 //! | constrained | services with placement constraints |
 //! | unfinished | services with an update in progress |
 //! | nodes | the tasks of a node, and the resources that they use |
-//! | unavailable | nodes that are down or drained, or removed although they have tasks |
+//! | unavailable | nodes that are down, drained or shutting down, or removed although they have tasks |
 //! | containers | the tasks of a container |
 //! | names | the services of a stack by name |
 //!
@@ -163,7 +163,9 @@ impl Index {
     pub(super) fn set_node(&mut self, id: &NodeId, row: Option<&Node>) {
         let unavailable = match row {
             Some(node) => {
-                node.status == NodeStatus::Down || node.availability == Availability::Drain
+                node.status == NodeStatus::Down
+                    || node.availability == Availability::Drain
+                    || node.health.is_shutting_down()
             }
             None => self.nodes.contains_key(id),
         };

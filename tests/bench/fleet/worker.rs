@@ -150,6 +150,7 @@ async fn start(
         offline_restart_tx: watch::Sender::default(),
         status_tx: watch::Sender::default(),
         operation_error_tx: watch::Sender::default(),
+        host_shutdown: Default::default(),
         shutdown: CancellationToken::new(),
     };
     tokio::spawn(node::run(

@@ -27,6 +27,8 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         stop: None,
         interfaces: Vec::new(),
         joins: BTreeMap::new(),
+        depends_on: Vec::new(),
+        is_standalone: false,
         replaces: None,
         restart: RestartPolicy::default(),
         restarts: 0,

@@ -159,10 +159,7 @@ fn unit_text(program: &Path) -> Result<String, CliError> {
         .replace('"', "\\\"")
         .replace('%', "%%")
         .replace('$', "$$");
-    Ok(UNIT.replace(
-        &format!("ExecStart={PACKAGE_PROGRAM} "),
-        &format!("ExecStart=\"{quoted}\" "),
-    ))
+    Ok(UNIT.replace(&format!("{PACKAGE_PROGRAM} "), &format!("\"{quoted}\" ")))
 }
 
 fn replace(path: &Path, text: &str) -> io::Result<()> {
@@ -256,6 +253,8 @@ mod tests {
             text.contains("\nExecStart=\"/opt/my tools/50%%$$/wharfie\" agent\n"),
             "{text}"
         );
+        let stop = "\nExecStop=\"/opt/my tools/50%%$$/wharfie\" agent pre-stop\n";
+        assert!(text.contains(stop), "{text}");
         assert!(text.contains("\nKillMode=process\n"), "{text}");
         assert!(unit_text(Path::new("/opt/a\nb")).is_err());
     }

@@ -1,34 +1,38 @@
 //! `agent stop`: ends the daemon, as a service or not, and on request the containers as well.
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use agent::daemon::{DaemonConfig, stop_containers};
+use tokio::time::timeout;
 
 use super::install;
+use super::pre_stop::stop_containers_in_order;
 use crate::commands::CommandResult;
 use crate::error::CliError;
 use crate::output;
 
+/// The grace period of containers that no daemon has stopped: Docker's default.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+
 /// Stop the daemon; containers keep running
 #[derive(Debug, clap::Args)]
 pub(crate) struct Stop {
-    /// Stop all containers of this host as well; the next start of the daemon starts them again as their restart policies say
+    /// Stop all containers of this host as well, in the order of their dependencies; the next start of the daemon starts them again as their restart policies say
     #[arg(long)]
     pub(super) containers: bool,
-    /// Seconds to wait before killing the containers
-    #[arg(
-        short,
-        long,
-        value_name = "SECONDS",
-        default_value_t = 10,
-        requires = "containers"
-    )]
-    timeout: u64,
+    /// Seconds to wait before killing the containers [default: the `stop_grace_period` of each]
+    #[arg(short, long, value_name = "SECONDS", requires = "containers")]
+    timeout: Option<u64>,
 }
 
 impl Stop {
     pub(super) async fn run(&self, config: &DaemonConfig) -> CommandResult {
+        let grace = if self.containers {
+            self.stop_in_order(config).await
+        } else {
+            DEFAULT_GRACE
+        };
         for socket in &config.listen {
             install::stop_daemon(socket)?;
         }
@@ -36,12 +40,28 @@ impl Stop {
             output::line("The daemon is stopped. Containers keep running.");
             return Ok(ExitCode::SUCCESS);
         }
-        let stopped = stop_containers(config, Duration::from_secs(self.timeout));
-        let count = stopped.await.map_err(CliError::from)?;
+        stop_containers(config, grace)
+            .await
+            .map_err(CliError::from)?;
         output::line(format!(
-            "The daemon is stopped. Containers stopped: {count}. Images, volumes and the state stay in {}.",
+            "The daemon and its containers are stopped. Images, volumes and the state stay in {}.",
             config.data_root.display()
         ));
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Lets a running daemon stop the containers. Returns the grace period for those that are left.
+    async fn stop_in_order(&self, config: &DaemonConfig) -> Duration {
+        let started = Instant::now();
+        let limit = self.timeout.map(Duration::from_secs);
+        let stopped = stop_containers_in_order(&config.listen);
+        if let Ok(Err(error)) = timeout(limit.unwrap_or(Duration::MAX), stopped).await {
+            output::note(format!(
+                "warning: cannot stop the containers in order: {error}"
+            ));
+        }
+        limit.map_or(DEFAULT_GRACE, |limit| {
+            limit.saturating_sub(started.elapsed())
+        })
     }
 }

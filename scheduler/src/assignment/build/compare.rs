@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{AssignmentInputs, contents, epoch, login, spec_of};
+use super::{AssignmentInputs, contents, epoch, is_handed_over, login, spec_of};
 use crate::assignment::build::ingress::ServiceParts;
 use crate::model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::model::service::{Service, ServiceSpec};
@@ -68,6 +68,7 @@ impl<'a> Comparison<'a> {
         let (before, after) = (self.before, self.after);
         self.mark_changed(ids, |id| {
             role(before, id) != role(after, id)
+                || is_handed_over(&before.state, id) != is_handed_over(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)
         });
     }

@@ -59,6 +59,8 @@ impl AvoidedNodes {
                     }
                     // Clients reach a container there through the other nodes.
                     NodeCondition::PortConflict(_) => continue,
+                    // The node is not eligible at all.
+                    NodeCondition::ShuttingDown => continue,
                 };
                 let avoidance = Avoidance {
                     severity,

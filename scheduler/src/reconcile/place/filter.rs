@@ -89,6 +89,9 @@ fn unavailable(node: &Node) -> Option<IneligibleReason> {
     match node.state() {
         NodeState::Down => return Some(IneligibleReason::Down),
         NodeState::Unknown => return Some(IneligibleReason::Unresponsive),
+        NodeState::Ready if node.health.is_shutting_down() => {
+            return Some(IneligibleReason::ShuttingDown);
+        }
         NodeState::Ready => {}
     }
     match node.availability {

@@ -38,6 +38,7 @@ pub enum IneligibleReason {
     Unresponsive,
     Paused,
     Drained,
+    ShuttingDown,
     ConstraintNotMet {
         constraint: String,
     },
@@ -141,6 +142,7 @@ impl fmt::Display for IneligibleReason {
             Self::Unresponsive => f.write_str("unresponsive"),
             Self::Paused => f.write_str("paused"),
             Self::Drained => f.write_str("drained"),
+            Self::ShuttingDown => f.write_str("shutting down"),
             Self::ConstraintNotMet { constraint } => write!(f, "without `{constraint}`"),
             Self::OtherPlatform { platform } => write!(f, "not of platform {platform}"),
             Self::MissingVolume { volume } => write!(f, "without the data of volume `{volume}`"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fleet::{Fate, Fleet, Leader};
-use crate::model::node_health::{DiskPressure, DiskProblem, HostProblems};
+use crate::model::node_health::{DiskPressure, DiskProblem, Handover, HostProblems};
 use crate::model::rollout::RolloutPhase;
 use crate::reconcile::node_conditions::NodeConditions;
 use crate::status::ServicePhase;
@@ -15,7 +15,11 @@ const FULL: &str = "cannot create the container: No space left on device (os err
 fn report(fleet: &mut Fleet, node: &str, problems: HostProblems, seconds_ahead: u64) {
     let sent_at = fleet.now.plus(Duration::from_secs(seconds_ahead));
     let report = Report {
-        health: Some(HealthReport { problems, sent_at }),
+        health: Some(HealthReport {
+            problems,
+            sent_at,
+            is_shutting_down: false,
+        }),
         ..Report::default()
     };
     fleet.report(node, &report);
@@ -200,6 +204,35 @@ fn containers_on_an_unresponsive_node_do_not_count_as_running() {
     assert_eq!((why.running, why.phase), (1, ServicePhase::Waiting));
     assert_eq!(why.waiting[0].reason, "node n2 is not responding");
     assert_eq!(fleet.shown(), "n1: web.1 | n2: web.2");
+}
+
+#[test]
+fn a_node_that_shuts_down_hands_over_what_can_move_and_keeps_the_rest() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 volume data\nlog v1 global\npin v1 on node.hostname==n1\nweb v1 x2");
+    let health = HealthReport {
+        problems: HostProblems::default(),
+        sent_at: fleet.now,
+        is_shutting_down: true,
+    };
+    let shutdown = Report {
+        health: Some(health),
+        ..Report::default()
+    };
+    let handover = |fleet: &Fleet| fleet.state.nodes.values().next().unwrap().health.handover;
+    fleet.watch();
+    fleet.report("n1", &shutdown);
+    assert_eq!(handover(&fleet), Some(Handover::InProgress));
+    fleet.settle();
+    fleet.run(10);
+    assert_eq!(handover(&fleet), Some(Handover::Complete));
+    assert_eq!(
+        fleet.shown(),
+        "n1: db.1 log.1 pin.1 | n2: log.2 web.1 web.2"
+    );
+    assert_eq!((fleet.fewest["web"], fleet.fewest["db"]), (2, 1));
+    report(&mut fleet, "n1", HostProblems::default(), 0);
+    assert_eq!(handover(&fleet), None);
 }
 
 #[test]

@@ -1,0 +1,79 @@
+//! Takes a node through the shutdown of its host.
+//!
+//!     requested ─► in a cluster: containers and leadership move ─► the other containers stop ─► the daemon ends
+//!
+//! Every wait for other nodes has a time limit: they may be shutting down as well.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::assignment::Assignment;
+use scheduler::control_plane::RaftStatus;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::node::{HostShutdown, ManagerLink};
+
+/// Enough for a few steps of a rolling replacement with health checks.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than an election.
+const NO_MANAGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The client that has requested the shutdown stops the daemon. If it does not, the daemon must not stay without containers.
+const EXIT_DELAY: Duration = Duration::from_secs(10);
+
+/// What the shutdown watches.
+pub(super) struct ShutdownChannels {
+    pub(super) stages: HostShutdown,
+    pub(super) assignment_rx: watch::Receiver<Arc<Assignment>>,
+    pub(super) manager_link_rx: watch::Receiver<ManagerLink>,
+    pub(super) raft_status_rx: watch::Receiver<Arc<RaftStatus>>,
+    /// Ends the daemon.
+    pub(super) exit: CancellationToken,
+}
+
+/// Waits for the request, and leads through the stages.
+pub(super) async fn run(mut channels: ShutdownChannels) {
+    channels.stages.handing_over.cancelled().await;
+    let is_in_cluster = !channels.assignment_rx.borrow().managers.is_empty();
+    if is_in_cluster {
+        info!("the host is shutting down: moving containers to other nodes");
+        hand_over(&mut channels).await;
+    }
+    info!("the host is shutting down: stopping containers");
+    channels.stages.stopping.cancel();
+    channels.stages.stopped.cancelled().await;
+    info!("all containers have stopped");
+    sleep(EXIT_DELAY).await;
+    channels.exit.cancel();
+}
+
+async fn hand_over(channels: &mut ShutdownChannels) {
+    let assignments = &mut channels.assignment_rx;
+    let moved = async { drop(assignments.wait_for(|next| next.is_handed_over).await) };
+    tokio::select! {
+        () = moved => {}
+        () = no_manager(&mut channels.manager_link_rx) => warn!("no manager responds: containers are not moved"),
+        () = sleep(HANDOVER_TIMEOUT) => warn!("not all containers have moved in time"),
+    }
+    let has_stepped_down =
+        |status: &Arc<RaftStatus>| !status.is_leader || status.members.voters.len() == 1;
+    let stepped_down = channels.raft_status_rx.wait_for(has_stepped_down);
+    if timeout(NO_MANAGER_TIMEOUT, stepped_down).await.is_err() {
+        warn!("no other manager has taken over the leadership");
+    }
+}
+
+/// Returns when the node has been without a session for [`NO_MANAGER_TIMEOUT`].
+async fn no_manager(link_rx: &mut watch::Receiver<ManagerLink>) {
+    let is_connected = |link: &ManagerLink| matches!(link, ManagerLink::Connected { .. });
+    while link_rx.wait_for(|link| !is_connected(link)).await.is_ok() {
+        if timeout(NO_MANAGER_TIMEOUT, link_rx.wait_for(is_connected))
+            .await
+            .is_err()
+        {
+            return;
+        }
+    }
+}

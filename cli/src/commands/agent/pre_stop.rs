@@ -1,0 +1,41 @@
+//! `agent pre-stop`: the step of the systemd unit before the daemon gets SIGTERM.
+//!
+//! systemd runs it for every stop and restart of the service. It stops containers only if the host itself is shutting down.
+
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+
+use hyper::Method;
+
+use crate::commands::CommandResult;
+use crate::connect::node::is_not_listening;
+use crate::connect::{ApiError, Client, Endpoint};
+use crate::error::CliError;
+
+pub(super) async fn run(sockets: &[PathBuf]) -> CommandResult {
+    if is_host_shutting_down()? {
+        stop_containers_in_order(sockets).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Lets the daemon move and stop its containers, and returns when it has. Does nothing if no daemon runs.
+pub(super) async fn stop_containers_in_order(sockets: &[PathBuf]) -> Result<(), ApiError> {
+    for socket in sockets {
+        let client = Client::new(Endpoint::Unix(socket.clone()));
+        match client.call(Method::POST, "/x/host/shutdown").await {
+            Err(ApiError::Unreachable { cause, .. }) if is_not_listening(&cause) => {}
+            result => return result,
+        }
+    }
+    Ok(())
+}
+
+/// Source: systemctl(1), "is-system-running". The exit code is an error for every state but `running`.
+fn is_host_shutting_down() -> Result<bool, CliError> {
+    let output = Command::new("systemctl").arg("is-system-running").output();
+    let output = output.map_err(|error| {
+        CliError::new(format!("cannot run `systemctl is-system-running`: {error}"))
+    })?;
+    Ok(output.stdout.trim_ascii() == b"stopping")
+}

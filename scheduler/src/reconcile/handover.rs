@@ -1,0 +1,48 @@
+//! Tells a node whose host is shutting down when its containers have moved.
+//!
+//!     the node reports its shutdown ─► containers that can run elsewhere move, as for a drain ─► complete
+//!
+//! The [`rollout`](super::rollout) pass moves them. Unlike a drain, a shutdown leaves all other containers to the node, which
+//! stops them in the order of their dependencies and starts them again after the boot.
+
+use std::sync::Arc;
+
+use super::place::Displaced;
+use super::slot;
+use crate::model::node::Node;
+use crate::model::node_health::Handover;
+use crate::model::task::{DesiredState, Task};
+use crate::state::{Change, Draft, State};
+
+pub(super) fn pass(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let complete: Vec<Node> = state
+        .unavailable_nodes()
+        .filter_map(|id| state.nodes.get(id))
+        .filter(|node| node.health.handover == Some(Handover::InProgress))
+        .filter(|node| {
+            !state
+                .node_tasks(&node.id)
+                .any(|task| is_moving(state, task))
+        })
+        .map(|node| (**node).clone())
+        .collect();
+    for mut node in complete {
+        node.health.handover = Some(Handover::Complete);
+        draft.push(Change::SetNode(Arc::new(node)));
+    }
+}
+
+/// True if the container has yet to be replaced, or to finish its connections.
+fn is_moving(state: &State, task: &Task) -> bool {
+    let Some(service) = state.service_of(task).filter(|_| slot::is_live(task)) else {
+        return false;
+    };
+    let has_successor = (state.slots(&service.id).get(&task.slot))
+        .is_some_and(|last| last.node != task.node && slot::is_live(last));
+    task.desired > DesiredState::Running
+        || has_successor
+        || Displaced::of(state, service)
+            .ineligible_reason(task)
+            .is_some()
+}
