@@ -42,6 +42,9 @@ pub struct Why {
     pub phase: ServicePhase,
     /// Reason why it is not settled; otherwise empty.
     pub reason: String,
+    /// The state of an unfinished or failed update: `update failed: …`.
+    #[serde(default)]
+    pub rollout: Option<String>,
     /// Desired containers that do not run, by name.
     pub waiting: Vec<Waiting>,
     /// Eligibility of each node for one more container, by name.
@@ -136,6 +139,10 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         running: u32::try_from(running(state, service).count()).unwrap_or(u32::MAX),
         phase: summary.phase,
         reason: summary.reason,
+        // A completed rollback is among the warnings.
+        rollout: (summary.rollout)
+            .filter(|rollout| rollout.phase != RolloutPhase::RolledBack)
+            .map(|rollout| rollout.text),
         waiting: waiting(state, service),
         nodes,
         unschedulable,

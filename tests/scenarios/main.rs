@@ -65,6 +65,7 @@ mod storage;
 mod swarm;
 mod tools;
 mod traffic;
+mod true_status;
 mod ui;
 mod updates;
 mod user_namespaces;

@@ -55,7 +55,7 @@ fn who_depends_on_a_service_outlives_its_failed_update() {
     // A migration that fails is the result of `up`, although its dependent runs already.
     up("CODE=3")
         .fails_with(1)
-        .says("service migrate: paused: container 1: exit code 3");
+        .says("service migrate: update failed: container 1: exit code 3");
     host.wharfie("-p app rm -sf web").succeeds();
     host.wharfie("-p app start web")
         .fails_with(1)

@@ -122,6 +122,9 @@ impl Args {
                     .as_ref()
                     .is_none_or(|services| services.contains(container.service()))
         });
+        for container in &mut containers {
+            qualify_status(container, &stack, &nodes);
+        }
         self.print(&containers, &nodes)?;
         print_stale_containers(&containers, &nodes);
         print_service_notes(&stack, &self.names);
@@ -199,7 +202,27 @@ impl Listing {
     }
 }
 
-/// Names the containers whose node is down, since the table has their last known state, and tells on a
+/// Adds to the status in the table what only the cluster knows: that it is out of date, and which of a service's two
+/// versions the container runs.
+fn qualify_status(container: &mut Container, stack: &StackStatus, nodes: &KnownNodes) {
+    if container.state == "running" && nodes.down_node(&container.node).is_some() {
+        container.status = "Unknown".to_owned();
+    }
+    let mut services = stack.services.iter();
+    let Some(service) = services.find(|service| service.name == container.service()) else {
+        return;
+    };
+    let replicas = || service.containers.iter().filter(|other| !other.one_off);
+    let has_two_versions = service.job.is_none()
+        && replicas().any(|other| other.current)
+        && replicas().any(|other| !other.current);
+    if has_two_versions && let Some(own) = replicas().find(|own| own.id.as_str() == container.id) {
+        let version = if own.current { "new" } else { "previous" };
+        container.status += &format!(" ({version} version)");
+    }
+}
+
+/// Names the containers whose node is down, since the table has no current state of them, and tells on a
 /// worker that managers know more.
 fn print_stale_containers(containers: &[Container], nodes: &KnownNodes) {
     for container in containers {
@@ -210,7 +233,7 @@ fn print_stale_containers(containers: &[Container], nodes: &KnownNodes) {
                 NodeState::Ready | NodeState::Down => "down",
             };
             output::note(format!(
-                "{name}: node {} is {state} since {since}; the last known state is shown",
+                "{name}: node {} is {state} since {since}; the current state is not known",
                 node.hostname
             ));
         }

@@ -247,6 +247,9 @@ fn headline(why: &Why) -> String {
         wanted => format!("{service}: {running} of {wanted} running"),
     };
     match (why.phase, why.reason.as_str()) {
+        (ServicePhase::Failed | ServicePhase::Settled, _) if let Some(rollout) = &why.rollout => {
+            format!("{counted}: {rollout}\n")
+        }
         (ServicePhase::Settled, _) | (_, "") => format!("{counted}\n"),
         // The line of the container has the same reason.
         (_, reason) if (why.waiting.iter()).any(|waiting| reason.ends_with(&waiting.reason)) => {

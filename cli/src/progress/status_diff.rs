@@ -275,6 +275,9 @@ impl StatusDiff {
             RolloutPhase::Deploying | RolloutPhase::Updating => ("Updating", EventStatus::Working),
             RolloutPhase::Canary => ("Canary", EventStatus::Done),
             RolloutPhase::Completed => ("Updated", EventStatus::Warning),
+            RolloutPhase::Paused if rollout.is_paused_by_failure() => {
+                ("Update failed", EventStatus::Error)
+            }
             RolloutPhase::Paused => ("Paused", EventStatus::Error),
             RolloutPhase::RollbackPaused => ("Rollback paused", EventStatus::Error),
             RolloutPhase::RollingBack => ("Rolling back", EventStatus::Warning),

@@ -391,10 +391,10 @@ fn a_paused_rollout_is_reported_with_its_reason() {
         updated: 0,
         total: 1,
         promoted_in: None,
-        text: "paused: it broke".to_owned(),
+        text: "update failed: it broke".to_owned(),
     });
     let events = printed("web:running", Intent::Up, &[paused], "");
-    assert_eq!(events[0], " Service web Paused it broke");
+    assert_eq!(events[0], " Service web Update failed it broke");
 }
 
 #[test]

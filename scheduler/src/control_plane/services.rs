@@ -681,7 +681,7 @@ pub(super) fn pause_rollout(
     for service in updating {
         let now = draft.now;
         update(draft, &service, |service| {
-            let reason = "by the user".to_owned();
+            let reason = crate::model::rollout::PAUSED_BY_USER.to_owned();
             service.rollout.end(RolloutPhase::Paused, reason, now);
         });
     }

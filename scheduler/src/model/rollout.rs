@@ -22,6 +22,9 @@ use super::service::{
 use super::task::{DRAIN_TIMEOUT, StopRequest, Task};
 use super::time::Timestamp;
 
+/// The reason of an update that was paused on request, not by a failure.
+pub const PAUSED_BY_USER: &str = "by the user";
+
 /// The progress of a service towards its current version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -17,7 +17,7 @@ use crate::model::container::{HealthTest, VOLUMES_OF};
 use crate::model::id::ContainerId;
 use crate::model::network::Network;
 use crate::model::node::{NodeState, NodeStatus};
-use crate::model::rollout::RolloutPhase;
+use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use crate::model::service::{DependencyCondition, Service};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::gate::{Gate, gate, gate_of_task};
@@ -390,8 +390,9 @@ fn is_beside_canaries(service: &Service) -> bool {
 fn paused(state: &State, service: &Service) -> Option<PhaseAndReason> {
     let what = match service.rollout.phase {
         _ if super::rollout::holds_nothing_back(state, service) => return None,
-        RolloutPhase::Paused => "update",
-        RolloutPhase::RollbackPaused => "rollback",
+        RolloutPhase::Paused if service.rollout.reason == PAUSED_BY_USER => "update is paused",
+        RolloutPhase::Paused => "update failed",
+        RolloutPhase::RollbackPaused => "rollback is paused",
         RolloutPhase::Deploying
         | RolloutPhase::Updating
         | RolloutPhase::Canary
@@ -400,9 +401,7 @@ fn paused(state: &State, service: &Service) -> Option<PhaseAndReason> {
         | RolloutPhase::RolledBack => return None,
     };
     let reason = &service.rollout.reason;
-    Some(PhaseAndReason::failed(format!(
-        "the {what} is paused: {reason}"
-    )))
+    Some(PhaseAndReason::failed(format!("the {what}: {reason}")))
 }
 
 /// The phase of an update with `update_config`: it ends when its last container has been monitored.

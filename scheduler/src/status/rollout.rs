@@ -5,11 +5,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::control_plane::history;
-use crate::model::rollout::RolloutPhase;
+use crate::model::node::NodeState;
+use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use crate::model::service::Service;
-use crate::model::task::TaskState;
+use crate::model::task::{DesiredState, Task, TaskState};
 use crate::model::time::Timestamp;
 use crate::reconcile::rollout::progress;
+use crate::reconcile::slot;
 use crate::state::State;
 
 /// An update of a service, in progress or ended.
@@ -26,8 +28,15 @@ pub struct RolloutStatus {
     /// Time until the containers after the canaries follow by themselves, for display: `9m58s`.
     #[serde(default)]
     pub promoted_in: Option<String>,
-    /// Summary for display: `2 of 5 updated, next in 10s`, `paused: …`, `rolled back: …`.
+    /// Summary for display: `2 of 5 updated, next in 10s`, `update failed: …`, `rolled back: …`.
     pub text: String,
+}
+
+impl RolloutStatus {
+    /// True if a failure has paused the update.
+    pub fn is_paused_by_failure(&self) -> bool {
+        self.phase == RolloutPhase::Paused && self.reason != PAUSED_BY_USER
+    }
 }
 
 /// `None` before the first update, and during an update without `update_config` until it has stopped a container that
@@ -70,7 +79,8 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
             None => format!("canary: {updated} of {total} updated, to be promoted"),
         },
         RolloutPhase::Completed => format!("updated, but {reason}"),
-        RolloutPhase::Paused => format!("paused: {reason}"),
+        RolloutPhase::Paused if reason == PAUSED_BY_USER => format!("paused: {reason}"),
+        RolloutPhase::Paused => format!("update failed: {reason}{}", still_serving(state, service)),
         RolloutPhase::RollingBack => format!("rolling back, {updated} of {total} done: {reason}"),
         RolloutPhase::RollbackPaused => format!("rollback paused: {reason}"),
         RolloutPhase::RolledBack => format!("rolled back: {reason}"),
@@ -93,6 +103,25 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
         promoted_in,
         text,
     })
+}
+
+/// What is left of the previous version after a failed update, as the end of a sentence.
+fn still_serving(state: &State, service: &Service) -> String {
+    let is_serving = |task: &Task| {
+        let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
+        task.desired == DesiredState::Running
+            && slot::is_serving(task)
+            && node.is_some_and(|node| node.state() == NodeState::Ready)
+    };
+    let tasks = state.service_tasks(&service.id);
+    let old = tasks.filter(|task| task.version != service.version && is_serving(task));
+    match (old.count(), slot::active(state, service).len()) {
+        (0, _) => String::new(),
+        (old, wanted) if old >= wanted => " (the previous version is still serving)".to_owned(),
+        (old, wanted) => {
+            format!(" (the previous version is still serving with {old} of {wanted} containers)")
+        }
+    }
 }
 
 /// True for a paused update without `update_config` and without old containers left to keep: the failures

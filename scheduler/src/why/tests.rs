@@ -120,6 +120,21 @@ fn says_when_a_container_that_keeps_ending_is_started_again() {
 }
 
 #[test]
+fn says_that_an_update_has_failed_and_the_previous_version_is_serving() {
+    let mut world = World::new();
+    world.up("web v1").unwrap();
+    world.finish_update();
+    world.fate("v2", crate::control_plane::tests::world::Fate::Reject);
+    world.up("web v2").unwrap();
+    world.finish_update();
+    let why = of(world.plane.state(), "shop", "web").unwrap();
+    assert_eq!(
+        why.rollout.unwrap(),
+        "update failed: container 1: no such image (the previous version is still serving)"
+    );
+}
+
+#[test]
 fn says_why_a_host_name_has_no_certificate() {
     let mut world = World::new();
     let mut stack = stack("shop", "web v1");

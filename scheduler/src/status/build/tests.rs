@@ -384,7 +384,7 @@ fn an_update_is_not_settled_while_old_containers_exist() {
     );
     check(
         "web x1 v2 paused\n web.1 running v1",
-        "1 failed the update is paused: it fails",
+        "1 failed the update failed: it fails",
     );
     check(
         "web x1\n web.1 running\n web.2 running",

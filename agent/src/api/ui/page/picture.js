@@ -108,7 +108,7 @@ export function stateOf(container) {
   if (keepsEnding(container) && !isCutOff) return ["bad", RESTARTING];
   if (state === "ready" && desired === "ready") return ["off", CREATED];
   if (state !== "running") return ENDED[state] ?? ["busy", BEGINNING[state] ?? state];
-  if (isCutOff) return ["bad", "node is down"];
+  if (isCutOff) return ["bad", "node is not responding"];
   if (desired !== "running") return ["busy", "stopping"];
   if (!health) return ["ok", "running"];
   return { healthy: ["ok", "healthy"], unhealthy: ["bad", "unhealthy"] }[health.status] ?? ["busy", "not yet healthy"];
@@ -133,6 +133,8 @@ export function summaryOf(service) {
   const restarting = service.containers.find((container) => !container.one_off && stateOf(container)[1] === RESTARTING);
   const [level, word] = stateOfService(service, restarting, counts, states);
   const reason = word === RESTARTING ? restartsOf(restarting) : service.reason;
+  const failure = service.rollout?.text.match(/^(update failed): (.*)/s);
+  if (failure) return { ...counts, level, word: failure[1], reason: failure[2] };
   return { ...counts, level, word: ROLLOUTS[service.rollout?.phase] ?? word, reason: service.rollout?.text || reason };
 }
 
