@@ -242,7 +242,10 @@ impl<H: Host> NodeLoop<H> {
             // A step that fails with the old definition may succeed with the new one: it is tried at once.
             self.backoffs.retain(|object, _| match object {
                 ObjectRef::Container(id) => before.task(id) == wanted.task(id),
-                ObjectRef::Network(_) | ObjectRef::Volume(_) => true,
+                // A client waits for the next attempt.
+                ObjectRef::Network(id) => (wanted.standalone_starts_on(id))
+                    .all(|task| before.task(&task.container) == Some(task)),
+                ObjectRef::Volume(_) => true,
             });
         }
         self.host.announce(&wanted.assignment).await;

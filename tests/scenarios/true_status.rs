@@ -32,3 +32,26 @@ fn after_a_failed_update_the_old_container_can_be_told_from_the_new_one() {
     });
     host.wharfie("-p app down -t0").succeeds();
 }
+
+const BLOCKED: &str = "
+services:
+  job: {image: 'busybox:1.35', command: echo done}
+networks:
+  default:
+    driver_opts: {com.docker.network.bridge.name: taken0}
+";
+
+#[test]
+fn run_fails_with_the_reason_if_its_network_cannot_be_created() {
+    let host = Host::new();
+    host.shell("ip link add taken0 type veth peer name taken1")
+        .succeeds();
+    let ran = host.compose("app", BLOCKED, "run --rm -T job");
+    assert_ne!(ran.code, 0, "{ran}");
+    ran.says("cannot create network app_default").says("taken0");
+    host.shell("ip link del taken0").succeeds();
+    host.compose("app", BLOCKED, "run --rm -T job")
+        .succeeds()
+        .says("done");
+    host.wharfie("-p app down").succeeds();
+}

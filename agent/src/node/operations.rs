@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use scheduler::assignment::AssignedNetwork;
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::task::DesiredState;
 use scheduler::model::time::Timestamp;
@@ -24,6 +25,8 @@ use crate::system::tasks;
 /// The wait after the first failure of an operation; it doubles up to the maximum.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(30);
+/// After so many failures to create a network, the client that starts a container on it gets the error.
+const NETWORK_ATTEMPTS: u32 = 4;
 
 /// Failures in a row of one operation on one object.
 pub(super) struct OperationBackoff {
@@ -320,13 +323,7 @@ impl<H: Host> NodeLoop<H> {
             Op::Start(run) => {
                 info!(container = %run.task.name, %error, "cannot start container");
                 if let Some(current) = self.observed.containers.get_mut(&run.task.container) {
-                    current.phase = ContainerPhase::Ended(Exit {
-                        code: error.exit_code.unwrap_or(125),
-                        oom_killed: false,
-                        started_at: None,
-                        finished_at: now,
-                        error: Some(error.reason),
-                    });
+                    current.phase = failed_start(error.exit_code, error.reason, now);
                 }
             }
             Op::PostStart(run) => {
@@ -362,9 +359,34 @@ impl<H: Host> NodeLoop<H> {
         backoff.failures += 1;
         backoff.retry_at = now.plus(wait);
         warn!(?object, %error, retry_in = ?wait, "cannot {}", op.name());
+        if let Op::EnsureNetwork(network) = op
+            && backoff.failures >= NETWORK_ATTEMPTS
+        {
+            self.fail_starts_on(network, &error.reason, now);
+        }
         self.operation_error_tx.send_modify(|errors| {
             errors.insert(object.clone(), error.reason);
         });
+    }
+
+    /// Fails the standalone containers that wait for a network. Containers of services keep waiting: their clients show
+    /// the error as progress.
+    fn fail_starts_on(&mut self, network: &AssignedNetwork, error: &str, now: Timestamp) {
+        let Some(wanted) = &self.wanted else { return };
+        if matches!(self.observed.networks.get(&network.id), Some(Some(_))) {
+            return;
+        }
+        for task in wanted.standalone_starts_on(&network.id) {
+            let object = ObjectRef::Container(task.container.clone());
+            if let Some(current) = self.observed.containers.get_mut(&task.container)
+                && current.task.as_ref() == Some(&task.id)
+                && matches!(current.phase, ContainerPhase::Prepared)
+                && !self.in_flight.contains_key(&object)
+            {
+                let reason = format!("cannot create network {}: {error}", network.name);
+                current.phase = failed_start(None, reason, now);
+            }
+        }
     }
 
     fn container_mut(&mut self, object: &ObjectRef) -> Option<&mut HostContainer> {
@@ -373,4 +395,15 @@ impl<H: Host> NodeLoop<H> {
             ObjectRef::Network(_) | ObjectRef::Volume(_) => None,
         }
     }
+}
+
+/// The phase of a container whose program was not started. 125 is Docker's exit code for an error of the engine.
+fn failed_start(exit_code: Option<i32>, reason: String, now: Timestamp) -> ContainerPhase {
+    ContainerPhase::Ended(Exit {
+        code: exit_code.unwrap_or(125),
+        oom_killed: false,
+        started_at: None,
+        finished_at: now,
+        error: Some(reason),
+    })
 }

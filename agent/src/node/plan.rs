@@ -120,6 +120,19 @@ impl Wanted {
             .and_then(|index| self.assignment.tasks.get(*index))
     }
 
+    /// The standalone containers that are to run on a network.
+    pub(super) fn standalone_starts_on<'a>(
+        &'a self,
+        network: &'a NetworkId,
+    ) -> impl Iterator<Item = &'a Arc<AssignedTask>> {
+        self.assignment.tasks.iter().filter(move |task| {
+            let mut interfaces = task.interfaces.iter();
+            task.is_standalone
+                && task.desired == DesiredState::Running
+                && interfaces.any(|interface| interface.network == *network)
+        })
+    }
+
     /// The part of the assignment that one container needs.
     fn run(&self, task: &Arc<AssignedTask>) -> Run {
         fn needed<'a>(
