@@ -7,11 +7,14 @@
 //!
 //! Nothing is stored for it: the answer is derived from the state, with the filters of the placement.
 
+mod details;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::details::ServiceDetails;
 use crate::model::http_route::RouteTls;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeState};
@@ -65,6 +68,8 @@ pub struct Why {
     /// The runs of a service with a schedule.
     #[serde(default)]
     pub job: Option<Box<JobState>>,
+    #[serde(default)]
+    pub details: ServiceDetails,
 }
 
 /// A node whose containers cannot reach those on another node.
@@ -151,6 +156,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         unhealthy: unhealthy(state, service),
         warnings: warnings(state, service),
         job: summary.job,
+        details: ServiceDetails::of(&service.spec),
     })
 }
 

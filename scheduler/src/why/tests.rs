@@ -137,7 +137,7 @@ fn says_that_an_update_has_failed_and_the_previous_version_is_serving() {
 #[test]
 fn says_why_a_host_name_has_no_certificate() {
     let mut world = World::new();
-    let mut stack = stack("shop", "web v1");
+    let mut stack = stack("shop", "web v1 port 8080 volume data");
     let route = HttpRoute {
         host: "app.example.com".into(),
         path: "/".into(),
@@ -155,6 +155,10 @@ fn says_why_a_host_name_has_no_certificate() {
         super::warnings(state, service)
     };
     assert_eq!(warnings(&world), Vec::<String>::new());
+    let why = of(world.plane.state(), "shop", "web").unwrap();
+    assert_eq!(why.details.urls, ["https://app.example.com/"]);
+    assert_eq!(why.details.ports, ["8080:80/tcp"]);
+    assert_eq!(why.details.mounts, ["shop_data:/data"]);
     let certificate = Box::new(HostCertificate {
         host: "app.example.com".into(),
         failure: Some(AcmeFailure {

@@ -9,7 +9,11 @@ import { followLog } from "./logs.js";
 import { keyOf, reasonOf, stateOf, summaryOf } from "./picture.js";
 import { linkTo } from "./services.js";
 
+/** Warnings, such as that of a certificate, come and go without a change of the service. */
+const EXPLAIN_AGAIN = 4000;
+
 export class ServicePanel {
+  #explainedAt = 0;
   #key = null;
   #part = "";
   #service = null;
@@ -49,10 +53,11 @@ export class ServicePanel {
       return;
     }
     this.why = element("div", { class: "why" });
+    this.details = element("dl", { class: "details" });
     this.rows = element("tbody");
     this.use = element("div", { class: "graphs" });
     const head = element("tr", {}, ...["Container", "Node", "State", "For", "Restarts"].map((text) => element("th", { scope: "col" }, text)));
-    this.body.append(this.why, element("table", { class: "plain" }, element("thead", {}, head), this.rows), this.use);
+    this.body.append(this.why, this.details, element("table", { class: "plain" }, element("thead", {}, head), this.rows), this.use);
   }
 
   #update(service) {
@@ -64,20 +69,23 @@ export class ServicePanel {
     this.#service = service;
     if (isNew) this.actions.replaceChildren(...actions(service));
     if (this.#part === "/log") return;
-    if (isNew) this.#explain(service, summary);
+    if (isNew || Date.now() - this.#explainedAt > EXPLAIN_AGAIN) this.#explain(service, summary);
     keepRows(this.rows, service.containers, (container) => container.id, makeContainer);
     this.#showUse(service);
   }
 
   async #explain(service, { level }) {
-    if (!service.stack || level === "ok" || level === "off") {
-      this.why.replaceChildren();
+    this.#explainedAt = Date.now();
+    if (!service.stack) {
+      this.details.replaceChildren(...details(service));
       return;
     }
     try {
       const why = await get(stackPath(service.stack, "why", service.name));
       // Another change may have come since.
-      if (service === this.#service) this.why.replaceChildren(...reasons(why));
+      if (service !== this.#service) return;
+      replaceIfChanged(this.why, reasons(why, level));
+      replaceIfChanged(this.details, details(service, why.details));
     } catch (error) {
       this.why.replaceChildren(element("p", { class: "error" }, error.message));
     }
@@ -110,17 +118,31 @@ function makeContainer() {
   return { node: row, update };
 }
 
+/** Keeps the focus and the selection if the text is the same. */
+function replaceIfChanged(parent, children) {
+  if (parent.textContent !== children.map((child) => child.textContent).join("")) parent.replaceChildren(...children);
+}
+
+/** What the service runs, where it is reached, and where it keeps its data. */
+function details({ image }, { urls = [], ports = [], mounts = [] } = {}) {
+  const entry = (title, items) => (items.length ? [element("dt", {}, title), ...items.map((item) => element("dd", {}, item))] : []);
+  const link = (url) => (url.includes("*") ? url : element("a", { href: url, target: "_blank", rel: "noreferrer" }, url));
+  return [...entry("Image", [image]), ...entry("URLs", urls.map(link)), ...entry("Ports", ports), ...entry("Mounts", mounts)];
+}
+
 /** The answer of `why`, without what the table of containers says. */
-function reasons(why) {
+function reasons(why, level) {
   const list = (title, items) => (items.length ? [element("h3", {}, title), element("ul", {}, ...items.map((item) => element("li", {}, item)))] : []);
   const refusing = why.nodes.filter((node) => node.ineligible_reason);
   const where = why.unschedulable ? [why.unschedulable] : refusing.map((node) => `${node.node}: ${node.ineligible_reason}`);
   const isAboutNodes = why.waiting.some(({ for_service: isHeld, state }) => !isHeld && ["new", "pending"].includes(state));
   const failures = why.failures.map((failure) => `${failure.name}${failure.node ? ` on ${failure.node}` : ""}, ${age(failure.at)} ago: ${failure.reason}`);
+  const avoided = why.nodes.filter((node) => node.avoided && (node.avoided.until ?? Infinity) / 1e6 > Date.now());
   return [
-    ...list("Not running", why.waiting.filter(({ reason }) => reason).map((waiting) => `${waiting.name}: ${waiting.reason}`)),
+    ...list("Not running", why.waiting.filter(({ reason }) => reason && level !== "off").map((waiting) => `${waiting.name}: ${waiting.reason}`)),
     ...list("Unhealthy", why.unhealthy),
     ...list("Nodes that cannot run one more", isAboutNodes ? where : []),
+    ...list("Avoided nodes", avoided.map((node) => `${node.node}: ${node.avoided.reason}`)),
     ...list("Interrupted connections", why.unreachable_peers.map(({ from, to, since }) => `${from} does not reach ${to}, for ${age(since)}`)),
     ...list("Last failures", failures),
     ...list("Warnings", why.warnings),

@@ -1,0 +1,49 @@
+//! Where a service is reached and where it keeps its data, for display.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::container::{Mount, MountSource, PublishedPort};
+use crate::model::http_route::{HttpRoute, RouteTls};
+use crate::model::service::ServiceSpec;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceDetails {
+    /// One for each route of the HTTP ingress.
+    pub urls: Vec<String>,
+    /// Published ports, as for `docker run -p`.
+    pub ports: Vec<String>,
+    /// As for `docker run -v`.
+    pub mounts: Vec<String>,
+}
+
+impl ServiceDetails {
+    pub(super) fn of(spec: &ServiceSpec) -> Self {
+        let ports = spec.container.ports.iter();
+        Self {
+            urls: spec.routes.iter().map(url).collect(),
+            ports: ports.map(PublishedPort::key).collect(),
+            mounts: spec.container.mounts.iter().map(mount).collect(),
+        }
+    }
+}
+
+fn url(route: &HttpRoute) -> String {
+    let scheme = match route.tls {
+        RouteTls::Off => "http",
+        RouteTls::Acme | RouteTls::Secrets { .. } => "https",
+    };
+    format!("{scheme}://{}{}", route.host, route.path)
+}
+
+fn mount(mount: &Mount) -> String {
+    let source = match &mount.source {
+        MountSource::Volume { name, .. } => name,
+        MountSource::Bind { path, .. } => path,
+        MountSource::Image { image, .. } => image,
+        MountSource::Anonymous { .. } => "(anonymous)",
+        MountSource::Tmpfs { .. } => "(tmpfs)",
+    };
+    let mode = if mount.read_only { ":ro" } else { "" };
+    format!("{source}:{}{mode}", mount.target)
+}
