@@ -205,6 +205,12 @@ fn a_token_reads_the_api_and_changes_nothing() {
     );
     check(&host, "/x/stacks/app/plan/scale", &scale, 200);
     check(&host, "/x/stacks/app/scale", &scale, 403);
+    // The views ask, so that they offer no change.
+    let url = addresses[1].replace("tcp://", "http://");
+    host.shell(&format!(
+        "curl -s -H 'Authorization: Bearer {token}' {url}/ui/session"
+    ))
+    .says(r#""is_read_only":true"#);
 
     host.wharfie("token rm eve").succeeds();
     run(&addresses[0], token, "node ls").fails_with(1);

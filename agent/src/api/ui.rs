@@ -36,7 +36,7 @@ use crate::system::body::Body;
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
 
-pub use self::gateway::{Connect, Connection, Gateway};
+pub use self::gateway::{Connect, Connection, Gateway, SESSION_PATH, SessionRights};
 use self::gateway::{GatewayConfig, TokenUse};
 
 /// The name of a user of the web view, in requests that a gateway of the node passes on. Only users of the socket

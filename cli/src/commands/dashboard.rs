@@ -15,6 +15,7 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use agent::api::ui::{SESSION_PATH, SessionRights};
 use ratatui::DefaultTerminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -49,8 +50,11 @@ impl Args {
         let client = context.node().await?;
         // Only managers have something to show. The error says which nodes are.
         let _: Vec<serde_json::Value> = client.get("/x/nodes").await?;
+        // Only addresses that take a token have sessions.
+        let rights: Option<SessionRights> = client.get_optional(SESSION_PATH).await?;
         let mut terminal = ratatui::try_init()?;
-        let model = Model::new(self.filter.unwrap_or_default());
+        let mut model = Model::new(self.filter.unwrap_or_default());
+        model.is_read_only = rights.is_some_and(|rights| rights.is_read_only);
         let result = show(&mut terminal, &client, model).await;
         // The terminal may be gone.
         let _ = terminal.show_cursor().and_then(|()| ratatui::try_restore());

@@ -66,10 +66,16 @@ const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
 /// Further ones are refused.
 const MAX_WAITING_LOGINS: usize = 8;
 
-const SESSION_PATH: &str = "/ui/session";
+pub const SESSION_PATH: &str = "/ui/session";
 const TICKET_PATH: &str = "/ui/ticket";
 /// The header with the half of a session that the page has.
 const PAGE_HEADER: &str = "wharfie-page";
+
+/// The answer to `GET` [`SESSION_PATH`].
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub struct SessionRights {
+    pub is_read_only: bool,
+}
 
 /// A connection to the API's socket, on this host or on another.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -225,6 +231,9 @@ impl Gateway {
 
     async fn respond(self: &Arc<Self>, client: IpAddr, request: Request<Incoming>) -> ApiResult {
         let (parts, body) = request.into_parts();
+        if (parts.method.as_str(), parts.uri.path()) == ("GET", SESSION_PATH) {
+            return self.describe_session(&parts);
+        }
         if self.is_of_program(&parts.headers) {
             return self.read_for_program(parts).await;
         }
@@ -279,6 +288,17 @@ impl Gateway {
         }
         let response = self.pass_on(&parts, Bytes::new(), Some(&user)).await?;
         Ok(self.end_with_session(parts.headers, response))
+    }
+
+    /// Tells a client whether to offer changes. A program changes nothing with any token.
+    fn describe_session(&self, parts: &Parts) -> ApiResult {
+        let is_of_program = self.is_of_program(&parts.headers);
+        if !is_of_program {
+            self.check_source(parts)?;
+        }
+        let user = self.user_of(&parts.headers)?;
+        let is_read_only = is_of_program || self.is_read_only(&user);
+        response::json(&SessionRights { is_read_only })
     }
 
     fn is_read_only(&self, user: &str) -> bool {

@@ -75,6 +75,8 @@ pub(super) struct Model {
     pub(super) services: BTreeMap<(String, String), ServiceView>,
     /// The reason why the picture is old.
     pub(super) disconnected: Option<String>,
+    /// The node refuses changes from this client.
+    pub(super) is_read_only: bool,
     pub(super) tab: Tab,
     pub(super) filter: String,
     pub(super) mode: Mode,
@@ -235,7 +237,7 @@ impl Model {
         let service = rows.get(index)?.service?;
         let wanted = service.status.wanted;
         let (action, verb, replicas) = match key {
-            _ if service.stack.is_empty() => return None,
+            _ if self.is_read_only || service.stack.is_empty() => return None,
             'r' => ("restart", "restart", None),
             's' if wanted == 0 => ("start", "start", None),
             's' => ("stop", "stop", None),

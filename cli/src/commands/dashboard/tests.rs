@@ -44,6 +44,15 @@ fn screen(model: &Model, width: u16, height: u16) -> String {
 }
 
 #[test]
+fn a_read_only_token_is_offered_no_change() {
+    let mut model = Model::default();
+    model.is_read_only = true;
+    show(&mut model, "web:running");
+    assert_eq!(press(&mut model, "ry"), None);
+    assert!(!screen(&model, 100, 10).contains("restart"));
+}
+
+#[test]
 fn a_change_needs_a_yes_and_means_the_selected_service() {
     let mut model = Model::default();
     show(&mut model, "db:running web:running");

@@ -137,7 +137,11 @@ fn footer(model: &Model, selected: Option<&Row<'_>>) -> Span<'static> {
         (Mode::Browsing, None, None) => {
             let service = selected.and_then(|row| row.service);
             let is_of_stack = service.is_some_and(|service| !service.stack.is_empty());
-            let more = if is_of_stack { SERVICE_KEYS } else { "" };
+            let more = match (model.is_read_only, is_of_stack) {
+                (true, _) => "  (read-only)",
+                (false, true) => SERVICE_KEYS,
+                (false, false) => "",
+            };
             match model.filter.as_str() {
                 "" => format!("{KEYS}{more}").dim(),
                 filter => format!("/{filter}  {KEYS}{more}").dim(),

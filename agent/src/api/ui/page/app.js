@@ -4,7 +4,7 @@
 //   #/service/STACK/NAME      beside them one service; with /log at the end, its log
 //   #/events                  what happens
 
-import { logOut } from "./api.js";
+import { get, logOut } from "./api.js";
 import { History } from "./charts.js";
 import { openDialog } from "./confirm.js";
 import { element, setAttribute, setText } from "./dom.js";
@@ -101,6 +101,8 @@ function askForLogin(problem) {
 function begin() {
   setAttribute(part("login"), "hidden", true);
   document.body.classList.remove("logged-out");
+  // Without an answer the buttons stay: the node refuses what the token may not do.
+  get("/ui/session").then(({ is_read_only: isReadOnly }) => document.body.classList.toggle("read-only", isReadOnly), () => {});
   live.run();
   draw();
 }

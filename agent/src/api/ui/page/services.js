@@ -137,7 +137,7 @@ async function showDeployments(stack) {
     const deployments = await get(stackPath(stack, "deployments"));
     const rows = deployments.reverse().map((row, index) => {
       const outcome = typeof row.outcome === "string" ? row.outcome.replaceAll("_", " ") : `failed: ${row.outcome.failed}`;
-      const back = element("button", { type: "button", onclick: () => confirmChange({
+      const back = element("button", { type: "button", class: "change", onclick: () => confirmChange({
         title: `Return ${stack} to deployment ${row.number}?`, verb: "Return", stack, action: "rollback", body: { to: row.number },
       }) }, "Return…");
       return element("tr", {},
