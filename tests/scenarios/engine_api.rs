@@ -344,6 +344,33 @@ fn a_container_can_be_used_as_soon_as_create_has_answered() {
     assert_eq!(host.inspect("new")["State"]["Running"], true);
 }
 
+/// Terraform replaces a network whose configuration differs from its request.
+#[test]
+fn a_network_shows_a_gateway_only_if_it_was_requested_or_the_subnet_was_not() {
+    let host = Host::new();
+    let shown = |name: &str, config: &Value| {
+        let ipv6 = name == "dual";
+        let request = json!({"Name": name, "EnableIPv6": ipv6, "IPAM": {"Config": config}});
+        post(&host, "/networks/create", &request);
+        let (_, network) = ask(&host, "GET", &format!("/networks/{name}"), &Value::Null);
+        network["IPAM"]["Config"].clone()
+    };
+    for (name, config) in [
+        ("plain", json!([{"Subnet": "10.9.0.0/24"}])),
+        (
+            "routed",
+            json!([{"Subnet": "10.9.1.0/24", "Gateway": "10.9.1.9"}]),
+        ),
+        (
+            "dual",
+            json!([{"Subnet": "10.9.2.0/24"}, {"Subnet": "fd00:9::/64"}]),
+        ),
+    ] {
+        assert_eq!(shown(name, &config), config);
+    }
+    assert!(shown("chosen", &json!([]))[0]["Gateway"].is_string());
+}
+
 #[test]
 fn inspect_gives_back_what_create_got() {
     let host = Host::new();

@@ -177,11 +177,15 @@ fn describe(state: &State, network: &Network) -> Value {
     })
 }
 
-/// The subnets, IPv4 first.
+/// The subnets, IPv4 first. As in Docker, a subnet that was requested without a gateway is shown without one: Terraform
+/// replaces a network whose configuration differs from its request.
 fn ipam_config(network: &Network) -> Vec<Value> {
     let spec = &network.spec;
-    let row = |subnet: IpNet, gateway: IpAddr, range: Option<IpNet>| {
-        let mut row = json!({ "Subnet": subnet.to_string(), "Gateway": gateway.to_string() });
+    let row = |subnet: IpNet, gateway: Option<IpAddr>, range: Option<IpNet>| {
+        let mut row = json!({ "Subnet": subnet.to_string() });
+        if let Some(gateway) = gateway {
+            row["Gateway"] = json!(gateway.to_string());
+        }
         if let Some(range) = range {
             row["IPRange"] = json!(range.to_string());
         }
@@ -197,11 +201,17 @@ fn ipam_config(network: &Network) -> Vec<Value> {
     let mut rows = Vec::new();
     if network.subnet.addr().is_ipv4() {
         let range = spec.ip_range.map(IpNet::V4);
-        rows.push(row(network.subnet, network.gateway, range));
+        // The node has requested the subnet of the default network itself.
+        let has_gateway =
+            spec.subnet.is_none() || spec.gateway.is_some() || spec.name == DEFAULT_NETWORK;
+        let gateway = has_gateway.then_some(network.gateway);
+        rows.push(row(network.subnet, gateway, range));
     }
     if let Some(ipv6) = network.ipv6_subnet() {
         let range = spec.ipv6.ip_range.map(IpNet::V6);
-        rows.push(row(ipv6.subnet.into(), ipv6.gateway.into(), range));
+        let has_gateway = spec.ipv6.subnet.is_none() || spec.ipv6.gateway.is_some();
+        let gateway = has_gateway.then_some(ipv6.gateway.into());
+        rows.push(row(ipv6.subnet.into(), gateway, range));
     }
     rows
 }
