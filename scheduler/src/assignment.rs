@@ -25,6 +25,9 @@ use crate::model::task::{DesiredState, StopRequest};
 use crate::model::time::Timestamp;
 use crate::model::volume::VolumeSpec;
 
+/// Before the name of a service, it resolves to the addresses of the containers instead of the virtual IP.
+pub const TASKS_PREFIX: &str = "tasks.";
+
 /// The complete desired state of one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
@@ -95,6 +98,9 @@ pub struct AssignedTask {
     pub resources: BTreeMap<String, Vec<String>>,
     /// In descending order of priority.
     pub interfaces: Vec<AssignedInterface>,
+    /// The virtual IPs of its service, each with the container's own address of the same network and family.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub virtual_addresses: BTreeMap<IpAddr, IpAddr>,
     /// Containers whose network, pid or ipc namespace or volumes it shares, by kind.
     pub joins: BTreeMap<String, ContainerId>,
     /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
@@ -329,11 +335,14 @@ pub struct AssignedCertificate {
     pub key: Secret,
 }
 
-/// A virtual IP, which stands for several addresses of its family.
+/// The virtual IP of a service, or the spare address of a slot. It stands for the addresses of containers in the same family.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualAddress {
     pub service: String,
     pub address: IpAddr,
+    /// It belongs to a single replica.
+    #[serde(default)]
+    pub is_single: bool,
     /// Addresses of the serving containers in a stable order. Empty: connections are refused.
     pub backends: Vec<IpAddr>,
 }

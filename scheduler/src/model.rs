@@ -7,6 +7,7 @@ pub mod device_request;
 pub mod http_route;
 pub mod id;
 pub mod image;
+pub mod lease;
 pub mod network;
 pub mod node;
 pub mod node_health;

@@ -124,10 +124,11 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     }
     for id in &report.removed_containers {
         let last = draft.state().container(id);
-        let asked = last.is_some_and(|run| {
-            run.desired == DesiredState::Remove && run.node.as_ref() == Some(node)
-        });
-        if asked {
+        let asked = last
+            .filter(|run| run.desired == DesiredState::Remove && run.node.as_ref() == Some(node));
+        if let Some(run) = asked.cloned() {
+            allocate::lease::record_container(draft, &run);
+            allocate::spare::record(draft, &run);
             draft.push(Change::ForgetContainer(id.clone()));
         }
     }

@@ -39,6 +39,7 @@ use crate::model::volume::Volume;
 
 pub use change::{Batch, Change};
 pub use draft::Draft;
+pub(crate) use draft::is_generated_container_name;
 pub use shared_map::SharedMap;
 
 /// Remembered answers: a repeated command is answered from them, not executed again.

@@ -22,7 +22,7 @@ fn program() -> String {
 }
 
 /// Runs the real Docker Compose on the host's socket.
-fn docker_compose(host: &Host, file: &Path, words: &str) {
+pub(crate) fn docker_compose(host: &Host, file: &Path, words: &str) {
     run_docker_compose(host, file, words).succeeds();
 }
 

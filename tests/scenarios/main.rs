@@ -58,6 +58,7 @@ mod restarts;
 mod rootless;
 mod schedules;
 mod semantics;
+mod service_addresses;
 mod settings;
 mod sick_nodes;
 mod spread;

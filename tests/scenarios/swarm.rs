@@ -246,7 +246,9 @@ fn services_of_wharfie_and_of_docker_are_the_same() {
         "-G http://x/tasks --data-urlencode 'filters={\"service\":[\"app_web\"]}'",
     );
     let running = tasks.as_array().unwrap().last().unwrap();
-    assert_eq!(running["NetworksAttachments"][0]["Addresses"][0], address);
+    // As in Swarm, a task has an address of its own, also as the only replica.
+    let own = running["NetworksAttachments"][0]["Addresses"][0].as_str();
+    assert!(own.is_some_and(|own| own.ends_with("/16") && own != address));
     assert_eq!(
         running["Status"]["ContainerStatus"]["ContainerID"],
         web["Id"]

@@ -178,7 +178,8 @@ impl Machine {
             return;
         }
         let virtual_addresses = assignment.networks.iter().flat_map(|network| {
-            let services = network.virtual_addresses.iter();
+            // The virtual IP of a single replica leads to it until it has ended, unless another container runs.
+            let services = (network.virtual_addresses.iter()).filter(|service| !service.is_single);
             let backends = services.flat_map(|service| &service.backends);
             backends.map(|backend| (network.id.clone(), *backend))
         });

@@ -227,6 +227,7 @@ impl StepNetwork {
             networks: Vec::new(),
             links: BTreeMap::new(),
             own_names: BTreeMap::new(),
+            virtual_addresses: BTreeMap::new(),
             upstream: Upstream::Host,
         };
         let (id, pid) = (&namespace.id, namespace.held.pid());

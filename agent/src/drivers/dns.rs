@@ -71,6 +71,9 @@ pub struct DnsView {
     /// databases and brokers look them up before that, to find the address to listen on.
     #[serde(default)]
     pub own_names: BTreeMap<String, Vec<IpAddr>>,
+    /// The virtual IPs of the container's service, each with the container's own address.
+    #[serde(default)]
+    pub virtual_addresses: BTreeMap<IpAddr, IpAddr>,
     pub upstream: Upstream,
 }
 

@@ -25,7 +25,7 @@
 //! | [`ports`], [`port_owner`] | binds published ports, and names the process that has one |
 //! | [`loopback_proxy`] | userland proxy for what the kernel cannot redirect: `::1`, and IPv6 to IPv4 |
 //! | [`ingress`] | ports that every node answers on for a service |
-//! | [`balance`] | virtual addresses of services (pure) |
+//! | [`balance`], [`host_balance`] | virtual addresses of services, in containers (pure) and on the host |
 //! | [`uplink`] | MTU of the host's default route |
 //! | [`probe`], [`sysctl`] | kernel features, and network settings under `/proc/sys` |
 //! | [`traffic`] | the bytes that containers have received and sent |
@@ -62,6 +62,7 @@ use balance::Balanced;
 use error::kernel;
 use firewall::{Firewall, SourceAddress};
 use forwarding::ForwardingGuard;
+use host_balance::HostBackends;
 use ingress::IngressPorts;
 use interface_removal::{InterfaceDeleter, InterfaceRemovals};
 use netlink::Netlink;
@@ -81,6 +82,7 @@ mod error;
 mod firewall;
 mod firewall_conflict;
 mod forwarding;
+mod host_balance;
 mod ingress;
 mod interface_removal;
 mod iptables;
@@ -205,6 +207,8 @@ struct DriverState {
     logged_warnings: Vec<String>,
     /// The virtual addresses that each container's namespace has.
     balanced: HashMap<ContainerId, Balanced>,
+    /// The virtual addresses of the host.
+    host_backends: HostBackends,
     /// Changes of interfaces that have not succeeded (yet).
     changes: HashMap<ContainerId, InterfaceChange>,
 }
@@ -504,7 +508,11 @@ impl Networks {
     ) -> Result<(), NetworkError> {
         let before = self.state().balanced.get(container).cloned();
         let before = before.unwrap_or_default();
-        let (next, stale) = before.next(networks);
+        let own: Vec<IpAddr> = (self.state().containers.get(container).into_iter())
+            .flat_map(|record| &record.interfaces)
+            .flat_map(|interface| interface.network_addresses())
+            .collect();
+        let (next, stale) = before.next(networks, &own);
         if next == before {
             return Ok(());
         }
@@ -772,6 +780,7 @@ impl DriverState {
             self.source_address,
             &self.forwarding_guard,
         )
+        .with_virtual_addresses(&self.host_backends)
     }
 
     /// Replaces the record of a container, and releases the ports that it does not have any more.

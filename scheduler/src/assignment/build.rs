@@ -199,6 +199,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         uses_ingress: overlay::uses_ingress(state, service),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
+        virtual_addresses: virtual_addresses(service, task),
         joins: joined_containers(state, service, &spec.container, task),
         depends_on: spec.depends_on.keys().cloned().collect(),
         is_standalone: service.is_standalone(),
@@ -209,6 +210,17 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         start_after: task.start_after,
         created_at: task.created_at,
     }
+}
+
+/// Pairs the virtual IPs of a service with the addresses of one of its containers.
+fn virtual_addresses(service: &Service, task: &Task) -> BTreeMap<IpAddr, IpAddr> {
+    let pair = |(network, address): (&NetworkId, IpAddr)| {
+        let mut attachments = task.attachments.iter();
+        let attachment = attachments.find(|attachment| attachment.network == *network)?;
+        let own = (attachment.addresses()).find(|own| own.is_ipv4() == address.is_ipv4())?;
+        Some((address, own))
+    };
+    service.all_virtual_addresses().filter_map(pair).collect()
 }
 
 /// Adds the granted resources to the container's environment.

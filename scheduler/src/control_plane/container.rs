@@ -75,6 +75,7 @@ pub(super) fn create(
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at: draft.now,
@@ -410,6 +411,10 @@ pub(super) fn rename(
         return Ok(Reply::Done);
     }
     check_name(draft.state(), name)?;
+    // Some clients rename the old container, and create its replacement under the former name.
+    if slot::has_run(&task) {
+        allocate::lease::record_container(draft, &task);
+    }
     let service = draft.state().service_of(&task).cloned();
     if let Some(service) = service.filter(|service| service.is_standalone()) {
         let mut spec = (*service.spec).clone();

@@ -25,6 +25,7 @@ use crate::model::stack::{Stack, StackRecord};
 use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::update_order::StopFirstReason;
 use crate::plan;
+use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::{place, slot};
 use crate::state::{Change, Draft, State};
 
@@ -158,6 +159,7 @@ fn stop_first(state: &State, stack: &str, replaced: &BTreeSet<String>) -> BTreeM
         let reason = service
             .exclusive()
             .or_else(|| service.spec.shared_resource())
+            .or_else(|| virtual_ip::lacking(state, service).map(StopFirstReason::NoVirtualIp))
             .or_else(|| {
                 let takes_over = service.anonymous_volumes == AnonymousVolumes::TakeOver;
                 (takes_over && old.any(|task| task.status.anonymous_volumes))
@@ -615,6 +617,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at: draft.now,

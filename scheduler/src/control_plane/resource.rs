@@ -11,6 +11,7 @@ use crate::control_plane::error::CommandError;
 use crate::control_plane::{former_content, network_replacement};
 use crate::model::http_route::HttpRoute;
 use crate::model::id::NetworkId;
+use crate::model::lease::Leases;
 use crate::model::network::{Ipv6Subnet, Network, NetworkSpec};
 use crate::model::service::{PROJECT_LABEL, STACK_LABEL, Service};
 use crate::model::stack::{ContentSpec, StoredContent};
@@ -203,7 +204,7 @@ pub(super) fn plan_network(
     };
     let mut ipv6 = None;
     if spec.enable_ipv6 {
-        let chosen = || subnet::choose_ipv6(state, &id);
+        let chosen = || subnet::choose_ipv6(state, &id, &spec.name);
         let subnet = spec.ipv6.subnet.or_else(chosen).ok_or_else(no_subnet)?;
         ipv6 = Some(reserve_subnet(
             state,
@@ -218,7 +219,7 @@ pub(super) fn plan_network(
         None => {
             let subnet = spec
                 .subnet
-                .or_else(|| subnet::choose(state))
+                .or_else(|| subnet::choose(state, &spec.name))
                 .ok_or_else(no_subnet)?;
             let gateway = spec.gateway.map(IpAddr::V4);
             reserve_subnet(state, &spec, subnet.into(), gateway, instead_of)?
@@ -239,6 +240,7 @@ pub(super) fn plan_network(
         vni: 0,
         node_addresses: BTreeMap::new(),
         node_addresses_ipv6: BTreeMap::new(),
+        leases: Leases::default(),
         removing: false,
         successor: None,
         created_at: draft.now,
@@ -376,6 +378,7 @@ fn add_volume(
         copy: None,
         moved_from: None,
         obsolete_on: BTreeSet::new(),
+        leases: Leases::default(),
         removing: false,
         created_at: draft.now,
     })));

@@ -255,6 +255,10 @@ impl NetworkAttachment {
         let ipv4 = self.ipv4_address.map(IpAddr::V4);
         ipv4.into_iter().chain(self.ipv6_address.map(IpAddr::V6))
     }
+
+    pub fn has_fixed_address(&self) -> bool {
+        self.fixed_addresses().next().is_some()
+    }
 }
 
 /// A container port that is published on the host.

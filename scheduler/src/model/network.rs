@@ -7,6 +7,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use super::id::{NetworkId, NodeId};
+use super::lease::Leases;
 use super::time::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -208,6 +209,9 @@ pub struct Network {
     /// The IPv6 addresses of the nodes on a dual-stack network.
     #[serde(default)]
     pub node_addresses_ipv6: BTreeMap<NodeId, Ipv6Addr>,
+    /// The addresses of removed containers and services.
+    #[serde(default, skip_serializing_if = "Leases::is_empty")]
+    pub leases: Leases,
     /// Being removed: no container is attached any more, and the row is removed with its last task.
     pub removing: bool,
     /// The network with the changed definition, which replaces this one after its last task has ended.
@@ -242,6 +246,21 @@ impl Network {
         self.subnets()
             .find(|subnet| subnet.addr().is_ipv4() == address.is_ipv4())
             .unwrap_or(self.subnet)
+    }
+
+    /// The range that dynamic addresses of the same family as `address` are allocated from.
+    pub fn range_for(&self, address: IpAddr) -> IpNet {
+        let range = match address {
+            IpAddr::V4(_) => self.spec.ip_range.map(IpNet::V4),
+            IpAddr::V6(_) => self.spec.ipv6.ip_range.map(IpNet::V6),
+        };
+        range.unwrap_or_else(|| self.subnet_for(address))
+    }
+
+    /// True if it has less than 64 dynamic addresses: too few for addresses that no container needs.
+    pub fn is_small(&self) -> bool {
+        let range = self.range_for(self.gateway);
+        range.max_prefix_len() - range.prefix_len() < 6
     }
 
     /// The use of an address that no container can have, such as `the gateway`.
@@ -288,7 +307,7 @@ pub struct Attachment {
 
 impl Attachment {
     /// One address per family of the network.
-    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + Clone {
         std::iter::once(self.address).chain(self.ipv6.map(IpAddr::V6))
     }
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, PublishedPort};
 use super::http_route::HttpRoute;
 use super::id::{NetworkId, ServiceId};
+use super::network::Attachment;
 use super::rollout::Rollout;
 use super::schedule::{JobState, Schedule};
 use super::task::{StopRequest, WaitsFor};
@@ -249,7 +250,7 @@ pub enum UpdateOrder {
     StartFirst,
 }
 
-/// Service discovery for a service with several containers.
+/// The addresses that the name of a service resolves to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndpointMode {
@@ -296,11 +297,14 @@ pub struct Service {
     pub rollout: Rollout,
     /// Handling of the anonymous volumes of replaced containers.
     pub anonymous_volumes: AnonymousVolumes,
-    /// Virtual IP on each network, once the service has had several containers.
+    /// Virtual IP on each network that it has one on: see [`allocate`](crate::reconcile::allocate).
     pub virtual_addresses: BTreeMap<NetworkId, IpAddr>,
     /// The virtual IPv6 addresses on dual-stack networks.
     #[serde(default)]
     pub virtual_addresses_ipv6: BTreeMap<NetworkId, Ipv6Addr>,
+    /// The previous addresses of slots, which forward to their current containers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub spare_attachments: BTreeMap<u32, Vec<Attachment>>,
     /// A restart that has not reached all containers yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Box<RollingRestart>>,
@@ -340,6 +344,18 @@ impl Service {
             .iter()
             .map(|(network, address)| (network, *address))
             .chain(ipv6.map(|(network, address)| (network, IpAddr::V6(*address))))
+    }
+
+    /// The spare addresses of a slot, on the networks where the service still has a virtual IP.
+    pub fn spare_attachments(&self, slot: u32) -> impl Iterator<Item = &Attachment> {
+        let spare = self.spare_attachments.get(&slot).into_iter().flatten();
+        spare.filter(|spare| self.virtual_addresses.contains_key(&spare.network))
+    }
+
+    /// The spare addresses of all slots.
+    pub fn all_spare_attachments(&self) -> impl Iterator<Item = (u32, &Attachment)> {
+        let of_slot = |slot: u32| self.spare_attachments(slot).map(move |spare| (slot, spare));
+        self.spare_attachments.keys().copied().flat_map(of_slot)
     }
 }
 

@@ -67,6 +67,12 @@ fn is_zero(count: &u8) -> bool {
 }
 
 impl Task {
+    /// True if it has the same address on the same network.
+    pub fn has_address(&self, other: &Attachment) -> bool {
+        let mut attachments = self.attachments.iter();
+        attachments.any(|own| own.network == other.network && own.address == other.address)
+    }
+
     /// Environment variables for the granted generic resources, as in Docker:
     /// `DOCKER_RESOURCE_GPU=UUID1,UUID2`.
     pub fn granted(&self) -> impl Iterator<Item = (String, Option<String>)> {

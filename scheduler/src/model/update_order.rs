@@ -19,6 +19,8 @@ pub enum StopFirstReason {
     HostPort,
     HostNetwork,
     Address,
+    /// The only replica has no virtual IP on this network.
+    NoVirtualIp(String),
     /// The final name of a writable volume.
     Volume(String),
     /// A writable path of the host.
@@ -40,6 +42,12 @@ impl fmt::Display for StopFirstReason {
             Self::HostPort => f.write_str("both would need the same port of the host"),
             Self::HostNetwork => f.write_str("both would use the host's network"),
             Self::Address => f.write_str("its address is fixed"),
+            Self::NoVirtualIp(network) => {
+                write!(
+                    f,
+                    "the new one takes over its address on network `{network}`"
+                )
+            }
             Self::Volume(name) => write!(f, "it writes to the volume `{name}`"),
             Self::Path(path) => write!(f, "it may write to `{path}` on the host"),
             Self::VolumesFrom => f.write_str("it writes to the volumes of another container"),
@@ -65,7 +73,7 @@ impl Service {
             NetworkMode::Host => return Some(StopFirstReason::HostNetwork),
             NetworkMode::Attached(attachments) => {
                 let is_fixed = attachments.iter().any(|attachment| {
-                    attachment.ipv4_address.is_some() || attachment.mac_address.is_some()
+                    attachment.has_fixed_address() || attachment.mac_address.is_some()
                 });
                 if is_fixed {
                     return Some(StopFirstReason::Address);

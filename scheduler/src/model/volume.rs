@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::id::NodeId;
+use super::lease::Leases;
 use super::time::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +47,9 @@ pub struct Volume {
     /// Nodes with a copy that is not used any more, or was never complete: they delete it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub obsolete_on: BTreeSet<NodeId>,
+    /// The addresses of the removed containers that wrote to it: the data may refer to them.
+    #[serde(default, skip_serializing_if = "Leases::is_empty")]
+    pub leases: Leases,
     /// A user has removed it; the row is removed when the node reports that the data is deleted.
     pub removing: bool,
     pub created_at: Timestamp,

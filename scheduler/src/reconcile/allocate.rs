@@ -1,21 +1,28 @@
 //! Allocates the addresses of containers and the virtual IPs of services.
 //!
-//! Allocation continues after the last address, so that a released one is not reused while clients may have
-//! it in a cache. A container keeps its address as long as it exists. A standalone container gets its static
-//! addresses at its start, and a new dynamic one if another container has taken it meanwhile.
+//! Clients keep addresses, nginx for as long as it runs. So the name of a service resolves to a [virtual IP](virtual_ip), and a
+//! container [reuses](reuse) the address of the one that it replaces, or the [`lease`] of its name.
+//!
+//! Any other container gets the address after the last one, so that it does not receive connections that are meant for a
+//! removed container. A standalone container gets its static addresses at its start, and a new dynamic one if another
+//! container has taken it meanwhile.
 //!
 //! On a dual-stack network the IPv6 address has the same offset in its subnet as the IPv4 one, if it is free:
 //! `172.18.0.5` goes with `fd…::5`.
 
+pub mod lease;
 mod overlay;
 mod pool;
+pub mod reuse;
+pub(super) mod spare;
 pub mod subnet;
+pub mod virtual_ip;
 
 use std::sync::Arc;
 
 use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::network::{Attachment, Network, mac_of};
-use crate::model::service::{EndpointMode, Service, ServiceMode};
+use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task};
 use crate::state::{Change, Draft, State};
 use pool::Pool;
@@ -25,6 +32,7 @@ use pool::Pool;
 pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) -> Vec<Arc<Task>> {
     let mut pool = Pool::default();
     overlay::pass(draft, &mut pool);
+    virtual_ip::pass(draft, &mut pool);
     let mut ready = Vec::new();
     for task in open {
         let Some(service) = draft.state().service_of(&task).cloned() else {
@@ -62,11 +70,10 @@ fn attach(
         return Ok(task);
     }
     let networks = networks(draft.state(), requested)?;
-    virtual_addresses(draft, pool, service, &networks)?;
+    virtual_ip::allocate(draft, pool, service, &networks)?;
     if service.is_standalone() {
-        let is_fixed = |request: &NetworkAttachment| request.fixed_addresses().next().is_some();
         let is_only_created = task.desired == DesiredState::Ready;
-        if is_only_created && requested.iter().any(is_fixed)
+        if is_only_created && requested.iter().any(NetworkAttachment::has_fixed_address)
             || is_placed(&networks, &task) && pool.are_unclaimed(draft.state(), &task)
         {
             return Ok(task);
@@ -81,6 +88,7 @@ fn attach(
     }
     let mut task = Arc::unwrap_or_clone(task);
     task.attachments = attachments;
+    reuse::detach_predecessors(draft, &task);
     let task = Arc::new(task);
     draft.push(Change::SetTask(task.clone()));
     Ok(task)
@@ -147,7 +155,20 @@ fn new_attachment(
     request: &NetworkAttachment,
     task: &Task,
 ) -> Result<Attachment, String> {
-    let (address, ipv6) = pool.allocate_requested(state, network, request, task)?;
+    // A container that is only prepared gets the former addresses before its start.
+    let former = (task.desired == DesiredState::Running)
+        .then(|| reuse::former_addresses(state, network, task))
+        .flatten();
+    let holder = || (task.service.clone(), task.slot);
+    let reused = (former
+        .into_iter()
+        .chain(spare::addresses(state, network, task)))
+    .filter(|_| !request.has_fixed_address())
+    .find_map(|addresses| pool.reuse(state, network, addresses, holder()));
+    let (address, ipv6) = match reused {
+        Some(addresses) => addresses,
+        None => pool.allocate_requested(state, network, request, task)?,
+    };
     let mac = request.mac_address.clone();
     Ok(Attachment {
         network: network.id.clone(),
@@ -182,51 +203,6 @@ fn networks(state: &State, requested: &[NetworkAttachment]) -> Result<Vec<Arc<Ne
         Ok(network.clone())
     };
     requested.iter().map(find).collect()
-}
-
-/// Allocates the virtual IPs of a service with several containers.
-fn virtual_addresses(
-    draft: &mut Draft<'_>,
-    pool: &mut Pool,
-    service: &Arc<Service>,
-    networks: &[Arc<Network>],
-) -> Result<(), String> {
-    let several = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicas > 1,
-        ServiceMode::Global => draft.state().nodes.len() > 1,
-        ServiceMode::ReplicatedJob { .. }
-        | ServiceMode::GlobalJob
-        | ServiceMode::Standalone { .. } => false,
-    };
-    if !several || service.spec.endpoint_mode != EndpointMode::Vip {
-        return Ok(());
-    }
-    // The current row: another task of the service may have changed it in this pass.
-    let current = draft
-        .state()
-        .service(&service.id)
-        .unwrap_or(service)
-        .clone();
-    let missing: Vec<_> = networks
-        .iter()
-        // In the host's own network, names lead to all containers: an invented address may belong to another host.
-        .filter(|network| network.spec.driver.has_bridge())
-        .filter(|network| !current.virtual_addresses.contains_key(&network.id))
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let mut service = (*current).clone();
-    for network in missing {
-        let (address, ipv6) = pool.allocate_next(draft.state(), network)?;
-        let id = || network.id.clone();
-        service.virtual_addresses.insert(id(), address);
-        service
-            .virtual_addresses_ipv6
-            .extend(ipv6.map(|ipv6| (id(), ipv6)));
-    }
-    draft.push(Change::SetService(Arc::new(service)));
-    Ok(())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use super::allocate::lease;
 use super::own_volumes;
 use super::slot::{self, RerunCause};
 use crate::assignment::build::spec_of;
@@ -74,6 +75,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     };
     // The removal of a service does not wait for a node that may never return.
     if service.removal.is_some() {
+        lease::record_container(draft, task);
         draft.push(Change::ForgetContainer(task.container.clone()));
         return;
     }

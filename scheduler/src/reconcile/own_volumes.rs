@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::slot;
 use crate::assignment::build::{container_data, filled_container, spec_of};
 use crate::content_template::{self, is_template};
+use crate::model::lease::Leases;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::model::task::Task;
@@ -105,6 +106,7 @@ fn create(draft: &Draft<'_>, spec: &ServiceSpec, task: &Task, template: &VolumeS
         copy: None,
         moved_from: None,
         obsolete_on: BTreeSet::new(),
+        leases: Leases::default(),
         removing: false,
         created_at: draft.now,
     }

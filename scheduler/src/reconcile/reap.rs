@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::allocate::lease;
 use super::{network_users, restart, slot};
 use crate::control_plane::history;
 use crate::model::deployment::Deployment;
@@ -137,6 +138,7 @@ fn services(draft: &mut Draft<'_>) {
         let left = draft.state().service_tasks(&service.id).next().is_some();
         if service.removal.is_some() {
             if !left {
+                lease::record_service(draft, &service);
                 draft.push(Change::RemoveService(service.id.clone()));
             }
         } else if is_done(draft.state(), &service) {

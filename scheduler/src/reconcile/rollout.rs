@@ -22,6 +22,7 @@ use self::outcome::RolloutOutcome;
 pub use self::progress::{RolloutProgress, progress};
 pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
+use super::allocate::reuse;
 use super::gate::{self, Gate, wave};
 use super::place::{self, Displaced, IneligibleReason};
 use super::slot::{self, RerunCause};
@@ -255,6 +256,7 @@ fn advance(
             if is_first && gate::gate(draft.state(), service) != Gate::Open {
                 return;
             }
+            reuse::before_start(draft, new);
             draft.desire(new, DesiredState::Running, None);
         } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
             match order {

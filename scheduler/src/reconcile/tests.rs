@@ -385,8 +385,8 @@ fn assigns_tunnels_to_endpoints_on_other_nodes() {
     let mut fleet = Fleet::new("n1 at=10.0.0.1\nn2 at=10.0.0.2\nn3 at=10.0.0.3");
     fleet.up("web v1 x2");
     assert_eq!(fleet.shown(), "n1: web.1 | n2: web.2 | n3:");
-    assert_eq!(fleet.routes("n1"), "4097 at 10.0.0.1: .4@10.0.0.2");
-    assert_eq!(fleet.routes("n2"), "4097 at 10.0.0.2: .3@10.0.0.1");
+    assert_eq!(fleet.routes("n1"), "4097 at 10.0.0.1: .3@10.0.0.2");
+    assert_eq!(fleet.routes("n2"), "4097 at 10.0.0.2: .2@10.0.0.1");
     assert_eq!(fleet.routes("n3"), "");
 }
 
@@ -394,19 +394,19 @@ fn assigns_tunnels_to_endpoints_on_other_nodes() {
 fn ingress_ports_prefer_local_containers() {
     let mut fleet = Fleet::new("n1 at=10.0.0.1\nn2 at=10.0.0.2\nn3 at=10.0.0.3");
     fleet.up("web v1 x2 port 80");
-    // .2 to .4 belong to the nodes, .5 is the virtual IP of both containers.
+    // .2 to .4 belong to the nodes.
     assert_eq!(
         fleet.routes("n1"),
-        "4097 at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .7@10.0.0.2; 80 → .6"
+        "4097 at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .6@10.0.0.2; 80 → .5"
     );
     assert_eq!(
         fleet.routes("n3"),
-        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .6@10.0.0.1 .7@10.0.0.2; 80 → .6 .7"
+        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5 .6"
     );
     fleet.down("n2");
     assert_eq!(
         fleet.routes("n3"),
-        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .6@10.0.0.1 .7@10.0.0.2; 80 → .6"
+        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5"
     );
 }
 
@@ -490,7 +490,7 @@ fn updates_a_service_with_the_maximum_on_every_node() {
 fn a_single_host_balances_ports_without_tunnels() {
     let mut fleet = Fleet::new("n1");
     fleet.up("web v1 x2 port 80\napi v1 port 81 volume data");
-    assert_eq!(fleet.routes("n1"), "81 → .2; 80 → .4 .5");
+    assert_eq!(fleet.routes("n1"), "81 → .2; 80 → .3 .4");
 }
 
 #[test]

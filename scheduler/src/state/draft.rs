@@ -220,6 +220,14 @@ impl<'a> Draft<'a> {
     }
 }
 
+/// True for the names that [`Draft::container_name`] generates.
+pub(crate) fn is_generated_container_name(name: &str) -> bool {
+    name.split_once('_').is_some_and(|(adjective, rest)| {
+        let digits = NOUNS.iter().find_map(|noun| rest.strip_prefix(noun));
+        ADJECTIVES.contains(&adjective) && digits.is_some_and(|digits| digits.len() == 2)
+    })
+}
+
 /// See [`Draft::mark`].
 #[derive(Debug)]
 pub struct Mark {

@@ -3,6 +3,7 @@ use proptest::sample::select;
 
 use super::*;
 use crate::model::container::{ContainerSpec, Resources};
+use crate::model::lease::Leases;
 use crate::model::node::Availability;
 use crate::model::rollout::Rollout;
 use crate::model::service::{AnonymousVolumes, ServiceMode, ServiceSpec};
@@ -21,6 +22,7 @@ fn batch(base: u64, name: &str) -> Batch {
         copy: None,
         moved_from: None,
         obsolete_on: BTreeSet::new(),
+        leases: Leases::default(),
         removing: false,
         created_at: Timestamp::EPOCH,
     };
@@ -97,6 +99,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at: Timestamp::EPOCH,

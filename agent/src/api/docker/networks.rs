@@ -114,6 +114,10 @@ fn subnet_usage(state: &State, network: &Network) -> Value {
         .values()
         .flat_map(|service| service.all_virtual_addresses());
     taken.extend(shared.filter_map(|(id, address)| (*id == network.id).then_some(address)));
+    let spare = (state.services.values())
+        .flat_map(|service| service.all_spare_attachments())
+        .filter(|(_, spare)| spare.network == network.id);
+    taken.extend(spare.flat_map(|(_, spare)| spare.addresses()));
     taken.extend(spec.aux_addresses.values());
     taken.extend(network.node_addresses.values());
     taken.extend(

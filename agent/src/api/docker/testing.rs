@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use scheduler::model::id::{ContainerId, NetworkId, ServiceId, TaskId};
+use scheduler::model::lease::Leases;
 use scheduler::model::network::{Attachment, Network, NetworkSpec};
 use scheduler::model::rollout::Rollout;
 use scheduler::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
@@ -58,6 +59,7 @@ fn service(name: &str) -> Service {
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at: Timestamp::EPOCH,
@@ -82,6 +84,7 @@ fn network(attachment: &Attachment) -> Arc<Network> {
         vni: 0,
         node_addresses: BTreeMap::new(),
         node_addresses_ipv6: BTreeMap::new(),
+        leases: Leases::default(),
         removing: false,
         successor: None,
         created_at: Timestamp::EPOCH,

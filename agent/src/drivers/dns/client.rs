@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use scheduler::assignment::AssignedNetwork;
+use scheduler::assignment::{AssignedNetwork, VirtualAddress};
 use scheduler::model::id::ContainerId;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixStream;
@@ -59,7 +59,12 @@ impl NameServers {
         // Only names count, and not what else changes.
         let networks: Vec<AssignedNetwork> = (networks.iter())
             .map(|network| AssignedNetwork {
-                virtual_addresses: Vec::new(),
+                virtual_addresses: (network.virtual_addresses.iter())
+                    .map(|service| VirtualAddress {
+                        backends: Vec::new(),
+                        ..service.clone()
+                    })
+                    .collect(),
                 overlay: None,
                 ..network.clone()
             })

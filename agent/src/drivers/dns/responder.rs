@@ -126,6 +126,9 @@ fn records(
     let linked = view.links.get(&text).unwrap_or(&text);
     match zones.addresses(&view.networks, linked) {
         Lookup::Found(addresses) => {
+            if let Some(addresses) = own_first(addresses, zones, view) {
+                return Lookup::Found(address_records(&addresses));
+            }
             let mut records = address_records(addresses);
             if !records.is_empty() {
                 let first = rotation % records.len();
@@ -139,6 +142,22 @@ fn records(
             None => Lookup::NotAuthoritative,
         },
     }
+}
+
+/// The answer for a name of the container's own service; `None` for other names.
+///
+/// A server cannot bind to a virtual IP, so the container's own address comes first. The virtual IP follows only if it
+/// leads to other replicas.
+fn own_first(addresses: &[IpAddr], zones: &Zones, view: &DnsView) -> Option<Vec<IpAddr>> {
+    let own = |address: &IpAddr| view.virtual_addresses.get(address).copied();
+    let mut answer: Vec<IpAddr> = addresses.iter().filter_map(own).collect();
+    if answer.is_empty() {
+        return None;
+    }
+    let leads_to_others =
+        |address: &&IpAddr| own(address).is_none() || !zones.is_single(&view.networks, **address);
+    answer.extend(addresses.iter().filter(leads_to_others));
+    Some(answer)
 }
 
 /// A name as the zones have it: in lower case, without the final dot.

@@ -127,6 +127,7 @@ fn view(upstream: Upstream) -> DnsView {
         networks: vec![NetworkId::new("front")],
         links: BTreeMap::new(),
         own_names: BTreeMap::new(),
+        virtual_addresses: BTreeMap::new(),
         upstream,
     }
 }
@@ -202,6 +203,7 @@ fn no_query_leaves_an_internal_network() {
             networks: vec![NetworkId::new("back")],
             links: BTreeMap::new(),
             own_names: BTreeMap::new(),
+            virtual_addresses: BTreeMap::new(),
             upstream: Upstream::Servers(vec![Ipv4Addr::LOCALHOST.into()]),
         };
         dns.serve(&container.1, container.0.id(), both)

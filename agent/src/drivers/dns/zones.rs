@@ -1,10 +1,10 @@
 //! The DNS zones of this host's networks: one for each network, visible to its containers only. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use scheduler::assignment::AssignedNetwork;
+use scheduler::assignment::{AssignedNetwork, TASKS_PREFIX};
 use scheduler::model::id::NetworkId;
 
 /// The zones of all networks on this host.
@@ -18,8 +18,10 @@ struct Zone {
     name: String,
     subnets: Vec<IpNet>,
     names: BTreeMap<String, Vec<IpAddr>>,
-    /// The container name of each address, for reverse lookups.
+    /// The name of the container or service of each address, for reverse lookups.
     reverse: HashMap<IpAddr, String>,
+    /// The virtual IPs of services with one replica.
+    single: HashSet<IpAddr>,
 }
 
 /// The result of a lookup in the zones of some networks.
@@ -60,6 +62,12 @@ impl Zones {
             })
     }
 
+    /// True if the address is the virtual IP of a service with one replica on one of these networks.
+    pub(super) fn is_single(&self, networks: &[NetworkId], address: IpAddr) -> bool {
+        let mut zones = networks.iter().filter_map(|id| self.0.get(id));
+        zones.any(|zone| zone.single.contains(&address))
+    }
+
     /// Looks up the name of an address on one of these networks.
     pub(super) fn name(&self, networks: &[NetworkId], address: IpAddr) -> Lookup<String> {
         let zone = (networks.iter())
@@ -88,7 +96,10 @@ impl Zone {
             };
             for address in addresses.iter().filter(is_only_one) {
                 let longest = reverse.entry(*address).or_default();
-                if name.len() > longest.len() && !is_short_id(name) {
+                if name.len() > longest.len()
+                    && !is_short_id(name)
+                    && !name.starts_with(TASKS_PREFIX)
+                {
                     longest.clone_from(name);
                 }
             }
@@ -101,6 +112,10 @@ impl Zone {
                 .collect(),
             names: network.names.clone(),
             reverse,
+            single: (network.virtual_addresses.iter())
+                .filter(|service| service.is_single)
+                .map(|service| service.address)
+                .collect(),
         }
     }
 }

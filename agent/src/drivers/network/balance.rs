@@ -6,6 +6,8 @@
 //!
 //!     client ── connect 10.1.0.9 ──► output: 10.1.0.9 → one of {10.1.0.2, 10.1.0.3} ──► eth0
 //!
+//! The same happens to packets that the container forwards for others, as a VPN gateway or a nested container engine does.
+//!
 //! IPv4 and IPv6 have a table each, which exists only while it has services. Each service has a chain, with a rule for
 //! each container: the first of three takes one connection in three, the second one in two of the rest, the last one all.
 //!
@@ -23,15 +25,20 @@ use crate::system::nfnetlink::BatchMessage;
 use crate::system::nft_batch::{Hook, Rule, Table};
 
 /// Sends the first packet of a connection to the chain of its service.
+const SERVICES: &str = "services";
+/// Leads the container's own connections to [`SERVICES`].
 const BALANCE: &str = "balance";
+/// The same for the connections that it forwards.
+const FORWARDED: &str = "forwarded";
 /// A container that is redirected to itself would drop packets from its own address.
 const HAIRPIN: &str = "hairpin";
 /// Answers for services without a container.
 const REFUSE: &str = "refuse";
 
 /// The base chains with their types, hooks and priorities.
-const BASE_CHAINS: [(&str, &str, i32, i32); 3] = [
+const BASE_CHAINS: [(&str, &str, i32, i32); 4] = [
     (BALANCE, "nat", libc::NF_INET_LOCAL_OUT, -100),
+    (FORWARDED, "nat", libc::NF_INET_PRE_ROUTING, -100),
     (HAIRPIN, "nat", libc::NF_INET_POST_ROUTING, 100),
     (REFUSE, "filter", libc::NF_INET_LOCAL_OUT, 0),
 ];
@@ -58,10 +65,16 @@ pub(super) struct StaleTargets {
 }
 
 impl Balanced {
-    /// Returns the balancing for these networks, and the flows that must not go on.
-    pub(super) fn next(&self, networks: &[&AssignedNetwork]) -> (Self, StaleTargets) {
+    /// Returns the balancing for these networks, and the flows that must not go on. The container's `own` addresses are never
+    /// redirected: the address of a container that is being replaced may have become the virtual one.
+    pub(super) fn next(
+        &self,
+        networks: &[&AssignedNetwork],
+        own: &[IpAddr],
+    ) -> (Self, StaleTargets) {
         let services: Services = (networks.iter())
             .flat_map(|network| &network.virtual_addresses)
+            .filter(|service| !own.contains(&service.address))
             .map(|service| (service.address, service.backends.clone()))
             .collect();
         let (old_backends, backends) = (backends(&self.services), backends(&services));
@@ -121,7 +134,7 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
     let mut messages = if before.is_empty() {
         empty_table(table)
     } else {
-        vec![table.flush_chain(BALANCE), table.flush_chain(REFUSE)]
+        vec![table.flush_chain(SERVICES), table.flush_chain(REFUSE)]
     };
     for (address, backends) in after {
         let chain = chain_of(*address);
@@ -134,7 +147,7 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
             messages.push(table.append(REFUSE, tcp.reject_with_reset()));
             messages.push(table.append(REFUSE, matching.reject_with_icmp(port_unreachable)));
         } else {
-            messages.push(table.append(BALANCE, matching.goto(&chain)));
+            messages.push(table.append(SERVICES, matching.goto(&chain)));
         }
     }
     let removed = before.keys().filter(|address| !after.contains_key(address));
@@ -152,6 +165,10 @@ fn empty_table(table: Table) -> Vec<BatchMessage> {
             priority,
         };
         messages.push(table.add_chain(chain, Some(hook)));
+    }
+    messages.push(table.add_chain(SERVICES, None));
+    for chain in [BALANCE, FORWARDED] {
+        messages.push(table.append(chain, Rule::default().goto(SERVICES)));
     }
     let to_itself = Rule::default().has_dnat().leaves_by_loopback();
     messages.push(table.append(HAIRPIN, to_itself.masquerade()));

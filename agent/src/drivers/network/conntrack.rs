@@ -217,7 +217,7 @@ fn dump_request(kind: FlowKind, family: u8) -> Vec<u8> {
     request(MESSAGE_GET, libc::NLM_F_DUMP, family, 0, &attributes)
 }
 
-/// Parses an entry. `None` for protocols without ports, and for
+/// Parses an entry. Protocols without ports, such as ICMP, have port 0. `None` for
 /// closed connections: a busy client has thousands, and the kernel replaces them when the client uses a port again.
 fn read(body: &[u8]) -> Option<Entry> {
     // Family, version, resource.
@@ -253,8 +253,8 @@ fn endpoint(tuple: &[u8], (four, six): (u16, u16), port: u16) -> Option<SocketAd
         (Some(octets), _) => IpAddr::from(<[u8; 4]>::try_from(octets).ok()?),
         (None, octets) => IpAddr::from(<[u8; 16]>::try_from(octets?).ok()?),
     };
-    let port = <[u8; 2]>::try_from(find(protocol, port)?).ok()?;
-    Some(SocketAddr::new(address, u16::from_be_bytes(port)))
+    let port = find(protocol, port).map_or(Some(&[0; 2]), <[u8]>::first_chunk)?;
+    Some(SocketAddr::new(address, u16::from_be_bytes(*port)))
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ use scheduler::model::network::mac_of;
 use super::address::{Family, mac_text, parse_mac};
 use super::conntrack::Flow;
 use super::forwarding::ForwardingGuard;
+use super::host_balance::HostBackends;
 use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
 use super::{overlay, ports};
 use element::ElementChange;
@@ -106,6 +107,18 @@ impl Firewall {
             source_address: SourceAddress::Preserved,
             ..Self::default()
         }
+    }
+
+    /// Adds the virtual IPs for clients on the host. A host without networks keeps having no rules.
+    pub(super) fn with_virtual_addresses(mut self, backends: &HostBackends) -> Self {
+        if self.is_empty() {
+            return self;
+        }
+        for (address, backend) in backends {
+            let set = Set::VirtualAddress(Family::of(*address));
+            self.add(set, format!("{address} : {backend}"));
+        }
+        self
     }
 
     pub(super) fn is_empty(&self) -> bool {

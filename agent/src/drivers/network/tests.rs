@@ -906,6 +906,7 @@ fn a_virtual_address_balances_between_its_backends() {
         let (_a, _b) = (a.serve("a", 80).await, b.serve("b", 80).await);
         let service = |backends: &[u8]| VirtualAddress {
             service: "web".to_owned(),
+            is_single: false,
             address: [10, 99, 1, 200].into(),
             backends: backends
                 .iter()

@@ -1,7 +1,7 @@
 //! Applies where new connections go: the names, virtual addresses, ingress ports and host names of an assignment.
 //!
 //!     announce ─► DNS ─┬─► ingress ports and host names of this host ─┬─► BalancersApplied
-//!                      └─► virtual addresses in each container ───────┘
+//!                      └─► virtual addresses: host and containers ────┘
 //!
 //! Only the last assignment counts: one that comes meanwhile is applied next. A container that starts gets the last
 //! one's virtual addresses before its program runs.
@@ -34,12 +34,13 @@ pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Ar
     while next_assignment(&host, &mut announced).await.is_some() {
         let assignment = announced.borrow_and_update().clone();
         let Some(host) = host.upgrade() else { return };
-        let (is_published, is_routed, is_balanced) = tokio::join!(
+        let (is_published, is_routed, is_host_balanced, is_balanced) = tokio::join!(
             host.publish(&mut published, &assignment.published),
             host.route(&assignment.http),
+            host.balance_host(&assignment.networks),
             host.balance_all(),
         );
-        let is_applied = is_published && is_routed && is_balanced;
+        let is_applied = is_published && is_routed && is_host_balanced && is_balanced;
         if is_applied {
             let number = assignment.number();
             let event = HostEvent::BalancersApplied { number };
@@ -100,6 +101,15 @@ impl LinuxHost {
                 false
             }
         }
+    }
+
+    /// Updates the virtual addresses on the host. Returns false after an error.
+    async fn balance_host(&self, networks: &[AssignedNetwork]) -> bool {
+        let balanced = self.drivers.networks.balance_host(networks).await;
+        if let Err(error) = &balanced {
+            warn!(%error, "cannot update the virtual addresses of services on the host; trying again");
+        }
+        balanced.is_ok()
     }
 
     /// Updates the virtual addresses in all running containers. Returns false after an error.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use scheduler::assignment::VirtualAddress;
 use scheduler::model::id::ContainerId;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -41,8 +42,14 @@ impl LinuxHost {
             || !spec.expose.is_empty()
             || !image.config.defaults.exposed_ports.is_empty();
         let mut services = (run.networks.iter()).flat_map(|network| &network.virtual_addresses);
-        let is_balanced =
-            run.task.uses_ingress || services.any(|service| service.service == run.task.service);
+        // The first container of a service with one replica takes no connections from another one.
+        let is_shared = |service: &VirtualAddress| {
+            let own = run.task.virtual_addresses.get(&service.address);
+            own.is_some_and(|own| {
+                !service.is_single || service.backends.iter().any(|backend| backend != own)
+            })
+        };
+        let is_balanced = run.task.uses_ingress || services.any(is_shared);
         if has_healthcheck || !has_ports || !is_balanced || run.task.interfaces.is_empty() {
             return;
         }

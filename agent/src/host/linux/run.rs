@@ -228,6 +228,7 @@ impl LinuxHost {
                 .map(|(alias, name)| (alias.to_lowercase(), name.to_lowercase()))
                 .collect(),
             own_names: own_names(run),
+            virtual_addresses: run.task.virtual_addresses.clone(),
             upstream: upstream(&self.complete(run)),
         };
         self.drivers.dns.serve(id, pid, view).await?;

@@ -26,6 +26,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         desired,
         stop: None,
         interfaces: Vec::new(),
+        virtual_addresses: BTreeMap::new(),
         joins: BTreeMap::new(),
         depends_on: Vec::new(),
         is_standalone: false,

@@ -147,6 +147,7 @@ impl<'a> Comparison<'a> {
         same_logins
             && !specs(new).any(|spec| spec.container.shares_with_others())
             && old.stack == new.stack
+            && old.all_virtual_addresses().eq(new.all_virtual_addresses())
             && Arc::ptr_eq(&old.spec, &new.spec)
             && old.versions.len() == new.versions.len()
             && (old.versions.iter().zip(&new.versions))

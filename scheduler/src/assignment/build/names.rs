@@ -1,21 +1,25 @@
 //! The DNS records and virtual IPs of each network.
 //!
-//! | name | service with one container | with several and a virtual IP |
+//! | name | with a virtual IP | without |
 //! |---|---|---|
-//! | service, aliases, `hostname`, `STACK_SERVICE` | its address while it runs | the virtual IP |
-//! | `tasks.SERVICE`, `tasks.STACK_SERVICE` | its address | the addresses of all serving containers |
-//! | container, short id | its address | its address |
+//! | service, `STACK_SERVICE`, aliases, `hostname` | the virtual IP | the addresses of the serving containers |
+//! | `tasks.` and one of these names | the addresses of the serving containers | the same |
+//! | container, short id, a `hostname` with a template | the container's address | the same |
+//!
+//! The name of a service with a virtual IP also resolves while the service waits for a container, unless a running container
+//! has the same name. As in Docker, the name of a single container that has stopped does not resolve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::{placeholders, spec_of};
-use crate::assignment::VirtualAddress;
-use crate::model::container::NetworkMode;
+use crate::assignment::{TASKS_PREFIX, VirtualAddress};
+use crate::content_template::is_template;
+use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::id::NetworkId;
 use crate::model::network::Attachment;
 use crate::model::node::NodeStatus;
-use crate::model::service::{Service, ServiceSpec};
+use crate::model::service::{EndpointMode, Service, ServiceMode, ServiceSpec};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::slot;
 use crate::state::State;
@@ -30,66 +34,77 @@ pub(super) struct DnsRecords {
 /// The contribution of one service to the records of a network.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ServiceNames {
-    names: BTreeMap<String, BTreeSet<IpAddr>>,
+    names: Names,
+    /// The names of a service without a running container: they count only if no other service has them.
+    standby_names: Names,
     virtual_addresses: Vec<VirtualAddress>,
 }
 
-/// The running containers of a service on one network.
+#[derive(Debug, Default, PartialEq)]
+struct Names(BTreeMap<String, BTreeSet<IpAddr>>);
+
+/// The containers of a service on one network, the oldest first.
 #[derive(Default)]
-struct ServiceContainers {
+struct Members<'a> {
     /// Running, healthy and not being stopped.
-    serving: BTreeSet<IpAddr>,
+    serving: Vec<&'a Attachment>,
     /// Running and not being stopped.
-    available: BTreeSet<IpAddr>,
-    running: BTreeSet<IpAddr>,
-    aliases: BTreeSet<String>,
+    available: Vec<&'a Attachment>,
+    running: Vec<&'a Attachment>,
+    /// About to run.
+    starting: Vec<&'a Attachment>,
+    aliases: BTreeSet<&'a str>,
 }
 
 /// The records of a service by network.
 pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, ServiceNames> {
     let mut tables: BTreeMap<NetworkId, ServiceNames> = BTreeMap::new();
-    let mut members: BTreeMap<NetworkId, ServiceContainers> = BTreeMap::new();
+    let mut members: BTreeMap<&NetworkId, Members<'_>> = BTreeMap::new();
     for task in state.service_tasks(&service.id) {
-        if task.status.state != TaskState::Running || is_on_lost_node(state, task) {
+        let is_running = task.status.state == TaskState::Running;
+        let is_starting = slot::is_live(task) && task.desired == DesiredState::Running;
+        if !(is_running || is_starting) || is_on_lost_node(state, task) {
             continue;
         }
         let Some(spec) = spec_of(state, task) else {
             continue;
         };
-        // After a failed update, two containers have one name: it means the one that serves.
-        let current = slot::current(state, service, task.slot);
-        let has_name = current.is_none_or(|current| {
-            current.container == task.container || current.status.state != TaskState::Running
-        });
         for attachment in &task.attachments {
-            let table = tables.entry(attachment.network.clone()).or_default();
-            for address in attachment.addresses() {
-                if has_name {
-                    table.add(&task.name, address);
-                }
-                table.add(task.container.short(), address);
+            let members = members.entry(&attachment.network).or_default();
+            if !is_running {
+                members.starting.push(attachment);
+                continue;
             }
-            let members = members.entry(attachment.network.clone()).or_default();
-            members.add(task, attachment);
-            members
-                .aliases
-                .extend(aliases(state, spec, &attachment.network));
-            // Message brokers advertise this name to their clients.
-            let hostname = placeholders::hostname(state, spec, task);
-            members.aliases.extend(hostname);
+            members.add_running(task, attachment);
+            (members.aliases).extend(aliases(state, spec, &attachment.network));
+            let table = tables.entry(attachment.network.clone()).or_default();
+            for name in container_names(state, service, spec, task) {
+                table.names.add(&name, attachment.addresses());
+            }
         }
     }
     for id in service.virtual_addresses.keys() {
-        members.entry(id.clone()).or_default();
+        let members = members.entry(id).or_default();
+        if members.running.is_empty() {
+            members.aliases.extend(aliases(state, &service.spec, id));
+        }
     }
     for (id, members) in members {
-        let virtual_addresses: Vec<IpAddr> = service
-            .all_virtual_addresses()
-            .filter(|(network, _)| **network == id)
-            .map(|(_, address)| address)
-            .collect();
-        let table = tables.entry(id).or_default();
-        table.add_members(service, &virtual_addresses, members);
+        let table = tables.entry(id.clone()).or_default();
+        table.add_names(state, service, id, &members);
+        table.add_virtual_addresses(state, service, id, &members);
+    }
+    for (slot, spare) in service.all_spare_attachments() {
+        if let Some(backend) = spare_backend(state, service, slot, spare) {
+            let table = tables.entry(spare.network.clone()).or_default();
+            let pairs = spare.addresses().zip(backend.addresses());
+            (table.virtual_addresses).extend(pairs.map(|(address, backend)| VirtualAddress {
+                service: service.spec.name.clone(),
+                address,
+                is_single: true,
+                backends: vec![backend],
+            }));
+        }
     }
     tables
 }
@@ -98,15 +113,21 @@ impl DnsRecords {
     /// Merges the records of all services on a network.
     pub(super) fn of<'a>(tables: impl Iterator<Item = &'a ServiceNames>) -> Self {
         let mut names: BTreeMap<&str, BTreeSet<IpAddr>> = BTreeMap::new();
+        let mut all_names = names.clone();
         let mut virtual_addresses = Vec::new();
         for table in tables {
-            for (name, addresses) in &table.names {
+            for (name, addresses) in &table.names.0 {
                 names.entry(name).or_default().extend(addresses);
+            }
+            for (name, addresses) in &table.standby_names.0 {
+                all_names.entry(name).or_default().extend(addresses);
             }
             virtual_addresses.extend(table.virtual_addresses.iter().cloned());
         }
+        // This replaces the standby names that running containers have.
+        all_names.append(&mut names);
         Self {
-            names: names
+            names: all_names
                 .into_iter()
                 .map(|(name, addresses)| (name.to_owned(), addresses.into_iter().collect()))
                 .collect(),
@@ -115,94 +136,201 @@ impl DnsRecords {
     }
 }
 
+impl ServiceNames {
+    fn add_names(
+        &mut self,
+        state: &State,
+        service: &Service,
+        network: &NetworkId,
+        members: &Members<'_>,
+    ) {
+        // Services of other stacks use the full name, as in Swarm: their own may have the same name.
+        let full_name = service.full_name();
+        let mut names = members.aliases.clone();
+        // Standalone containers have no service name.
+        if !service.is_standalone() {
+            names.extend([service.spec.name.as_str(), &full_name]);
+        }
+        // An unhealthy container is better than none, as clients cache an unknown name.
+        let containers = first_non_empty([&members.serving, &members.running]);
+        let containers = || containers.iter().flat_map(|own| own.addresses());
+        // A virtual IP from an earlier definition goes on working, but only for the clients that know it.
+        let is_virtual = service.virtual_addresses.contains_key(network)
+            && service.spec.endpoint_mode == EndpointMode::Vip
+            && !request(state, &service.spec, network)
+                .is_some_and(NetworkAttachment::has_fixed_address);
+        let is_expected = || {
+            let mut tasks = state.service_tasks(&service.id);
+            !is_single(state, service) || tasks.any(|task| is_to_run(service, task))
+        };
+        for name in names {
+            if !is_virtual {
+                self.names.add(name, containers());
+            } else if !members.running.is_empty() {
+                self.names.add(name, virtual_addresses(service, network));
+            } else if is_expected() {
+                (self.standby_names).add(name, virtual_addresses(service, network));
+            }
+            if !service.is_standalone() {
+                (self.names).add(&format!("{TASKS_PREFIX}{name}"), containers());
+            }
+        }
+    }
+
+    fn add_virtual_addresses(
+        &mut self,
+        state: &State,
+        service: &Service,
+        network: &NetworkId,
+        members: &Members<'_>,
+    ) {
+        let is_single = is_single(state, service);
+        let backends = if is_single && service.open_canary().is_none() {
+            members.only_backend()
+        } else {
+            // As for names, and for published ports.
+            first_non_empty([&members.serving, &members.available])
+        };
+        for address in virtual_addresses(service, network) {
+            let mut backends: Vec<IpAddr> = (backends.iter())
+                .flat_map(|backend| backend.addresses())
+                .filter(|backend| backend.is_ipv4() == address.is_ipv4())
+                .collect();
+            backends.sort();
+            self.virtual_addresses.push(VirtualAddress {
+                service: service.spec.name.clone(),
+                address,
+                is_single,
+                backends,
+            });
+        }
+    }
+}
+
+impl Names {
+    fn add(&mut self, name: &str, addresses: impl Iterator<Item = IpAddr>) {
+        for address in addresses {
+            let name = name.to_ascii_lowercase();
+            self.0.entry(name).or_default().insert(address);
+        }
+    }
+}
+
+impl<'a> Members<'a> {
+    fn add_running(&mut self, task: &Task, attachment: &'a Attachment) {
+        self.running.push(attachment);
+        if task.desired > DesiredState::Running {
+            return;
+        }
+        self.available.push(attachment);
+        if slot::is_serving(task) {
+            self.serving.push(attachment);
+        }
+    }
+
+    /// The backend of a service with one replica. Like the container's own address, the virtual IP works from before the
+    /// start until the end. In an update it stays with the old container until that is retired: the new one listens by then.
+    fn only_backend(&self) -> &[&'a Attachment] {
+        let best = first_non_empty([
+            &self.serving,
+            &self.available,
+            &self.running,
+            &self.starting,
+        ]);
+        best.get(..1).unwrap_or_default()
+    }
+}
+
+fn first_non_empty<T, const N: usize>(lists: [&Vec<T>; N]) -> &[T] {
+    let found = lists.into_iter().find(|list| !list.is_empty());
+    found.map_or(&[], Vec::as_slice)
+}
+
+fn is_single(state: &State, service: &Service) -> bool {
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas <= 1,
+        ServiceMode::Global
+        | ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob
+        | ServiceMode::Standalone { .. } => state.slots(&service.id).len() <= 1,
+    }
+}
+
+/// True if the task runs or waits to run.
+fn is_to_run(service: &Service, task: &Task) -> bool {
+    !task.status.state.is_terminal()
+        && task.desired <= DesiredState::Running
+        && !service.stopped_slots.contains(&task.slot)
+}
+
 /// True if the task's node is down: its containers are unreachable.
 fn is_on_lost_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
     node.is_none_or(|node| node.status == NodeStatus::Down)
 }
 
-impl ServiceContainers {
-    fn add(&mut self, task: &Task, attachment: &Attachment) {
-        self.running.extend(attachment.addresses());
-        if task.desired > DesiredState::Running {
-            return;
-        }
-        self.available.extend(attachment.addresses());
-        if slot::is_serving(task) {
-            self.serving.extend(attachment.addresses());
-        }
-    }
+fn virtual_addresses(service: &Service, network: &NetworkId) -> impl Iterator<Item = IpAddr> {
+    let all = service.all_virtual_addresses();
+    all.filter_map(move |(id, address)| (id == network).then_some(address))
 }
 
-impl ServiceNames {
-    fn add(&mut self, name: &str, address: IpAddr) {
-        let name = name.to_ascii_lowercase();
-        self.names.entry(name).or_default().insert(address);
+/// The container that a spare address forwards to; `None` while a container has the address itself.
+fn spare_backend<'a>(
+    state: &'a State,
+    service: &Service,
+    slot: u32,
+    spare: &Attachment,
+) -> Option<&'a Attachment> {
+    let started: Vec<&Task> = (state.service_tasks(&service.id))
+        .filter(|task| task.slot == slot && slot::is_live(task))
+        .filter(|task| task.desired != DesiredState::Ready && !is_on_lost_node(state, task))
+        .map(AsRef::as_ref)
+        .collect();
+    if started.iter().any(|task| task.has_address(spare)) {
+        return None;
     }
-
-    fn add_members(
-        &mut self,
-        service: &Service,
-        virtual_addresses: &[IpAddr],
-        members: ServiceContainers,
-    ) {
-        // Standalone containers have no service name.
-        let name = (!service.is_standalone()).then_some(&service.spec.name);
-        // Services of other stacks use it, as in Swarm: their own may have the same name.
-        let full_name = name.map(|_| service.full_name());
-        // An unhealthy container is better than none, as clients cache an unknown name.
-        let containers = if members.serving.is_empty() {
-            &members.running
-        } else {
-            &members.serving
-        };
-        let names = name.into_iter().chain(&full_name);
-        for alias in names.chain(&members.aliases) {
-            if virtual_addresses.is_empty() {
-                self.add_all(alias, containers);
-            } else {
-                self.add_all(alias, virtual_addresses);
-            }
-        }
-        for name in name.into_iter().chain(&full_name) {
-            self.add_all(&format!("tasks.{name}"), containers);
-        }
-        // As for names, and for published ports.
-        let backends = if members.serving.is_empty() {
-            &members.available
-        } else {
-            &members.serving
-        };
-        for address in virtual_addresses {
-            let backends = backends.iter().copied();
-            self.virtual_addresses.push(VirtualAddress {
-                service: service.spec.name.clone(),
-                address: *address,
-                backends: backends
-                    .filter(|backend| backend.is_ipv4() == address.is_ipv4())
-                    .collect(),
-            });
-        }
-    }
-
-    fn add_all<'a>(&mut self, name: &str, addresses: impl IntoIterator<Item = &'a IpAddr>) {
-        for address in addresses {
-            self.add(name, *address);
-        }
-    }
+    let oldest = (started.into_iter()).min_by_key(|task| task.desired > DesiredState::Running)?;
+    (oldest.attachments.iter()).find(|attachment| attachment.network == spare.network)
 }
 
-fn aliases(state: &State, spec: &ServiceSpec, network: &NetworkId) -> Vec<String> {
+/// The names that mean one running container.
+fn container_names(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: &Task,
+) -> Vec<String> {
+    let mut names = vec![task.container.short().to_owned()];
+    // After a failed update, two containers have one name: it means the one that serves.
+    let has_name = slot::current(state, service, task.slot).is_none_or(|current| {
+        current.container == task.container || current.status.state != TaskState::Running
+    });
+    if has_name {
+        names.push(task.name.clone());
+        if spec.container.hostname.as_deref().is_some_and(is_template) {
+            names.extend(placeholders::hostname(state, spec, task));
+        }
+    }
+    names
+}
+
+/// The additional names of all containers of a version.
+fn aliases<'a>(state: &State, spec: &'a ServiceSpec, network: &NetworkId) -> Vec<&'a str> {
+    let request = request(state, spec, network);
+    let declared = request.into_iter().flat_map(|request| &request.aliases);
+    // Message brokers advertise this name to their clients.
+    let hostname = (spec.container.hostname.iter()).filter(|name| !is_template(name));
+    declared.chain(hostname).map(String::as_str).collect()
+}
+
+fn request<'a>(
+    state: &State,
+    spec: &'a ServiceSpec,
+    network: &NetworkId,
+) -> Option<&'a NetworkAttachment> {
     let NetworkMode::Attached(requested) = &spec.container.network else {
-        return Vec::new();
+        return None;
     };
-    let name = state
-        .networks
-        .get(network)
-        .map(|network| &network.spec.name);
-    requested
-        .iter()
-        .filter(|request| Some(&request.network) == name)
-        .flat_map(|request| request.aliases.iter().cloned())
-        .collect()
+    let name = &state.networks.get(network)?.spec.name;
+    requested.iter().find(|request| request.network == *name)
 }

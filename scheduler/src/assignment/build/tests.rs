@@ -36,14 +36,14 @@ fn names(world: &World) -> String {
 }
 
 #[test]
-fn resolves_a_single_container_while_it_runs() {
+fn resolves_a_single_container_until_it_has_ended() {
     let mut world = World::new();
     world.up("db v1").unwrap();
-    assert_eq!(names(&world), "");
+    assert_eq!(names(&world), "db → 254, 254 = 2");
     world.settle();
-    assert_eq!(names(&world), "db → 2");
+    assert_eq!(names(&world), "db → 254, 254 = 2");
     world.crash("shop-db-1", 1);
-    assert_eq!(names(&world), "");
+    assert_eq!(names(&world), "254 = ");
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn resolves_an_unhealthy_container_if_there_is_no_other() {
     world.fate("db", Fate::Health(HealthStatus::Unhealthy));
     world.up("db v1").unwrap();
     world.settle();
-    assert_eq!(names(&world), "db → 2");
+    assert_eq!(names(&world), "db → 254, 254 = 2");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn balances_a_virtual_ip_over_healthy_containers() {
     world.fate("web", Fate::Health(HealthStatus::Healthy));
     world.up("web v1 x2").unwrap();
     world.settle();
-    assert_eq!(names(&world), "tasks.web → 3 4, web → 2, 2 = 3 4");
+    assert_eq!(names(&world), "tasks.web → 2 3, web → 254, 254 = 2 3");
     let task = world.assignment.tasks[0].clone();
     let known = world.plane.state().tasks[&task.id].status.clone();
     let mut health = known.health.clone().unwrap();
@@ -71,7 +71,7 @@ fn balances_a_virtual_ip_over_healthy_containers() {
         ..known
     };
     world.say(&task, status);
-    assert_eq!(names(&world), "tasks.web → 4, web → 2, 2 = 4");
+    assert_eq!(names(&world), "tasks.web → 3, web → 254, 254 = 3");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_stopping_container_is_no_backend() {
     world
         .command(crate::control_plane::Command::StopContainer { container, request })
         .unwrap();
-    assert_eq!(names(&world), "tasks.web → 3, web → 2, 2 = 3");
+    assert_eq!(names(&world), "tasks.web → 2, web → 254, 254 = 2");
 }
 
 #[test]

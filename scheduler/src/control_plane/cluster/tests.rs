@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::model::cluster::{CertificateAuthority, ClusterSettings};
+use crate::model::lease::Leases;
 use crate::model::node::AddressPool;
 use crate::model::time::Timestamp;
 use crate::model::volume::{Volume, VolumeSpec};
@@ -450,6 +451,7 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),
+            leases: Leases::default(),
             removing,
             stack: None,
             created_at: Timestamp::EPOCH,
@@ -552,7 +554,7 @@ fn automatic_subnets_come_from_the_pools_of_the_cluster() {
         ..ClusterUpdate::default()
     };
     decide(&mut state, |draft| update_settings(draft, &update)).unwrap();
-    let subnet = crate::reconcile::allocate::subnet::choose(&state).unwrap();
+    let subnet = crate::reconcile::allocate::subnet::choose(&state, "new").unwrap();
     assert_eq!(subnet.to_string(), "2.0.0.0/26");
 }
 

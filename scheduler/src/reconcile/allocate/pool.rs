@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use super::requested_attachments;
+use super::{lease, requested_attachments};
 use crate::model::container::NetworkAttachment;
 use crate::model::id::{NetworkId, ServiceId};
 use crate::model::network::Network;
@@ -18,6 +18,20 @@ use crate::state::State;
 pub(super) struct Pool {
     used: Option<Used>,
     cursors: BTreeMap<NetworkId, IpAddr>,
+    /// The last virtual IP that this pool has allocated on each network.
+    virtual_cursors: BTreeMap<NetworkId, IpAddr>,
+}
+
+/// The addresses of one holder on a network: IPv4 except on IPv6-only networks, and IPv6 on a dual-stack network.
+pub(super) type Addresses = (IpAddr, Option<Ipv6Addr>);
+
+/// The direction of the search for a free address.
+#[derive(Clone, Copy)]
+enum Direction {
+    /// Beginning with the start.
+    Up,
+    /// Beginning below the start.
+    Down,
 }
 
 struct Used {
@@ -27,12 +41,16 @@ struct Used {
     reserved: BTreeSet<(String, IpAddr)>,
     /// Addresses of stopped standalone containers: they keep them, unless another container requests them.
     idle: BTreeSet<(NetworkId, IpAddr)>,
+    /// Those of the idle addresses whose containers are prepared: they start without another allocation.
+    prepared: BTreeSet<(NetworkId, IpAddr)>,
+    /// Leased addresses, by network name: others get them only if nothing else is free.
+    leased: BTreeSet<(String, IpAddr)>,
 }
 
-type Holder = (ServiceId, u32);
+pub(super) type Holder = (ServiceId, u32);
 
 /// Slot number of a virtual IP: real slots start at one.
-const VIRTUAL: u32 = 0;
+pub(super) const VIRTUAL: u32 = 0;
 
 impl Pool {
     fn used(&mut self, state: &State) -> &mut Used {
@@ -59,7 +77,7 @@ impl Pool {
         network: &Network,
         request: &NetworkAttachment,
         task: &Task,
-    ) -> Result<(IpAddr, Option<Ipv6Addr>), String> {
+    ) -> Result<Addresses, String> {
         // Static addresses first: a failed request then allocates nothing.
         for address in request.fixed_addresses() {
             self.reserve_fixed(state, network, address, task)?;
@@ -83,9 +101,40 @@ impl Pool {
         &mut self,
         state: &State,
         network: &Network,
-    ) -> Result<(IpAddr, Option<Ipv6Addr>), String> {
+    ) -> Result<Addresses, String> {
         let main = self.allocate_after_cursor(state, network)?;
         Ok((main, self.allocate_ipv6(state, network, main)?))
+    }
+
+    /// Allocates a virtual IP from the end of the range, so that containers get the same addresses as in Docker.
+    pub(super) fn allocate_virtual(
+        &mut self,
+        state: &State,
+        network: &Network,
+    ) -> Result<Addresses, String> {
+        let start = self.virtual_cursors.get(&network.id).copied().map(bits);
+        let main = self.allocate_from(state, network, network.subnet, start, Direction::Down)?;
+        self.virtual_cursors.insert(network.id.clone(), main);
+        Ok((main, self.allocate_ipv6(state, network, main)?))
+    }
+
+    /// Allocates former addresses again, if no other than `holder` uses them.
+    pub(super) fn reuse(
+        &mut self,
+        state: &State,
+        network: &Network,
+        (main, ipv6): Addresses,
+        holder: Holder,
+    ) -> Option<Addresses> {
+        let used = self.used(state);
+        if !network.subnet.contains(&main) || !used.reuse(network, main, &holder) {
+            return None;
+        }
+        let ipv6 = match ipv6.filter(|ipv6| used.reuse(network, IpAddr::V6(*ipv6), &holder)) {
+            Some(ipv6) => Some(ipv6),
+            None => self.allocate_ipv6(state, network, main).ok()?,
+        };
+        Some((main, ipv6))
     }
 
     /// True if no other container has taken the addresses of a stopped one.
@@ -147,12 +196,8 @@ impl Pool {
             .get(&network.id)
             .or_else(|| state.address_cursors.get(&network.id))
             .copied();
-        let range = match network.subnet {
-            IpNet::V4(_) => network.spec.ip_range.map(IpNet::V4),
-            IpNet::V6(_) => network.spec.ipv6.ip_range.map(IpNet::V6),
-        };
         let start = cursor.map(|last| bits(last).wrapping_add(1));
-        let address = self.allocate_from(state, network, network.subnet, range, start)?;
+        let address = self.allocate_from(state, network, network.subnet, start, Direction::Up)?;
         self.cursors.insert(network.id.clone(), address);
         Ok(address)
     }
@@ -170,9 +215,8 @@ impl Pool {
         let offset = bits(main) - bits(network.subnet.network());
         let range = network.spec.ipv6.ip_range;
         let base = range.unwrap_or(ipv6.subnet).network().to_bits();
-        let (subnet, range) = (IpNet::V6(ipv6.subnet), range.map(IpNet::V6));
         let start = Some(base.wrapping_add(offset));
-        match self.allocate_from(state, network, subnet, range, start)? {
+        match self.allocate_from(state, network, IpNet::V6(ipv6.subnet), start, Direction::Up)? {
             IpAddr::V6(address) => Ok(Some(address)),
             IpAddr::V4(_) => Ok(None),
         }
@@ -183,19 +227,24 @@ impl Pool {
         state: &State,
         network: &Network,
         subnet: IpNet,
-        range: Option<IpNet>,
         start: Option<u128>,
+        direction: Direction,
     ) -> Result<IpAddr, String> {
         let used = self.used(state);
-        let free = |address: &IpAddr| used.is_free(network, *address);
-        let addresses = range.unwrap_or(subnet);
-        let Some(address) = rotate_from(subnet, addresses, start).find(free) else {
-            let name = &network.spec.name;
-            return Err(match range {
-                Some(range) => {
-                    format!("no address is left in the `ip_range` {range} of network {name}")
-                }
-                None => format!("no address is left in {subnet} of network {name}"),
+        let range = network.range_for(subnet.addr());
+        let name = &network.spec.name;
+        let find = |is_suitable: &dyn Fn(&IpAddr) -> bool| match direction {
+            Direction::Up => rotate_from(subnet, range, start).find(is_suitable),
+            Direction::Down => rotate_from(subnet, range, start).rfind(is_suitable),
+        };
+        let is_free = |address: &IpAddr| used.is_free(network, *address);
+        let is_unleased =
+            |address: &IpAddr| is_free(address) && !used.leased.contains(&(name.clone(), *address));
+        let Some(address) = find(&is_unleased).or_else(|| find(&is_free)) else {
+            return Err(if range == subnet {
+                format!("no address is left in {subnet} of network {name}")
+            } else {
+                format!("no address is left in the `ip_range` {range} of network {name}")
             });
         };
         let virtual_holder = (ServiceId::new(""), VIRTUAL);
@@ -208,7 +257,7 @@ impl Pool {
 impl Used {
     fn read(state: &State) -> Self {
         let mut allocated = BTreeMap::new();
-        let mut idle = BTreeSet::new();
+        let (mut idle, mut prepared) = (BTreeSet::new(), BTreeSet::new());
         for task in state.tasks.values() {
             let addresses = task.attachments.iter().flat_map(|attachment| {
                 let network = || attachment.network.clone();
@@ -217,6 +266,9 @@ impl Used {
                     .map(move |address| (network(), address))
             });
             if !slot::holds_addresses(state, task) {
+                if !task.status.state.is_terminal() {
+                    prepared.extend(addresses.clone());
+                }
                 idle.extend(addresses);
                 continue;
             }
@@ -239,6 +291,12 @@ impl Used {
         }
         let mut reserved = BTreeSet::new();
         for service in state.services.values() {
+            for (slot, spare) in service.all_spare_attachments() {
+                for address in spare.addresses() {
+                    let holder = allocated.entry((spare.network.clone(), address));
+                    holder.or_insert_with(|| (service.id.clone(), slot));
+                }
+            }
             for (network, address) in service.all_virtual_addresses() {
                 let key = (network.clone(), address);
                 allocated.insert(key, (service.id.clone(), VIRTUAL));
@@ -248,11 +306,32 @@ impl Used {
                 reserved.extend(fixed.map(|address| (request.network.clone(), address)));
             }
         }
+        let leased = lease::all(state).flat_map(|lease| {
+            let addresses = std::iter::once(lease.address).chain(lease.ipv6.map(IpAddr::V6));
+            addresses.map(|address| (lease.network.clone(), address))
+        });
         Self {
             allocated,
             reserved,
             idle,
+            prepared,
+            leased: leased.collect(),
         }
+    }
+
+    /// Marks an address as allocated if it is a dynamic one that no other than `holder` uses.
+    fn reuse(&mut self, network: &Network, address: IpAddr, holder: &Holder) -> bool {
+        let key = (network.id.clone(), address);
+        let is_available = network.subnets().any(|subnet| subnet.contains(&address))
+            && network.range_for(address).contains(&address)
+            && network.reserved_use(address).is_none()
+            && !(self.reserved).contains(&(network.spec.name.clone(), address))
+            && !self.prepared.contains(&key)
+            && self.allocated.get(&key).is_none_or(|known| known == holder);
+        if is_available {
+            self.allocated.insert(key, (ServiceId::new(""), VIRTUAL));
+        }
+        is_available
     }
 
     fn is_free(&self, network: &Network, address: IpAddr) -> bool {
@@ -274,7 +353,7 @@ pub(super) fn rotate_from(
     subnet: IpNet,
     range: IpNet,
     start: Option<u128>,
-) -> impl Iterator<Item = IpAddr> {
+) -> impl DoubleEndedIterator<Item = IpAddr> {
     let (first, last) = (bits(range.network()), bits(range.broadcast()));
     let start = start
         .filter(|start| (first..=last).contains(start))

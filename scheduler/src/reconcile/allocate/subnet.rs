@@ -7,10 +7,12 @@
 //!     fd 0123456789 abcd::/64      unique local addresses (RFC 4193): 40 random bits of the
 //!        cluster    network        cluster, then 16 bits of the network
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use super::lease;
 use crate::model::id::NetworkId;
 use crate::model::node::{AddressPool, Role};
 use crate::sha256::Sha256;
@@ -19,24 +21,32 @@ use crate::state::State;
 /// The network that is created with the first node of every cluster.
 const FIRST: &str = "bridge";
 
-/// The first candidate that overlaps nothing known.
-pub fn choose(state: &State) -> Option<Ipv4Net> {
+/// The subnet of the network's leases, or else the first candidate that overlaps nothing known. The subnets of other leases
+/// come last.
+pub fn choose(state: &State, name: &str) -> Option<Ipv4Net> {
     let taken = taken(state);
-    candidates(state).find(|subnet| !taken.iter().any(|other| overlap(&(*subnet).into(), other)))
+    let free = || candidates(state).filter(|subnet| !overlaps_any((*subnet).into(), &taken));
+    let own = (leased_subnets(state, name).iter())
+        .find_map(|leased| free().find(|subnet| IpNet::V4(*subnet) == *leased));
+    let leased: BTreeSet<IpNet> = (lease::all(state).flat_map(|lease| &lease.subnets))
+        .copied()
+        .collect();
+    own.or_else(|| free().find(|subnet| !leased.contains(&IpNet::V4(*subnet))))
+        .or_else(|| free().next())
 }
 
 /// Docker's usual subnet for the network `bridge`, or another if it is in use.
 pub fn choose_for_bridge(state: &State) -> Option<Ipv4Net> {
     let usual = Ipv4Net::new(Ipv4Addr::new(172, 17, 0, 0), 16).ok()?;
     let taken = taken(state);
-    if !pools(state).is_empty() || taken.iter().any(|other| overlap(&usual.into(), other)) {
-        return choose(state);
+    if !pools(state).is_empty() || overlaps_any(usual.into(), &taken) {
+        return choose(state, FIRST);
     }
     Some(usual)
 }
 
-/// One of the cluster's 65536 IPv6 subnets, derived from the network's id.
-pub fn choose_ipv6(state: &State, network: &NetworkId) -> Option<Ipv6Net> {
+/// The subnet of the network's leases, or else one of the cluster's 65536 IPv6 subnets, derived from the network's id.
+pub fn choose_ipv6(state: &State, network: &NetworkId, name: &str) -> Option<Ipv6Net> {
     // Ids are random, and the first network exists as long as the cluster.
     let first = state.network_named(FIRST).map(|network| &network.id);
     let cluster = Sha256::digest(first.unwrap_or(network).as_str());
@@ -49,8 +59,12 @@ pub fn choose_ipv6(state: &State, network: &NetworkId) -> Option<Ipv6Net> {
         let octets = [0xfd, c0, c1, c2, c3, c4, n0, n1, 0, 0, 0, 0, 0, 0, 0, 0];
         Ipv6Net::new(Ipv6Addr::from(octets), 64).ok()
     };
-    let mut candidates = (0..=u16::MAX).filter_map(candidate);
-    candidates.find(|subnet| !taken.iter().any(|other| overlap(&(*subnet).into(), other)))
+    let leased = (leased_subnets(state, name).iter()).filter_map(|subnet| match subnet {
+        IpNet::V4(_) => None,
+        IpNet::V6(subnet) => Some(*subnet),
+    });
+    let mut candidates = leased.chain((0..=u16::MAX).filter_map(candidate));
+    candidates.find(|subnet| !overlaps_any((*subnet).into(), &taken))
 }
 
 /// The first usable host address: the one before it is the network address (IPv4) or the anycast address
@@ -65,6 +79,17 @@ pub fn first(subnet: IpNet) -> IpAddr {
 /// True if both networks have an address in common.
 pub fn overlap(one: &IpNet, other: &IpNet) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
+}
+
+fn overlaps_any(subnet: IpNet, others: &[IpNet]) -> bool {
+    others.iter().any(|other| overlap(&subnet, other))
+}
+
+/// The subnets of the latest lease on a network with this name.
+fn leased_subnets<'a>(state: &'a State, name: &str) -> &'a [IpNet] {
+    let leases = lease::all(state).filter(|lease| lease.network == name);
+    let latest = leases.max_by_key(|lease| lease.released_at);
+    latest.map_or(&[], |lease| &lease.subnets)
 }
 
 /// The networks in use. Default routes are ignored, since they overlap everything.

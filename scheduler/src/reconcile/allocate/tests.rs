@@ -7,6 +7,8 @@ use crate::control_plane::command::DeployOptions;
 use crate::control_plane::tests::world::{World, stack};
 use crate::model::container::NetworkMode;
 
+mod stable;
+
 /// Container name and address, in the order of names.
 fn addresses(world: &World) -> String {
     let mut lines: Vec<String> = world
@@ -31,20 +33,20 @@ fn a_restarted_container_keeps_its_address() {
     world.up("web v2 restart always").unwrap();
     world.finish_update();
     assert_eq!(addresses(&world), "shop-web-1 172.18.0.3");
-    // The released address is not reused at once.
+    // A slot alternates between two addresses.
     world.up("web v3 restart always").unwrap();
     world.finish_update();
-    assert_eq!(addresses(&world), "shop-web-1 172.18.0.4");
+    assert_eq!(addresses(&world), "shop-web-1 172.18.0.2");
 }
 
 #[test]
-fn a_service_with_several_containers_has_a_virtual_ip() {
+fn a_virtual_ip_comes_from_the_end_of_the_subnet() {
     let mut world = World::new();
     world.up("web v1 x2").unwrap();
     world.settle();
     assert_eq!(
         addresses(&world),
-        "shop-web-1 172.18.0.3, shop-web-2 172.18.0.4"
+        "shop-web-1 172.18.0.2, shop-web-2 172.18.0.3"
     );
     let state = world.plane.state();
     let service = state.services.values().next().unwrap();
@@ -53,7 +55,7 @@ fn a_service_with_several_containers_has_a_virtual_ip() {
         .values()
         .map(ToString::to_string)
         .collect();
-    assert_eq!(shared, ["172.18.0.2"]);
+    assert_eq!(shared, ["172.18.255.254"]);
 }
 
 /// Deploys a stack whose service `fixed` has a static address.
@@ -170,7 +172,7 @@ fn allocates_both_families_on_a_dual_stack_network() {
     let names = &network.names["web"];
     assert_eq!(
         names.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        ["172.18.0.3", "fd00:5::3"]
+        ["172.18.255.253", "fd00:5::fffd"]
     );
     let (_, shown) = on_network("ipv6 only fd00:5::/64", NetworkAttachment::default());
     assert_eq!(shown, "shop-db-1 fd00:5::2, shop-web-1 fd00:5::3");
@@ -197,7 +199,7 @@ fn derives_ipv6_subnets_from_the_cluster() {
     let subnet = network.ipv6.unwrap().subnet;
     assert_eq!(subnet.prefix_len(), 64);
     assert_eq!(subnet.network().octets()[0], 0xfd);
-    let other = subnet::choose_ipv6(state, &network.id).unwrap();
+    let other = subnet::choose_ipv6(state, &network.id, "other").unwrap();
     assert_ne!(other, subnet);
     assert_eq!(
         other.network().octets()[..6],

@@ -9,6 +9,7 @@
 use super::slots::Slot;
 use crate::model::service::{Service, UpdateOrder};
 use crate::model::update_order::StopFirstReason;
+use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::place;
 use crate::state::State;
 
@@ -37,6 +38,9 @@ pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<St
         return reason;
     }
     let new = slot.new.as_ref()?;
+    if let Some(network) = virtual_ip::lacking(state, service) {
+        return Some(StopFirstReason::NoVirtualIp(network));
+    }
     if new.status.anonymous_volumes && new.replaces.is_some() {
         return Some(StopFirstReason::AnonymousVolume);
     }

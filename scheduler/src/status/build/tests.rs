@@ -3,6 +3,7 @@ use std::sync::Arc;
 use super::*;
 use crate::model::container::{Mount, MountSource};
 use crate::model::id::{NodeId, ServiceId, TaskId};
+use crate::model::lease::Leases;
 use crate::model::node::Node;
 use crate::model::rollout::Rollout;
 use crate::model::service::{
@@ -85,6 +86,7 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
         anonymous_volumes: AnonymousVolumes::TakeOver,
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at: Timestamp::EPOCH,
@@ -263,6 +265,7 @@ fn a_container_with_data_waits_for_its_node() {
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),
+            leases: Leases::default(),
             removing: false,
             created_at: Timestamp::EPOCH,
         };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use scheduler::assignment::{AssignedNetwork, AssignedTask, Assignment};
 use scheduler::model::id::ServiceId;
+use scheduler::model::lease::Leases;
 use scheduler::model::network::{Attachment, ChildKind, Network, NetworkDriver, NetworkSpec};
 use scheduler::model::node::Node;
 use scheduler::model::rollout::Rollout;
@@ -75,6 +76,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),
+            leases: Leases::default(),
             removing: assigned.remove,
             created_at: Timestamp::EPOCH,
         };
@@ -153,6 +155,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         anonymous_volumes: AnonymousVolumes::default(),
         virtual_addresses: BTreeMap::new(),
         virtual_addresses_ipv6: BTreeMap::new(),
+        spare_attachments: BTreeMap::new(),
         restart: None,
         job: None,
         created_at,
@@ -221,6 +224,7 @@ fn network(assigned: &AssignedNetwork) -> Network {
         vni: assigned.overlay.as_ref().map_or(0, |overlay| overlay.vni),
         node_addresses: BTreeMap::new(),
         node_addresses_ipv6: BTreeMap::new(),
+        leases: Leases::default(),
         removing: false,
         successor: None,
         created_at: Timestamp::EPOCH,

@@ -23,6 +23,7 @@ fn front() -> DnsView {
         own_names: ["broker", "web"]
             .map(|name| (name.to_owned(), vec![[10, 1, 1, 9].into()]))
             .into(),
+        virtual_addresses: BTreeMap::new(),
         upstream: crate::drivers::dns::Upstream::Host,
     }
 }
@@ -40,6 +41,28 @@ fn a_link_leads_to_the_current_address() {
 fn a_container_knows_its_own_names_before_the_zones_do() {
     check("Broker.", RecordType::A, "No Error 2 10.1.1.9");
     check("web.", RecordType::A, "No Error 2 10.1.1.2 2 10.1.1.3");
+}
+
+#[test]
+fn the_name_of_its_service_resolves_to_a_container_s_own_address_first() {
+    let (address, own) = (IpAddr::from([10, 1, 1, 254]), IpAddr::from([10, 1, 1, 9]));
+    let answer = |is_single: bool| {
+        let mut networks = networks(&["front: web=10.1.1.254"]);
+        networks[0].virtual_addresses = vec![scheduler::assignment::VirtualAddress {
+            service: "web".to_owned(),
+            address,
+            is_single,
+            backends: Vec::new(),
+        }];
+        let view = DnsView {
+            virtual_addresses: [(address, own)].into(),
+            ..front()
+        };
+        let (query, zones) = (query("web.", RecordType::A), Zones::new(&networks));
+        show(respond(&query, Transport::Udp, &zones, &view, 1))
+    };
+    assert_eq!(answer(true), "No Error 2 10.1.1.9");
+    assert_eq!(answer(false), "No Error 2 10.1.1.9 2 10.1.1.254");
 }
 
 /// Sends a query from a container on the network `front`.

@@ -91,6 +91,10 @@ fn a_name_may_end_in_the_name_of_its_network() {
 #[test]
 fn an_address_resolves_to_the_name_of_its_container() {
     check(SHOP, &["front"], "10.1.1.2", "shop-web-1.shop_front");
+    let single =
+        &["front: db=10.1.1.254 shop_db=10.1.1.254 tasks.shop_db=10.1.1.2 shop-db-1=10.1.1.2"];
+    check(single, &["front"], "10.1.1.2", "shop-db-1.shop_front");
+    check(single, &["front"], "10.1.1.254", "shop_db.shop_front");
     check(SHOP, &["front"], "10.1.1.77", "NotFound");
     check(SHOP, &["front"], "10.1.2.2", "NotAuthoritative");
     check(SHOP, &["front"], "192.0.2.1", "NotAuthoritative");

@@ -32,6 +32,7 @@ fn network(services: Services<'_>) -> AssignedNetwork {
             .iter()
             .map(|(address, backends)| VirtualAddress {
                 service: String::new(),
+                is_single: false,
                 address: address.parse().unwrap(),
                 backends: backends
                     .iter()
@@ -43,7 +44,7 @@ fn network(services: Services<'_>) -> AssignedNetwork {
 }
 
 fn balanced(services: Services<'_>) -> Balanced {
-    Balanced::default().next(&[&network(services)]).0
+    Balanced::default().next(&[&network(services)], &[]).0
 }
 
 /// Makes each change in a new namespace. Returns its chains with their rules, one on a line and in order.
@@ -69,6 +70,8 @@ fn after(changes: &[(Services<'_>, Services<'_>)]) -> Vec<String> {
     chains
 }
 
+const BALANCE: &str = "balance: goto services";
+const FORWARDED: &str = "forwarded: goto services";
 const HAIRPIN: &str = "hairpin: ct status dnat oif \"lo\" masquerade";
 
 #[test]
@@ -87,9 +90,11 @@ fn connections_go_to_one_backend_after_the_other() {
     assert_eq!(
         after(&[(&[], services)]),
         [
-            "balance: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 goto to_10_1_0_10",
+            BALANCE,
+            FORWARDED,
             HAIRPIN,
             "refuse:",
+            "services: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 goto to_10_1_0_10",
             "to_10_1_0_10: dnat to 10.1.0.5",
             "to_10_1_0_9: numgen inc mod 3 0 dnat to 10.1.0.2; numgen inc mod 2 0 dnat to 10.1.0.3; dnat to 10.1.0.4",
         ]
@@ -100,7 +105,17 @@ fn connections_go_to_one_backend_after_the_other() {
 fn a_service_without_backends_refuses() {
     let chains = after(&[(&[], &[("10.1.0.9", &[])])]);
     let refuse = "refuse: ip daddr 10.1.0.9 reject with tcp reset; ip daddr 10.1.0.9 reject";
-    assert_eq!(chains, ["balance:", HAIRPIN, refuse, "to_10_1_0_9:"]);
+    assert_eq!(
+        chains,
+        [
+            BALANCE,
+            FORWARDED,
+            HAIRPIN,
+            refuse,
+            "services:",
+            "to_10_1_0_9:"
+        ]
+    );
 }
 
 /// The last numbers of the addresses whose flows are deleted, UDP only and all, when containers run and the service
@@ -111,7 +126,7 @@ fn check_stale(balanced: &mut Balanced, running: &[u8], backends: &[u8], expecte
     let mut network = network(&[("10.1.0.9", &[])]);
     network.names = [("web".to_owned(), running.iter().map(address).collect())].into();
     network.virtual_addresses[0].backends = backends.iter().map(address).collect();
-    let (next, stale) = balanced.next(&[&network]);
+    let (next, stale) = balanced.next(&[&network], &[]);
     *balanced = next;
     let addresses = |expected: &[u8]| expected.iter().map(address).collect();
     let expected = StaleTargets {
@@ -159,9 +174,11 @@ fn ipv6_has_a_table_of_its_own() {
     assert_eq!(
         after(&[(&[], services)]),
         [
-            "balance: ip6 daddr fd00:1::9 goto to_fd00_1__9",
+            BALANCE,
+            FORWARDED,
             HAIRPIN,
             "refuse: ip6 daddr fd00:1::a reject with tcp reset; ip6 daddr fd00:1::a reject",
+            "services: ip6 daddr fd00:1::9 goto to_fd00_1__9",
             "to_fd00_1__9: dnat to fd00:1::2",
             "to_fd00_1__a:",
         ]
@@ -175,5 +192,5 @@ fn a_service_may_have_thousands_of_backends() {
         .collect();
     let backends: Vec<&str> = backends.iter().map(String::as_str).collect();
     let chains = after(&[(&[], &[("10.1.0.9", &backends)])]);
-    assert_eq!(chains[3].matches("dnat to").count(), 3000);
+    assert_eq!(chains[5].matches("dnat to").count(), 3000);
 }

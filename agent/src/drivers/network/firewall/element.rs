@@ -117,6 +117,7 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         Set::InHostNetwork(_) => (&[Address], &[]),
         Set::Hairpin(_) => (&[Address, Address], &[]),
         Set::Published(_) => (&[Address, Protocol, Port], &[]),
+        Set::VirtualAddress(_) => (&[Address], &[Address]),
         Set::PortOfAnyAddress(..) => (&[Port], &[Address, Port]),
         Set::PortOfAddress(..) => (&[Address, Port], &[Address, Port]),
         Set::Bridges

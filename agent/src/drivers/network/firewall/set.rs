@@ -45,6 +45,8 @@ pub(super) enum Set {
     IngressPort(Protocol, Family),
     /// Address and ingress port of the host → the chain that chooses a container.
     IngressPortOfAddress(Protocol, Family),
+    /// Virtual IP of a service → the container for clients on the host.
+    VirtualAddress(Family),
     /// Container address on another node → this node's own address on that overlay network.
     SourceOnOverlay(Family),
     /// Subnets of our networks. Packets from elsewhere come from external clients.
@@ -125,6 +127,7 @@ impl Set {
             Self::Hairpin(family) => ("hairpin", family),
             Self::OnTwoNetworks(family) => ("on_two_networks", family),
             Self::InHostNetwork(family) => ("in_host_network", family),
+            Self::VirtualAddress(family) => ("virtual_address", family),
             Self::Published(family) => ("published", family),
             Self::SourceOnOverlay(family) => ("overlay_source", family),
             Self::Subnets(family) | Self::SubnetsOfBridgeTable(family) => {

@@ -21,6 +21,8 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set masquerade_from6 { type ipv6_addr; flags interval; }
 	set published { type ipv4_addr . inet_proto . inet_service; }
 	set published6 { type ipv6_addr . inet_proto . inet_service; }
+	map virtual_address { type ipv4_addr : ipv4_addr; }
+	map virtual_address6 { type ipv6_addr : ipv6_addr; }
 	map tcp_any { type inet_service : ipv4_addr . inet_service; }
 	map tcp_any6 { type inet_service : ipv6_addr . inet_service; }
 	map udp_any { type inet_service : ipv4_addr . inet_service; }
@@ -95,6 +97,8 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	chain output {
 		type nat hook output priority -100; policy accept;
 		ip6 daddr ::1 return
+		dnat ip to ip daddr map @virtual_address
+		dnat ip6 to ip6 daddr map @virtual_address6
 		fib daddr type local jump publish
 	}
 	chain input {

@@ -200,6 +200,7 @@ fn an_ipv6_virtual_address_balances_between_its_backends() {
         let client = connected(&networks, &net, 4, &[]).await;
         let (_a, _b) = (a.serve("a", 80).await, b.serve("b", 80).await);
         let service = |backends: &[&str]| VirtualAddress {
+            is_single: false,
             service: "web".to_owned(),
             address: "fd00:99:1::c8".parse().unwrap(),
             backends: backends

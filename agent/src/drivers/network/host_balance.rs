@@ -1,0 +1,64 @@
+//! Makes the virtual IPs of services reachable from the host, and so from containers with host networking.
+//!
+//!     host ── connect 10.1.255.254 ──► output: 10.1.255.254 → 10.1.0.2 ──► bridge
+//!
+//! Each virtual IP leads to one container, a local one if there is one: the host reaches the containers of other nodes only on
+//! networks with published ports. Containers have their own rules: see [`balance`](super::balance).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use scheduler::assignment::AssignedNetwork;
+
+use super::{NetworkError, Networks, conntrack};
+use crate::system::tasks;
+
+/// The container behind each virtual IP.
+pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;
+
+impl Networks {
+    /// Loads the virtual IPs of these networks into the host's firewall.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rules cannot be loaded.
+    pub async fn balance_host(&self, networks: &[AssignedNetwork]) -> Result<(), NetworkError> {
+        let backends = choose_backends(networks);
+        let before = self.state().host_backends.clone();
+        if before == backends {
+            return Ok(());
+        }
+        let moved: BTreeSet<IpAddr> = (before.iter())
+            .filter(|(address, backend)| backends.get(address) != Some(backend))
+            .map(|(address, _)| *address)
+            .collect();
+        let committed = self.update_and_commit(|state| state.host_backends = backends);
+        if let Err(error) = committed.await {
+            // The next call tries again.
+            self.state().host_backends = before;
+            return Err(error);
+        }
+        if !moved.is_empty() {
+            // Nothing waits for it: the kernel searches its whole table.
+            drop(tasks::spawn_blocking(move || {
+                conntrack::drain_udp_flows(|flow| moved.contains(&flow.destination.ip()));
+            }));
+        }
+        Ok(())
+    }
+}
+
+fn choose_backends(networks: &[AssignedNetwork]) -> HostBackends {
+    let mut backends = HostBackends::new();
+    for network in networks {
+        let remote: BTreeSet<IpAddr> = (network.overlay.iter())
+            .flat_map(|overlay| &overlay.remote)
+            .map(|endpoint| endpoint.address)
+            .collect();
+        for service in &network.virtual_addresses {
+            let local_first = (service.backends.iter()).min_by_key(|own| remote.contains(own));
+            backends.extend(local_first.map(|backend| (service.address, *backend)));
+        }
+    }
+    backends
+}

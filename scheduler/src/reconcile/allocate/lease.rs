@@ -1,0 +1,147 @@
+//! Records and finds [leases](crate::model::lease).
+//!
+//! | stored with | lease | example |
+//! |---|---|---|
+//! | the network | a container with a name that the user chose; a virtual IP | `docker rm app`, `docker run --name app` |
+//! | each writable named volume | the container, and the virtual IP of its service | Redis Cluster after `down` and `up` |
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
+
+use crate::assignment::build::spec_of;
+use crate::model::container::MountSource;
+use crate::model::id::NetworkId;
+use crate::model::lease::{Lease, LeaseHolder};
+use crate::model::network::Network;
+use crate::model::service::Service;
+use crate::model::task::Task;
+use crate::model::volume::Volume;
+use crate::reconcile::{network_users, own_volumes};
+use crate::state::{Change, Draft, State, is_generated_container_name};
+
+/// If replicas share their volumes, only this many get leases: each lease rewrites the row of the volume.
+const MAX_SHARING_REPLICAS: u32 = 32;
+
+/// All leases.
+pub(super) fn all(state: &State) -> impl Iterator<Item = &Lease> {
+    let of_networks = (state.networks.values()).flat_map(|network| network.leases.iter());
+    of_networks.chain((state.volumes.values()).flat_map(|volume| volume.leases.iter()))
+}
+
+/// The latest lease of a holder on a network.
+pub(super) fn find<'a>(
+    state: &'a State,
+    network: &'a Network,
+    holder: &LeaseHolder,
+) -> Option<&'a Lease> {
+    let of_volumes = (state.volumes.values()).flat_map(|volume| volume.leases.iter());
+    (network.leases.iter().chain(of_volumes))
+        .filter(|lease| lease.holder == *holder && lease.network == network.spec.name)
+        .max_by_key(|lease| lease.released_at)
+}
+
+/// Records the addresses of a container that is being removed or renamed, unless it has a successor.
+pub fn record_container(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let last = state.slots(&task.service).get(&task.slot);
+    let Some(service) = state.service_of(task) else {
+        return;
+    };
+    let has_successor = last.is_some_and(|last| last.container != task.container);
+    if has_successor || service.is_one_off() || is_generated_container_name(&task.name) {
+        return;
+    }
+    let own: Vec<Lease> = (task.attachments.iter())
+        .filter_map(|attachment| {
+            let holder = LeaseHolder::Container(task.name.clone());
+            let addresses = (attachment.address, attachment.ipv6);
+            new_lease(draft, holder, &attachment.network, addresses)
+        })
+        .collect();
+    let service = service.clone();
+    if service.spec.container_name.is_some() {
+        store_with_networks(draft, &service, &own);
+    }
+    if task.slot <= MAX_SHARING_REPLICAS || !service.spec.volume_templates.is_empty() {
+        let leases = [own, of_service(draft, &service)].concat();
+        store_with_volumes(draft, task, &leases);
+    }
+}
+
+/// Records the virtual IPs of a service that is being removed.
+pub(in crate::reconcile) fn record_service(draft: &mut Draft<'_>, service: &Service) {
+    let leases = of_service(draft, service);
+    store_with_networks(draft, service, &leases);
+}
+
+fn of_service(draft: &Draft<'_>, service: &Service) -> Vec<Lease> {
+    let lease = |(network, address): (&NetworkId, &IpAddr)| {
+        let holder = LeaseHolder::Service(service.full_name());
+        let ipv6 = service.virtual_addresses_ipv6.get(network).copied();
+        new_lease(draft, holder, network, (*address, ipv6))
+    };
+    service.virtual_addresses.iter().filter_map(lease).collect()
+}
+
+fn new_lease(
+    draft: &Draft<'_>,
+    holder: LeaseHolder,
+    network: &NetworkId,
+    (address, ipv6): (IpAddr, Option<Ipv6Addr>),
+) -> Option<Lease> {
+    let network = draft.state().networks.get(network)?;
+    Some(Lease {
+        holder,
+        network: network.spec.name.clone(),
+        subnets: network.subnets().collect(),
+        address,
+        ipv6,
+        released_at: draft.now,
+    })
+}
+
+fn store_with_networks(draft: &mut Draft<'_>, service: &Service, leases: &[Lease]) {
+    for lease in leases {
+        let state = draft.state();
+        let network = state.network_named(&lease.network);
+        if let Some(network) = network.filter(|network| outlives(state, network, service)) {
+            let mut network = Network::clone(network);
+            network.leases.insert(lease.clone());
+            draft.push(Change::SetNetwork(Arc::new(network)));
+        }
+    }
+}
+
+/// False if the network is removed together with the stack of the service.
+fn outlives(state: &State, network: &Network, service: &Service) -> bool {
+    let stack = (network.stack.as_ref()).and_then(|name| state.stacks.get(name));
+    stack.is_none_or(|stack| {
+        let mut others = network_users::outside(state, &stack.name, network);
+        stack.removal.is_none() || service.stack != network.stack || others.next().is_some()
+    })
+}
+
+fn store_with_volumes(draft: &mut Draft<'_>, task: &Task, leases: &[Lease]) {
+    let state = draft.state();
+    let Some(spec) = spec_of(state, task).filter(|_| !leases.is_empty()) else {
+        return;
+    };
+    let spec = own_volumes::with_names(state, spec, task);
+    let writable = (spec.container.mounts.iter()).filter(|mount| !mount.read_only);
+    let volumes: Vec<Arc<Volume>> = writable
+        .filter_map(|mount| match &mount.source {
+            MountSource::Volume { name, .. } => state.volumes.get(name).cloned(),
+            MountSource::Anonymous { .. }
+            | MountSource::Image { .. }
+            | MountSource::Bind { .. }
+            | MountSource::Tmpfs { .. } => None,
+        })
+        .collect();
+    for volume in volumes {
+        let mut volume = Arc::unwrap_or_clone(volume);
+        for lease in leases {
+            volume.leases.insert(lease.clone());
+        }
+        draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+}

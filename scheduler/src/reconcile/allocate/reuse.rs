@@ -1,0 +1,108 @@
+//! Passes the addresses of a container on to the container that replaces it.
+//!
+//!     stop-first:   new is prepared (.3) ─► old has ended (.2) ─► new starts with .2
+//!     start-first:  new starts with .3 beside old (.2); .2 then becomes [spare](super::spare)
+//!     no old one:   new starts with the lease of its name, if there is one
+//!
+//! Addresses change hands only in the decision that starts the new container, so that two containers never share one.
+
+use std::sync::Arc;
+
+use super::pool::{Addresses, Pool};
+use super::{lease, requested_attachments};
+use crate::model::lease::LeaseHolder;
+use crate::model::network::{Attachment, Network, mac_of};
+use crate::model::task::{DesiredState, Task, TaskState};
+use crate::reconcile::slot;
+use crate::state::{Draft, State};
+
+/// Gives a prepared container that is about to start the former addresses of its slot or its name.
+pub fn before_start(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let (Some(service), Some(task)) = (state.service_of(task), state.tasks.get(&task.id)) else {
+        return;
+    };
+    let mut pool = Pool::default();
+    let mut attachments = task.attachments.clone();
+    for attachment in &mut attachments {
+        let Some(network) = state.networks.get(&attachment.network) else {
+            continue;
+        };
+        let mut requested = requested_attachments(service).iter();
+        let request = requested.find(|request| request.network == network.spec.name);
+        let former = former_addresses(state, network, task)
+            .filter(|(address, _)| *address != attachment.address);
+        if let Some(request) = request.filter(|request| !request.has_fixed_address())
+            && let Some(former) = former
+            && let Some((address, ipv6)) =
+                pool.reuse(state, network, former, (task.service.clone(), task.slot))
+        {
+            attachment.address = address;
+            attachment.ipv6 = ipv6;
+            attachment.mac = (request.mac_address.clone()).unwrap_or_else(|| mac_of(address));
+        }
+    }
+    if attachments != task.attachments {
+        let task = Task {
+            attachments,
+            ..Task::clone(task)
+        };
+        detach_predecessors(draft, &task);
+        draft.set_task(task);
+    }
+}
+
+/// The addresses of the previous container of the slot, or else the lease of the container's name. `None` while another
+/// container of the slot may run.
+pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) -> Option<Addresses> {
+    // An orphaned container may still run, cut off with its node. Its address is needed only without a virtual IP.
+    let has_virtual_ip = || {
+        let service = state.service_of(task);
+        service.is_some_and(|service| service.virtual_addresses.contains_key(&network.id))
+    };
+    let may_run = |other: &Arc<Task>| {
+        let status = other.status.state;
+        !status.is_terminal() && (other.desired <= DesiredState::Running || slot::is_live(other))
+            || status == TaskState::Orphaned && has_virtual_ip()
+    };
+    if predecessors(state, task).any(may_run) {
+        return None;
+    }
+    let attached = predecessors(state, task).filter_map(|other| {
+        let mut attachments = other.attachments.iter();
+        let attachment = attachments.find(|attachment| attachment.network == network.id)?;
+        Some((slot::has_run(other), attachment))
+    });
+    if let Some((_, attachment)) = attached.max_by_key(|(has_run, _)| *has_run) {
+        return Some((attachment.address, attachment.ipv6));
+    }
+    let lease = lease::find(state, network, &LeaseHolder::Container(task.name.clone()))?;
+    Some((lease.address, lease.ipv6))
+}
+
+/// Detaches the ended containers whose addresses a task has taken over. They get addresses again if they run again.
+pub(super) fn detach_predecessors(draft: &mut Draft<'_>, task: &Task) {
+    let is_taken = |old: &Attachment| task.has_address(old);
+    let detached: Vec<Task> = predecessors(draft.state(), task)
+        .filter(|other| other.status.state.is_terminal() && other.attachments.iter().any(is_taken))
+        .map(|other| Task {
+            attachments: Vec::new(),
+            ..Task::clone(other)
+        })
+        .collect();
+    for task in detached {
+        draft.set_task(task);
+    }
+}
+
+/// The tasks of the other containers in the slot of a task, the oldest first.
+pub(super) fn predecessors<'a>(
+    state: &'a State,
+    task: &'a Task,
+) -> impl Iterator<Item = &'a Arc<Task>> {
+    // The usual case needs no search: each slot has one task.
+    let has_others = state.slots(&task.service).len() < state.tasks_of(&task.service).len();
+    let tasks = has_others.then(|| state.service_tasks(&task.service));
+    (tasks.into_iter().flatten())
+        .filter(|other| other.slot == task.slot && other.container != task.container)
+}

@@ -1,0 +1,54 @@
+//! Keeps the previous address of a slot after a start-first update, for clients that know a container by its name or address.
+//!
+//!     version 1   runs on .2
+//!     version 2   runs on .3; .2 is spare, and forwards to .3
+//!     version 3   runs on .2; .3 is spare, and forwards to .2
+//!
+//! So a slot alternates between two addresses, and both lead to it. A spare address is forwarded like a virtual IP, and exists
+//! only on networks where the service has one.
+
+use std::sync::Arc;
+
+use super::pool::Addresses;
+use super::reuse::predecessors;
+use crate::model::network::Network;
+use crate::model::task::Task;
+use crate::reconcile::slot;
+use crate::state::{Change, Draft, State};
+
+/// Higher slots have no spare address: each one costs a rule in every container on the network.
+const MAX_SLOT: u32 = 16;
+
+/// Keeps the addresses of a container that is being removed, if another one has replaced it.
+pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let Some(service) = state.service_of(task) else {
+        return;
+    };
+    let last = state.slots(&service.id).get(&task.slot);
+    let is_replaced = last.is_some_and(|last| last.container != task.container);
+    if !is_replaced || task.slot > MAX_SLOT || !slot::has_run(task) {
+        return;
+    }
+    let mut spare = task.attachments.clone();
+    spare.retain(|attachment| {
+        let network = state.networks.get(&attachment.network);
+        let virtual_ip = service.virtual_addresses.get(&attachment.network);
+        virtual_ip.is_some_and(|address| *address != attachment.address)
+            && network.is_some_and(|network| !network.is_small())
+    });
+    if !spare.is_empty() {
+        let mut service = (**service).clone();
+        service.spare_attachments.insert(task.slot, spare);
+        draft.push(Change::SetService(Arc::new(service)));
+    }
+}
+
+/// The spare addresses of a task's slot, unless another container of the slot has them and has not ended.
+pub(super) fn addresses(state: &State, network: &Network, task: &Task) -> Option<Addresses> {
+    let mut spare = state.service_of(task)?.spare_attachments(task.slot);
+    let spare = spare.find(|spare| spare.network == network.id)?;
+    let is_taken = predecessors(state, task)
+        .any(|other| !other.status.state.is_terminal() && other.has_address(spare));
+    (!is_taken).then_some((spare.address, spare.ipv6))
+}

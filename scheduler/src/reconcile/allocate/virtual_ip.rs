@@ -1,0 +1,130 @@
+//! Allocates the virtual IPs of services: the addresses that their names resolve to, whichever containers they have.
+//!
+//! A service gets them with its first task, and keeps them until it is removed. A service with one replica does without one
+//! where the address of its container is stable, because the old container always stops first and [passes it on](super::reuse):
+//!
+//! - with `container_name` or a static address;
+//! - on a network that is too small for two addresses per service;
+//! - on a macvlan or ipvlan network. There, no service has a virtual IP: the address may belong to another host.
+
+use std::sync::Arc;
+
+use super::pool::{Addresses, Pool, VIRTUAL};
+use super::{lease, networks, requested_attachments};
+use crate::model::container::NetworkAttachment;
+use crate::model::lease::LeaseHolder;
+use crate::model::network::Network;
+use crate::model::service::{EndpointMode, Service, ServiceMode};
+use crate::model::task::{Task, TaskState};
+use crate::state::{Change, Draft, State};
+
+/// Allocates the virtual IPs of new services, also of those whose containers wait for dependencies.
+pub(super) fn pass(draft: &mut Draft<'_>, pool: &mut Pool) {
+    let state = draft.state();
+    let is_new = |service: &&Arc<Service>| {
+        let tasks = || state.service_tasks(&service.id);
+        service.removal.is_none()
+            && !service.is_standalone()
+            && service.virtual_addresses.is_empty()
+            && tasks().all(|task| task.attachments.is_empty())
+            && tasks().any(|task| task.status.state < TaskState::Assigned)
+    };
+    let services: Vec<Arc<Service>> = state.unsettled_services().filter(is_new).cloned().collect();
+    for service in services {
+        // An error becomes the reason of the service's tasks when they are attached.
+        let _ = networks(draft.state(), requested_attachments(&service))
+            .and_then(|networks| allocate(draft, pool, &service, &networks));
+    }
+}
+
+/// Allocates the missing virtual IPs of a service. `networks` are those that it requests, in the same order.
+pub(super) fn allocate(
+    draft: &mut Draft<'_>,
+    pool: &mut Pool,
+    service: &Service,
+    networks: &[Arc<Network>],
+) -> Result<(), String> {
+    let state = draft.state();
+    // The current row: another task of the service may have changed it in this pass.
+    let service = state.service(&service.id).map_or(service, AsRef::as_ref);
+    let missing: Vec<&Arc<Network>> = (requested_attachments(service).iter().zip(networks))
+        .filter(|(_, network)| !service.virtual_addresses.contains_key(&network.id))
+        .filter(|(request, network)| is_needed(service, request, network))
+        .map(|(_, network)| network)
+        .collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let mut changed = service.clone();
+    for network in missing {
+        let (address, ipv6) = match former(state, pool, service, network) {
+            Some(addresses) => addresses,
+            None => pool.allocate_virtual(state, network)?,
+        };
+        // The service may have been on this network before: its spare addresses were free for others since.
+        for spare in changed.spare_attachments.values_mut() {
+            spare.retain(|spare| spare.network != network.id);
+        }
+        let id = || network.id.clone();
+        changed.virtual_addresses.insert(id(), address);
+        (changed.virtual_addresses_ipv6).extend(ipv6.map(|ipv6| (id(), ipv6)));
+    }
+    draft.push(Change::SetService(Arc::new(changed)));
+    Ok(())
+}
+
+/// The name of a network on which the only replica of a service has no virtual IP and will get none, although it wants one.
+pub fn lacking(state: &State, service: &Service) -> Option<String> {
+    let is_single = service.spec.mode == ServiceMode::Replicated { replicas: 1 };
+    if !is_single || service.spec.endpoint_mode != EndpointMode::Vip {
+        return None;
+    }
+    let lacks = |request: &&NetworkAttachment| {
+        state
+            .network_named(&request.network)
+            .is_some_and(|network| {
+                !service.virtual_addresses.contains_key(&network.id)
+                    && !is_needed(service, request, network)
+            })
+    };
+    let request = requested_attachments(service).iter().find(lacks)?;
+    Some(request.network.clone())
+}
+
+fn is_needed(service: &Service, request: &NetworkAttachment, network: &Network) -> bool {
+    if service.spec.endpoint_mode != EndpointMode::Vip || !network.spec.driver.has_bridge() {
+        return false;
+    }
+    let is_fixed = service.spec.container_name.is_some() || request.has_fixed_address();
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas > 1 || !(is_fixed || network.is_small()),
+        ServiceMode::Global => !is_fixed,
+        ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob
+        | ServiceMode::Standalone { .. } => false,
+    }
+}
+
+/// The addresses that clients know already: those of the only container if it is being replaced, or else the lease.
+fn former(
+    state: &State,
+    pool: &mut Pool,
+    service: &Service,
+    network: &Network,
+) -> Option<Addresses> {
+    let mut attached = state.service_tasks(&service.id).filter_map(|task| {
+        let mut attachments = task.attachments.iter();
+        let attachment = attachments.find(|attachment| attachment.network == network.id)?;
+        Some((&**task, (attachment.address, attachment.ipv6)))
+    });
+    let Some((first, addresses)) = attached.next() else {
+        let lease = lease::find(state, network, &LeaseHolder::Service(service.full_name()))?;
+        let addresses = (lease.address, lease.ipv6);
+        return pool.reuse(state, network, addresses, (service.id.clone(), VIRTUAL));
+    };
+    let is_same = |(task, _): (&Task, Addresses)| task.container == first.container;
+    if first.version == service.version || !attached.all(is_same) {
+        return None;
+    }
+    pool.reuse(state, network, addresses, (service.id.clone(), first.slot))
+}
