@@ -12,7 +12,8 @@
 //! is verified by its digest, whichever node sent it.
 //!
 //! A *name* is resolved by the managers first, then by its registry, and by workers only if neither
-//! knows it, with a warning to the user: a worker could put its own program into every service.
+//! knows it, with a warning to the user: a worker could put its own program into every service. A *digest*
+//! counts only with the manifests that prove it.
 //!
 //! A worker may pull only the images of its own tasks, a manager may pull all. A node serves a few
 //! blobs at a time and answers "busy" to the other nodes, which then pull from those served first.
@@ -180,12 +181,13 @@ where
 
 /// Pins a name to an image. The digest is the one that the registry of that name has for the image.
 pub fn pin_of(image: &Image, name: &str) -> ImagePin {
-    let repository = name.parse().ok().map(|name: Reference| name.repository());
-    let digest = image
-        .digests
-        .iter()
-        .filter(|reference| Some(reference.repository()) == repository)
-        .find_map(|reference| reference.digest().map(ToString::to_string));
+    let name: Option<Reference> = name.parse().ok();
+    let wanted = name.as_ref().and_then(Reference::digest);
+    let digest = (image.digests.iter())
+        .filter(|known| name.as_ref().is_some_and(|name| known.is_beside(name)))
+        .filter_map(Reference::digest)
+        .find(|digest| wanted.is_none_or(|wanted| wanted == *digest))
+        .map(ToString::to_string);
     ImagePin {
         id: image.id.to_string(),
         digest,

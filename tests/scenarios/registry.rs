@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::support::{Host, eventually, image};
 
 mod content;
+mod digests;
 mod hosted;
 mod signed;
 mod tls;

@@ -17,7 +17,7 @@ use super::cache_option::{CacheStore, CacheTarget};
 use super::error::invalid;
 use super::{AttestationOptions, BuildError};
 use crate::drivers::image::annotations::Annotations;
-use crate::drivers::image::{Credentials, Image, Platform, Reference};
+use crate::drivers::image::{Credentials, Image, ImageError, Platform, Reference};
 
 /// A build of one image.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -140,8 +140,14 @@ pub fn remote_names(request: &BuildRequest) -> BTreeSet<String> {
 
 pub(super) fn parse_names(tags: &[String]) -> Result<Vec<Reference>, BuildError> {
     let parse = |tag: &String| {
-        tag.parse::<Reference>()
-            .map_err(|error| BuildError::Other(format!("invalid tag {tag:?}: {error}")))
+        let name = tag.parse::<Reference>();
+        let name =
+            name.map_err(|error| BuildError::Other(format!("invalid tag {tag:?}: {error}")))?;
+        if name.digest().is_some() {
+            let reference = tag.clone();
+            return Err(ImageError::DigestTag { reference }.into());
+        }
+        Ok(name)
     };
     tags.iter().map(parse).collect()
 }

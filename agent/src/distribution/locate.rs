@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::{LocalImage, PeerImageError, PeerImages};
 use crate::cluster::peer;
 use crate::cluster::peer::{Caller, CallerRole, PeerAddress};
+use crate::drivers::image::{DigestProof, ImageId, Reference};
 use crate::system::body::Body;
 
 pub(super) const PROVIDERS_PATH: &str = "/peer/images/providers";
@@ -55,6 +56,32 @@ pub(super) struct PullGrant {
 #[derive(Serialize, Deserialize)]
 struct ResolveRequest {
     name: String,
+}
+
+/// The image that another node has for a name.
+#[derive(Serialize, Deserialize)]
+struct ResolveResponse {
+    #[serde(flatten)]
+    image: LocalImage,
+    #[serde(default)]
+    proof: DigestProof,
+}
+
+impl ResolveResponse {
+    /// Returns the image without a digest that is not proved; `None` if `name` is a digest or an id of another image.
+    fn verify(self, name: &str) -> Option<LocalImage> {
+        let Self { mut image, proof } = self;
+        let (reference, id): (Reference, ImageId) =
+            (name.parse().ok()?, image.pin.id.parse().ok()?);
+        if reference.looks_like_id() && !image.pin.id.starts_with(name) {
+            return None;
+        }
+        let claimed = (image.pin.digest.take()).and_then(|digest| digest.parse().ok());
+        let digest = reference.digest().copied().or(claimed);
+        let proven = digest.filter(|digest| proof.proves(digest, &id));
+        image.pin.digest = proven.map(|digest| digest.to_string());
+        (proven.is_some() || reference.digest().is_none()).then_some(image)
+    }
 }
 
 /// Nodes that may have an image, the most likely first.
@@ -202,8 +229,8 @@ impl PeerImages {
         };
         let peers = self.membership.peers();
         let resolve = async |node: PeerAddress| {
-            let response = peers.call::<Option<LocalImage>>(&node, RESOLVE_PATH, request);
-            Some((response.await.ok()??, node.node))
+            let response = peers.call::<Option<ResolveResponse>>(&node, RESOLVE_PATH, request);
+            Some((response.await.ok()??.verify(name)?, node.node))
         };
         let images = stream::iter(nodes)
             .map(resolve)
@@ -301,9 +328,16 @@ pub(super) async fn serve_name(
     request: Request<Incoming>,
 ) -> Response<Body> {
     match peer::read_json::<ResolveRequest>(request.into_body()).await {
-        Ok(request) => peer::answer(&peer_images.resolve_locally(&request.name)),
+        Ok(request) => peer::answer(&resolve_with_proof(&peer_images, &request.name).await),
         Err(reason) => peer::refuse(StatusCode::BAD_REQUEST, reason),
     }
+}
+
+async fn resolve_with_proof(peer_images: &PeerImages, name: &str) -> Option<ResolveResponse> {
+    let image = peer_images.resolve_locally(name)?;
+    let id: ImageId = image.pin.id.parse().ok()?;
+    let proof = peer_images.images.digest_proof(&id).await;
+    Some(ResolveResponse { image, proof })
 }
 
 fn not_a_manager() -> Response<Body> {

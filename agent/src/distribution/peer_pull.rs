@@ -207,6 +207,9 @@ fn failed(name: &Reference, reason: String) -> PeerImageError {
 
 /// The name that the image was deployed by, and its digest in the registry.
 fn names(name: &Reference, pin: &ImagePin) -> Vec<Reference> {
+    if name.looks_like_id() {
+        return Vec::new();
+    }
     let tag = name.tag().and_then(|tag| name.with_tag(tag).ok());
     let digest = (pin.digest.as_deref())
         .and_then(|digest| digest.parse().ok())

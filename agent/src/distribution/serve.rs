@@ -47,15 +47,18 @@ async fn respond(
         return Err((StatusCode::METHOD_NOT_ALLOWED, "blobs can only be read"));
     }
     let (image, blob) = parse_path(request.uri().path()).ok_or(NOT_FOUND)?;
-    let manifest = peer_images.images.peer_manifest(&image).ok_or(NOT_FOUND)?;
+    let images = &peer_images.images;
+    if !images.contains(&image) {
+        return Err(NOT_FOUND);
+    }
     if !peer_images.allows(caller, &image.to_string()).await {
         let reason = "no task of your node needs this image";
         return Err((StatusCode::FORBIDDEN, reason));
     }
     let Some(blob) = blob else {
+        let manifest = images.peer_manifest(&image).await.ok_or(NOT_FOUND)?;
         return Ok(Response::new(Body::from(manifest)));
     };
-    let images = &peer_images.images;
     let path = images.blob_path(&image, &blob).await.ok_or(NOT_FOUND)?;
     let Ok(permit) = peer_images.uploads.clone().try_acquire_owned() else {
         let reason = "too many uploads are in progress";

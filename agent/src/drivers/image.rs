@@ -12,6 +12,7 @@
 //! | [`artifact`] | pulls OCI artifacts that are no images | |
 //! | [`build_cache`] | build caches in registries and directories | |
 //! | [`peer`] | pulls images from other nodes, over any transport | |
+//! | [`proof`] | proves that a digest refers to an image | |
 //! | [`index`] | names for images of several platforms | |
 //! | [`hosted`] | the repositories of this node's registry | |
 //! | [`platform`] | selects the image of an index that suits this host best | yes |
@@ -50,6 +51,7 @@ mod metadata;
 pub mod peer;
 pub mod platform;
 pub mod progress;
+mod proof;
 mod pull;
 mod push;
 mod recovery;
@@ -72,6 +74,7 @@ pub use manifest::ManifestError;
 pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerPullError, PeerSources};
 pub use platform::Platform;
 pub use progress::{LayerState, Progress, ProgressEvent, ProgressReader};
+pub use proof::DigestProof;
 pub use push::Pushed;
 pub use reference::{Reference, ReferenceError};
 pub use registry::{RegistryError, RegistryHosts};
@@ -312,6 +315,7 @@ impl Images {
                 None => recover(&store, &used_images().unwrap_or_default()),
             };
             store.restore_layers(&mut metadata, limits);
+            proof::remove_unproven_names(&store, &mut metadata);
             let view = MetadataView::new(&store, metadata, &MetadataView::default());
             store.gc(&view.metadata, used_layers(&used_images).as_ref());
             Ok((store, view))
@@ -611,6 +615,7 @@ impl Images {
         let outcome = change(&mut metadata)?;
         let store = self.store.clone();
         let new = blocking::<_, ImageError>(move || {
+            proof::verify_new_names(&store, &old.metadata, &mut metadata)?;
             let new = MetadataView::new(&store, metadata, &old);
             if durability == Durability::Now {
                 store.commit(&new.metadata)?;

@@ -90,6 +90,33 @@ fn a_worker_may_pull_the_images_of_its_tasks_and_a_manager_all() {
 }
 
 #[test]
+fn another_node_cannot_claim_a_digest_or_an_id_for_its_own_image() {
+    let digest = |content: &str| crate::drivers::image::Digest::of(content.as_bytes()).to_string();
+    let manifest = |config: &str| {
+        let config = serde_json::json!({ "digest": digest(config), "size": 1 });
+        serde_json::json!({ "schemaVersion": 2, "config": config, "layers": [] }).to_string()
+    };
+    let (own, other) = (digest(&manifest("own")), digest(&manifest("other")));
+    // The digest of the accepted pin.
+    let verify = |name: &str, claimed: &str| {
+        let response = serde_json::json!({
+            "pin": { "id": digest("own"), "digest": claimed },
+            "updated": 1,
+            "proof": [manifest("own"), manifest("other")],
+        });
+        let response: ResolveResponse = serde_json::from_value(response).unwrap();
+        response.verify(name).map(|image| image.pin.digest)
+    };
+    assert_eq!(verify(&format!("app@{own}"), &own), Some(Some(own.clone())));
+    assert_eq!(verify("app:1", &own), Some(Some(own.clone())));
+    assert_eq!(verify("app:1", &other), Some(None));
+    assert_eq!(verify(&format!("app@{other}"), &other), None);
+    assert_eq!(verify(&format!("app:1@{other}"), &own), None);
+    assert_eq!(verify(&digest("other"), &own), None);
+    assert!(verify(&digest("own"), &own).is_some());
+}
+
+#[test]
 fn the_latest_image_of_a_name_counts_in_whatever_order_the_nodes_answer() {
     let image = |node: &str, id: &str, updated: u64| {
         let pin = ImagePin {

@@ -91,6 +91,8 @@ struct ArchivedImage {
     config: ImageConfig,
     config_json: Vec<u8>,
     manifest_json: Vec<u8>,
+    /// The index that it was selected from, which proves a name with that digest.
+    index_json: Option<Vec<u8>>,
     /// Without a file if the archive leaves the layer out, because this store has it.
     layers: Vec<(Descriptor, Option<Arc<SpooledFile>>)>,
     names: Vec<Reference>,
@@ -163,6 +165,9 @@ impl Images {
                     return Err(ArchiveError::Missing { name }.into());
                 }
             }
+        }
+        if image.names.iter().any(|name| name.digest().is_some()) {
+            self.put_documents(Vec::from_iter(image.index_json)).await?;
         }
         let diff_ids = image.config.diff_ids.clone();
         self.add_image(
@@ -356,12 +361,10 @@ impl ArchiveFiles {
             layers.iter().map(|(blob, _)| blob.clone()).collect(),
         )
         .to_json();
-        let names = entry
-            .repo_tags
-            .iter()
-            .flatten()
-            .map(|name| name.parse())
-            .collect::<Result<_, _>>()?;
+        let mut names = Vec::new();
+        for name in entry.repo_tags.iter().flatten() {
+            names.extend(verified_names(name.parse()?, None)?);
+        }
         archived_image(config_json, manifest_json, layers, names)
     }
 
@@ -374,13 +377,13 @@ impl ArchiveFiles {
         let mut found = Vec::new();
         let mut added = BTreeSet::new();
         for entry in entries {
-            let names: Vec<Reference> = entry
-                .names
-                .iter()
-                // An annotation may be a bare tag, which would parse as an image name.
-                .filter(|name| name.contains([':', '/']))
-                .filter_map(|name| name.parse().ok())
-                .collect();
+            // An annotation may be a bare tag, which would parse as an image name.
+            let annotated = entry.names.iter().filter(|name| name.contains([':', '/']));
+            let mut names = Vec::new();
+            for name in annotated.filter_map(|name| name.parse().ok()) {
+                names.extend(verified_names(name, Some(&entry.content.digest))?);
+            }
+            let mut index_json = None;
             let mut body = self.blob(&entry.content.digest, MAX_MANIFEST_BYTES)?;
             let mut document = Document::parse(&body, None)?;
             if let Document::Index(inner) = &document {
@@ -402,14 +405,18 @@ impl ArchiveFiles {
                         offered,
                     }
                 })?;
-                body = self.blob(&selected.content.digest, MAX_MANIFEST_BYTES)?;
+                let manifest = self.blob(&selected.content.digest, MAX_MANIFEST_BYTES)?;
+                index_json = Some(std::mem::replace(&mut body, manifest));
                 document = Document::parse(&body, None)?;
             }
             let Document::Image(manifest) = document else {
                 return Err(super::ManifestError::Nested.into());
             };
             if added.insert((Digest::of(&body), names.clone())) {
-                let image = self.oci_image(manifest, body, names)?;
+                let image = ArchivedImage {
+                    index_json,
+                    ..self.oci_image(manifest, body, names)?
+                };
                 found.push(Archived::Image(Box::new(image)));
             }
         }
@@ -517,9 +524,27 @@ fn archived_image(
         config,
         config_json,
         manifest_json,
+        index_json: None,
         layers,
         names,
     })
+}
+
+/// Splits a name of the archive into its tag and its digest reference. `content` is the digest of the manifest or index
+/// that has the name; Docker's format has none.
+fn verified_names(name: Reference, content: Option<&Digest>) -> Result<Vec<Reference>, ImageError> {
+    let reference = name.to_string();
+    if name.looks_like_id() {
+        return Err(ImageError::AmbiguousTag { reference });
+    }
+    match name.digest() {
+        None => Ok(vec![name]),
+        Some(digest) if Some(digest) == content => {
+            let tag = name.tag().map(|tag| name.with_tag(tag)).transpose()?;
+            Ok(tag.into_iter().chain([name.with_digest(*digest)]).collect())
+        }
+        Some(_) => Err(ImageError::UnprovenDigest { reference }),
+    }
 }
 
 /// Normalizes a path of the archive: removes `.`, `..` and empty parts.

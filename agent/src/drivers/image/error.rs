@@ -83,6 +83,10 @@ pub enum ImageError {
     Archive(#[from] ArchiveError),
     #[error("refusing to create a tag with a digest reference: {reference}")]
     DigestTag { reference: String },
+    #[error("invalid tag \"{reference}\": the image does not have this digest")]
+    UnprovenDigest { reference: String },
+    #[error("refusing to create an ambiguous tag using digest algorithm as name: {reference}")]
+    AmbiguousTag { reference: String },
     #[error("the operation was interrupted: {reason}")]
     Interrupted { reason: String },
     /// The error of a pull that several callers shared.
@@ -118,6 +122,8 @@ impl ImageError {
             Self::PeerPull(_) => ErrorKind::Registry,
             Self::AmbiguousId { .. }
             | Self::DigestTag { .. }
+            | Self::UnprovenDigest { .. }
+            | Self::AmbiguousTag { .. }
             | Self::Reference(_)
             | Self::Config(_) => ErrorKind::Invalid,
             Self::Credentials(_) | Self::Refused(_) => ErrorKind::Denied,

@@ -225,6 +225,9 @@ impl Images {
         other: ImageId,
     ) -> Result<(), ImageError> {
         let name: Reference = name.parse()?;
+        let name = name
+            .digest()
+            .map_or_else(|| name.clone(), |digest| name.with_digest(*digest));
         self.update(move |metadata| {
             let known = metadata.indexes.remove(&name);
             let mut images = known.map_or_else(|| vec![own], |index| index.images);

@@ -25,6 +25,9 @@ pub(crate) struct MetadataStore {
     pub(crate) images: BTreeMap<ImageId, ImageRecord>,
     /// Names with a tag, and names with a digest.
     pub(crate) names: BTreeMap<Reference, ImageId>,
+    /// For each name with a digest, the index and manifest that lead to its image: see [`proof`](super::proof).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) proofs: BTreeMap<Reference, Vec<Digest>>,
     /// The names that stand for images of several platforms.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) indexes: BTreeMap<Reference, IndexRecord>,
@@ -372,6 +375,7 @@ impl MetadataStore {
         layers
             .chain(configs_and_manifests)
             .chain(indexes.chain(hosted).copied())
+            .chain(self.proofs.values().flatten().copied())
             .collect()
     }
 }

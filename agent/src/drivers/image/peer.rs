@@ -3,7 +3,8 @@
 //!     id ──► config, whose digest is the id ──► digests of the unpacked layers ─┐
 //!     manifests, one of each provider ──► a blob of each layer ──► download ─► verify ─► unpack ─► verify
 //!
-//! No node is trusted: the image id leads to every byte by digests, so any node may send them.
+//! No node is trusted: the image id leads to every byte by digests, so any node may send them. The image gets a
+//! digest reference only if a provider proves it.
 //! Each layer starts at another provider. When one fails, the download resumes at the next if that one
 //! has the same blob; if it has the layer in another compression, the download starts over.
 //!
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, try_join_all};
 use futures::stream::BoxStream;
+use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempPath};
 use thiserror::Error;
 use tokio::time::timeout;
@@ -31,7 +33,8 @@ use super::manifest::{
 };
 use super::store::{StoreError, failed};
 use super::{
-    Digest, Image, ImageError, ImageId, Images, LayerState, Platform, Progress, Reference,
+    Digest, DigestProof, Image, ImageError, ImageId, Images, LayerState, Platform, Progress,
+    Reference,
 };
 use crate::system::tasks::blocking;
 
@@ -69,7 +72,19 @@ pub enum BlobError {
 
 /// The manifest of an image as one node has it. Layers may be compressed differently on each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerManifest(Manifest);
+pub struct PeerManifest {
+    manifest: Manifest,
+    proof: DigestProof,
+}
+
+/// The JSON of a [`PeerManifest`]: an OCI manifest with one more field.
+#[derive(Serialize, Deserialize)]
+struct Wire {
+    #[serde(flatten)]
+    manifest: serde_json::Map<String, serde_json::Value>,
+    #[serde(default)]
+    proof: DigestProof,
+}
 
 /// The nodes that have an image: their manifests, and the way to read their blobs, by the same numbers.
 pub struct PeerSources<'a> {
@@ -100,7 +115,11 @@ impl PeerManifest {
     /// Returns [`PeerPullError`] for a text that is no manifest, or that of another image.
     pub fn parse(text: &[u8], id: &ImageId) -> Result<Self, PeerPullError> {
         match Document::parse(text, None)? {
-            Document::Image(manifest) if manifest.config.digest == *id => Ok(Self(manifest)),
+            Document::Image(manifest) if manifest.config.digest == *id => {
+                let Wire { proof, .. } =
+                    serde_json::from_slice(text).map_err(ManifestError::from)?;
+                Ok(Self { manifest, proof })
+            }
             Document::Image(_) | Document::Index(_) => Err(PeerPullError::OtherImage),
         }
     }
@@ -108,8 +127,15 @@ impl PeerManifest {
 
 impl Images {
     /// The manifest of an image for other nodes; `None` if the image is not here.
-    pub fn peer_manifest(&self, id: &ImageId) -> Option<Vec<u8>> {
-        Some(self.local_manifest(id)?.to_json())
+    pub async fn peer_manifest(&self, id: &ImageId) -> Option<Vec<u8>> {
+        let manifest = serde_json::from_slice(&self.local_manifest(id)?.to_json()).ok()?;
+        let proof = self.digest_proof(id).await;
+        serde_json::to_vec(&Wire { manifest, proof }).ok()
+    }
+
+    /// True if this node has the image.
+    pub fn contains(&self, id: &ImageId) -> bool {
+        self.image(id).is_ok()
     }
 
     /// The file of a blob that an image of this node consists of.
@@ -135,7 +161,7 @@ impl Images {
         Some(oci_manifest(&image.config_json, layers))
     }
 
-    /// Pulls an image from other nodes, and gives it these names.
+    /// Pulls an image from other nodes, and gives it these names, except for digests that no provider proves.
     ///
     /// # Errors
     ///
@@ -176,6 +202,7 @@ impl Images {
             .filter_map(|diff_id| self.blob_of(diff_id))
             .collect();
         let manifest = oci_manifest(&config_json, blobs).to_json();
+        let names = pull.proven_names(id, names).await?;
         self.add_image(config_json, manifest, config.diff_ids, names)
             .await
     }
@@ -216,7 +243,30 @@ impl From<StoreError> for DownloadError {
 
 impl PeerPull<'_> {
     fn manifest(&self, provider: usize) -> Option<&Manifest> {
-        self.sources.manifests.get(provider).map(|peer| &peer.0)
+        self.sources
+            .manifests
+            .get(provider)
+            .map(|peer| &peer.manifest)
+    }
+
+    /// Keeps the tags, and the digest references whose proof a provider has sent. Stores those proofs.
+    async fn proven_names(
+        &self,
+        id: &ImageId,
+        names: Vec<Reference>,
+    ) -> Result<Vec<Reference>, ImageError> {
+        let mut proven = Vec::new();
+        for name in names {
+            if let Some(digest) = name.digest() {
+                let mut peers = self.sources.manifests.iter();
+                let Some(chain) = peers.find_map(|peer| peer.proof.chain(digest, id)) else {
+                    continue;
+                };
+                self.images.put_documents(chain).await?;
+            }
+            proven.push(name);
+        }
+        Ok(proven)
     }
 
     async fn config(&self, id: &ImageId) -> Result<Vec<u8>, ImageError> {

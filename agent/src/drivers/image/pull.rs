@@ -28,6 +28,8 @@ use crate::system::tasks::blocking;
 struct ResolvedImage {
     manifest: Manifest,
     manifest_json: Vec<u8>,
+    /// The indexes that lead to the manifest.
+    indexes: Vec<Vec<u8>>,
     config: ImageConfig,
     config_json: Vec<u8>,
     /// The digest of the index, if the reference led to one, or else of the manifest.
@@ -112,6 +114,7 @@ impl Images {
             self.mark_updated(id).await?;
             "Image is up to date"
         } else {
+            self.put_documents(resolved.indexes).await?;
             let (config, manifest) = (resolved.config_json, resolved.manifest_json);
             self.add_image(config, manifest, resolved.config.diff_ids, names)
                 .await?;
@@ -187,7 +190,7 @@ impl Images {
         let digest = fetched.digest;
         let media_type = fetched.content_type.clone().unwrap_or_default();
         let document = (media_type, fetched.body.len() as u64);
-        let mut depth = 0;
+        let mut indexes = Vec::new();
         let mut platforms = Vec::new();
         let manifest = loop {
             let FetchedManifest {
@@ -196,9 +199,11 @@ impl Images {
             match Document::parse(body, content_type.as_deref())? {
                 Document::Image(manifest) => break manifest,
                 // Nested indexes are valid, but endless ones are an attack.
-                Document::Index(_) if depth == 2 => return Err(ManifestError::Nested.into()),
+                Document::Index(_) if indexes.len() == 2 => {
+                    return Err(ManifestError::Nested.into());
+                }
                 Document::Index(index) => {
-                    depth += 1;
+                    indexes.push(body.clone());
                     let offered = index.iter().filter_map(|entry| entry.platform.clone());
                     // Attestations have the platform `unknown/unknown`.
                     platforms.extend(offered.filter(|platform| platform.os != "unknown"));
@@ -229,6 +234,7 @@ impl Images {
         Ok(ResolvedImage {
             manifest,
             manifest_json: fetched.body,
+            indexes,
             config,
             config_json,
             digest,

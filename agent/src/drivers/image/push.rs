@@ -105,6 +105,7 @@ impl Images {
             digest: Digest::of(&body),
             size: body.len() as u64,
         };
+        self.put_documents(vec![body]).await?;
         let (id, name) = (image.id, reference.with_digest(pushed.digest));
         self.update(move |metadata| {
             metadata.set_name(name, id);
@@ -155,12 +156,12 @@ impl Images {
             self.push_blob(registry, PushedBlob::file(&blob), progress)
                 .await?;
         }
-        for manifest in manifests {
-            let key = Digest::of(&manifest).to_string();
-            let media_type = manifest_type(&manifest);
-            registry.put_manifest(&key, &media_type, &manifest).await?;
+        for manifest in &manifests {
+            let key = Digest::of(manifest).to_string();
+            let media_type = manifest_type(manifest);
+            registry.put_manifest(&key, &media_type, manifest).await?;
         }
-        Ok(())
+        self.put_documents(manifests).await
     }
 
     /// Pushes the layers and the config of an image. Returns its manifest.

@@ -109,6 +109,11 @@ impl Reference {
             .to_owned()
     }
 
+    /// True for `sha256:…`, which is a valid name and tag, but has to mean an image id.
+    pub fn looks_like_id(&self) -> bool {
+        self.registry == DEFAULT_REGISTRY && self.path == "library/sha256"
+    }
+
     /// The same repository, with this digest and no tag.
     #[must_use]
     pub fn with_digest(&self, digest: Digest) -> Self {

@@ -110,7 +110,7 @@ async fn pull(faults: &[Fault]) -> (String, Vec<String>) {
         .import(layer, options, &Progress::new())
         .await
         .unwrap();
-    let manifest = source.peer_manifest(&image.id).unwrap();
+    let manifest = source.peer_manifest(&image.id).await.unwrap();
     let manifest = PeerManifest::parse(&manifest, &image.id).unwrap();
     let providers = FaultyProviders {
         images: source.clone(),
@@ -120,7 +120,8 @@ async fn pull(faults: &[Fault]) -> (String, Vec<String>) {
         requests: Mutex::default(),
         dead: Mutex::default(),
     };
-    let names = vec!["app:2".parse().unwrap()];
+    let tag: Reference = "app:2".parse().unwrap();
+    let names = vec![tag.with_digest(Digest::of(b"another image")), tag];
     let (progress, platform) = (Progress::new(), Platform::host());
     let sources = PeerSources {
         manifests: &vec![manifest; faults.len()],
@@ -130,6 +131,7 @@ async fn pull(faults: &[Fault]) -> (String, Vec<String>) {
     let outcome = match pulled.await {
         Ok(pulled) => {
             assert_eq!(pulled.id, image.id);
+            assert!(pulled.digests.is_empty(), "no provider has proved it");
             assert_eq!(target.resolve("app:2").unwrap().id, image.id);
             let file = target.layers(&pulled)[0].join("a");
             assert_eq!(
@@ -138,8 +140,8 @@ async fn pull(faults: &[Fault]) -> (String, Vec<String>) {
             );
             // It can serve the image itself now.
             assert_eq!(
-                target.peer_manifest(&image.id),
-                source.peer_manifest(&image.id)
+                target.peer_manifest(&image.id).await,
+                source.peer_manifest(&image.id).await
             );
             "pulled".to_owned()
         }
