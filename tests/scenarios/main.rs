@@ -33,6 +33,7 @@ mod full_disks;
 mod hooks;
 mod host_shutdown;
 mod hosts;
+mod image_store;
 mod images;
 mod ingress;
 mod lan;

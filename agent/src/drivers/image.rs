@@ -490,10 +490,8 @@ impl Images {
         removal: Removal,
         used_by: impl Fn(&ImageId) -> ContainerUse,
     ) -> Result<Vec<Removed>, ImageError> {
-        let removed = self
-            .update(|metadata| metadata.remove(reference, removal, &used_by))
-            .await?;
-        self.gc().await;
+        let remove = |metadata: &mut MetadataStore| metadata.remove(reference, removal, &used_by);
+        let (removed, _) = self.reclaim(remove).await?;
         Ok(removed)
     }
 
@@ -505,8 +503,8 @@ impl Images {
         used_by: impl Fn(&ImageId) -> ContainerUse,
     ) -> Result<Pruned, ImageError> {
         let before = self.disk_usage().layers;
-        let removed = self
-            .update(|metadata| {
+        let (removed, blobs) = self
+            .reclaim(|metadata| {
                 let mut removed = Vec::new();
                 let parts = metadata.parts();
                 let all = metadata.images.keys().filter(|id| !parts.contains(id));
@@ -524,7 +522,6 @@ impl Images {
                 Ok(removed)
             })
             .await?;
-        let blobs = self.gc().await;
         let layers = before.saturating_sub(self.disk_usage().layers);
         Ok(Pruned {
             removed,
@@ -628,6 +625,34 @@ impl Images {
             .retain(|diff_id, _| !new.metadata.layers.contains_key(diff_id));
         *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         Ok(outcome)
+    }
+
+    /// Removes entries from the metadata, and then their content. Also returns the freed bytes of blobs.
+    ///
+    /// On a full disk the content is deleted first, to make room for the metadata. After a crash in between,
+    /// [`ContentStore::restore_layers`] drops the images whose content is gone.
+    async fn reclaim<T>(
+        &self,
+        change: impl Fn(&mut MetadataStore) -> Result<T, ImageError>,
+    ) -> Result<(T, u64), ImageError> {
+        match self.update(&change).await {
+            Err(ImageError::Store(StoreError::NoSpace { .. })) => {}
+            outcome => return Ok((outcome?, self.gc().await)),
+        }
+        let outcome = self
+            .update_with(Durability::WithNextUpdate, &change)
+            .await?;
+        let freed = self.gc().await;
+        let _only_writer = self.update_lock.lock().await;
+        let (store, view) = (self.store.clone(), self.view());
+        match blocking(move || Ok(store.commit_on_full_disk(&view.metadata)?)).await {
+            // Another process has taken the space. The removal has happened, and the next update records it.
+            Err(error @ ImageError::Store(StoreError::NoSpace { .. })) => {
+                tracing::warn!(%error, "cannot record the removal of images yet");
+            }
+            committed => committed?,
+        }
+        Ok((outcome, freed))
     }
 
     /// Removes content that neither an image nor a container needs, and returns the freed bytes of blobs.

@@ -114,6 +114,15 @@ pub(crate) fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
     replace(path, &bytes)
 }
 
+/// Replaces a record on a full disk, in the space of its copy. The next [`write`] creates the copy again.
+pub(crate) fn write_without_copy(path: &Path, record: &impl Serialize) -> io::Result<()> {
+    let bytes = serde_json::to_vec(record)?;
+    match fs::remove_file(copy_of(path)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => replace(path, &bytes),
+    }
+}
+
 /// Reads a record. If it is missing or damaged, it is restored from its copy.
 pub(crate) fn restore<T: DeserializeOwned>(path: &Path) -> Option<T> {
     if let Ok(Some(record)) = read(path) {

@@ -195,8 +195,16 @@ pub(super) async fn system_prune(
         return Ok(ExitCode::SUCCESS);
     };
     let mut reclaimed = 0;
+    let mut first_error = None;
     for target in targets {
-        reclaimed += target.remove(&client, &options.filter).await?;
+        // On a full disk, removing containers may fail until the images have made room.
+        match target.remove(&client, &options.filter).await {
+            Ok(bytes) => reclaimed += bytes,
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    if let Some(error) = first_error {
+        return Err(error);
     }
     print_reclaimed(reclaimed);
     Ok(ExitCode::SUCCESS)

@@ -176,7 +176,8 @@ impl Images {
             }
             Ok(before - metadata.cached_bytes())
         };
-        Ok(self.update(prune).await? + self.gc().await)
+        let (layers, blobs) = self.reclaim(prune).await?;
+        Ok(layers + blobs)
     }
 
     /// Makes a layer of a directory in the form that overlayfs writes, and moves it into the store. Returns its diff id.

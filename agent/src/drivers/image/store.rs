@@ -293,16 +293,33 @@ impl ContentStore {
         durable::write(&path, metadata).map_err(failed)
     }
 
+    /// Like [`Self::commit`], but gives up the copy of the metadata if there is no room for both files.
+    pub(crate) fn commit_on_full_disk(&self, metadata: &MetadataStore) -> Result<(), StoreError> {
+        match self.commit(metadata) {
+            Err(StoreError::NoSpace { .. }) => {
+                let path = self.metadata_path();
+                durable::write_without_copy(&path, metadata)
+                    .map_err(|error| failed("write", &path, error))
+            }
+            committed => committed,
+        }
+    }
+
     /// True if the layer's directory exists; its content is not checked.
     pub(crate) fn has_layer(&self, diff_id: &Digest) -> bool {
         self.layer_path(diff_id).is_dir()
     }
 
-    /// Unpacks missing layers again from their blobs. Images for which that fails are removed from the
-    /// metadata, so that they can be pulled again.
+    /// Unpacks missing layers again from their blobs. Images for which that fails, or that have no config, are removed
+    /// from the metadata, so that they can be pulled again.
     pub(crate) fn restore_layers(&self, metadata: &mut MetadataStore, limits: LayerLimits) {
         let mut broken = BTreeSet::new();
         for (id, image) in &metadata.images {
+            if matches!(self.blob_path(id).try_exists(), Ok(false)) {
+                tracing::warn!(image = %id, "removing an image whose config no longer exists");
+                broken.insert(*id);
+                continue;
+            }
             for (index, layer) in image.diff_ids.iter().enumerate() {
                 if self.has_layer(layer) {
                     continue;
@@ -384,7 +401,7 @@ impl ContentStore {
         };
         for (path, name) in names(&self.layers_root()) {
             if !layers.contains(&name) && !used_layers.contains(&path) {
-                warn_unless_removed(&path, fs::remove_dir_all(&path));
+                warn_unless_removed(&path, remove_layer(&path));
             }
         }
         freed
@@ -411,6 +428,14 @@ fn names(directory: &Path) -> Vec<(PathBuf, String)> {
             )
         })
         .collect()
+}
+
+/// Renames a layer before deleting its files, so that a crash cannot leave a partial layer under its name.
+fn remove_layer(path: &Path) -> io::Result<()> {
+    let removed = path.with_extension("removed");
+    // On a full disk even a rename can fail.
+    let is_renamed = fs::rename(path, &removed).is_ok();
+    fs::remove_dir_all(if is_renamed { &removed } else { path })
 }
 
 fn warn_unless_removed(path: &Path, outcome: io::Result<()>) {
