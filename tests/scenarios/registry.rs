@@ -10,6 +10,7 @@ use crate::support::{Host, eventually, image};
 mod content;
 mod digests;
 mod hosted;
+mod shared_layers;
 mod signed;
 mod tls;
 mod token;

@@ -70,6 +70,7 @@ pub(super) fn transfer(context: Arc<Context>, request: &ApiRequest) -> ApiResult
     let options = SaveOptions {
         known: digests(request, "known")?.collect(),
         platform: None,
+        is_for_node: true,
     };
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     tasks::spawn(async move {

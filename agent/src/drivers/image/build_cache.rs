@@ -30,10 +30,7 @@ pub(crate) use self::records::{Link, Records};
 
 use self::directory::CacheDirectory;
 use self::format::{CACHE_CONFIG, CacheConfig, CacheRecord, inline_records};
-use super::built::PLAIN_LAYER;
-use super::manifest::{
-    Descriptor, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, OCI_INDEX, OCI_LAYER, OCI_MANIFEST,
-};
+use super::manifest::{Descriptor, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, OCI_INDEX, OCI_MANIFEST};
 use super::push::MAX_CONCURRENT_UPLOADS;
 use super::push::PushedBlob;
 use super::registry::Registry;
@@ -358,19 +355,9 @@ impl Images {
         diff_id: &Digest,
         imported: &[ImportedCache],
     ) -> Result<Option<Descriptor>, ImageError> {
-        let Some(blob) = self.blob_of(diff_id).filter(|_| self.knows_layer(diff_id)) else {
-            let mut known = imported.iter().filter_map(|cache| cache.blobs.get(diff_id));
-            return Ok(known.next().cloned());
-        };
-        if blob.media_type == PLAIN_LAYER {
-            return Ok(Some(self.compressed(diff_id, &blob).await?));
-        }
-        let docker_layer = "application/vnd.docker.image.rootfs.diff.tar";
-        let media_type = match blob.media_type.strip_prefix(docker_layer) {
-            Some(compression) => format!("{OCI_LAYER}{}", compression.replace('.', "+")),
-            None => blob.media_type.clone(),
-        };
-        Ok(Some(Descriptor { media_type, ..blob }))
+        let mut known = imported.iter().filter_map(|cache| cache.blobs.get(diff_id));
+        let known = known.next().cloned();
+        Ok(self.registry_blob(diff_id).await?.or(known))
     }
 
     async fn upload_cached(

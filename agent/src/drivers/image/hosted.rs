@@ -304,8 +304,13 @@ impl Images {
     /// The manifest that an image came with, or another one if this node has a layer in another compression.
     fn whole_manifest(&self, id: &ImageId) -> Result<Vec<u8>, ImageError> {
         let stored = self.store.read(&self.image(id)?.manifest);
+        // Only a layer that was made here can be packed again with the same digest.
+        let is_packed_on_demand = |digest: &Digest| {
+            self.blob_of(digest)
+                .is_some_and(|blob| blob.digest == *digest)
+        };
         let has_content =
-            |digest: &Digest| self.store.blob_path(digest).exists() || self.store.has_layer(digest);
+            |digest: &Digest| self.store.blob_path(digest).exists() || is_packed_on_demand(digest);
         if let Ok(stored) = stored
             && let Ok(Document::Image(manifest)) = Document::parse(&stored, None)
             && manifest

@@ -15,9 +15,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::annotations::annotate;
+use super::archive::oci_manifest;
 use super::built::PLAIN_LAYER;
 use super::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST};
 use super::metadata::IndexRecord;
+use super::registry::Registry;
 use super::{Digest, Image, ImageError, ImageId, Images, Platform, Reference};
 use crate::system::tasks::blocking;
 
@@ -143,7 +145,7 @@ impl Images {
 
     /// Gives an image the manifest that registries get, with compressed layers.
     async fn finish_manifest(&self, image: &Image) -> Result<Descriptor, ImageError> {
-        let (body, has_changed) = self.registry_manifest(image).await?;
+        let (body, has_changed) = self.registry_manifest(image, None).await?;
         let store = self.store.clone();
         let size = body.len() as u64;
         let media_type = super::push::manifest_type(&body);
@@ -165,28 +167,62 @@ impl Images {
         })
     }
 
-    /// The manifest of an image for registries, and whether it is another one than that of this node.
+    /// The manifest of an image for registries, and whether it differs from the stored one.
+    ///
+    /// The store has one blob for each layer, so the stored manifest may name another compression of it. That blob stays
+    /// in the manifest only if the `target` of a push already has it.
     pub(super) async fn registry_manifest(
         &self,
         image: &Image,
+        target: Option<&Registry>,
     ) -> Result<(Vec<u8>, bool), ImageError> {
         let (store, digest) = (self.store.clone(), image.manifest);
         let stored = blocking::<_, ImageError>(move || Ok(store.read(&digest)?)).await?;
-        let mut manifest = image_manifest(&stored, &image.id)?;
+        let mut layers = image_manifest(&stored, &image.id)?.layers;
         let mut has_changed = false;
-        for (layer, diff_id) in manifest.layers.iter_mut().zip(&image.config.diff_ids) {
-            if layer.media_type == PLAIN_LAYER {
-                *layer = self.compressed(diff_id, layer).await?;
-                has_changed = true;
+        for (layer, diff_id) in layers.iter_mut().zip(&image.config.diff_ids) {
+            if layer.media_type != PLAIN_LAYER && self.is_available(layer, target).await? {
+                continue;
             }
+            let own = self.registry_blob(diff_id).await?;
+            *layer = own.ok_or_else(|| ImageError::Interrupted {
+                reason: "a layer was removed".to_owned(),
+            })?;
+            has_changed = true;
         }
-        let body = if has_changed {
-            let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
-            annotate(manifest.to_json(), &stored["annotations"])
-        } else {
-            stored
-        };
-        Ok((body, has_changed))
+        if !has_changed {
+            return Ok((stored, false));
+        }
+        let layers = layers.into_iter().map(Descriptor::into_oci_layer).collect();
+        let manifest = oci_manifest(&image.config_json, layers).to_json();
+        let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
+        Ok((annotate(manifest, &stored["annotations"]), true))
+    }
+
+    /// True if this node or the registry has a blob.
+    async fn is_available(
+        &self,
+        blob: &Descriptor,
+        registry: Option<&Registry>,
+    ) -> Result<bool, ImageError> {
+        match registry {
+            _ if self.store.blob_path(&blob.digest).exists() => Ok(true),
+            Some(registry) => Ok(registry.has_blob(blob.digest).await?),
+            None => Ok(false),
+        }
+    }
+
+    /// The compressed blob that this node can send for a layer; `None` if it does not have the layer.
+    pub(super) async fn registry_blob(
+        &self,
+        diff_id: &Digest,
+    ) -> Result<Option<Descriptor>, ImageError> {
+        match self.blob_of(diff_id).filter(|_| self.knows_layer(diff_id)) {
+            Some(blob) if blob.media_type == PLAIN_LAYER => {
+                Ok(Some(self.compressed(diff_id, &blob).await?))
+            }
+            blob => Ok(blob.map(Descriptor::into_oci_layer)),
+        }
     }
 
     /// The image that a name stands for on a platform.

@@ -20,6 +20,7 @@ pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+jso
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar";
 pub(crate) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const OCI_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
@@ -35,6 +36,16 @@ pub(crate) struct Descriptor {
     pub(crate) digest: Digest,
     /// Bytes.
     pub(crate) size: u64,
+}
+
+impl Descriptor {
+    /// Replaces Docker's media type of a layer with OCI's, for use in an OCI manifest.
+    pub(crate) fn into_oci_layer(mut self) -> Self {
+        if let Some(compression) = self.media_type.strip_prefix(DOCKER_LAYER) {
+            self.media_type = format!("{OCI_LAYER}{}", compression.replace('.', "+"));
+        }
+        self
+    }
 }
 
 /// The blobs of one image.

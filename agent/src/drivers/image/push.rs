@@ -3,7 +3,8 @@
 //!     image ─► layers that were never compressed: gzip, kept for the next push
 //!           ─► layers and config that the repository lacks ─► manifest, under the name
 //!
-//! An image that was pulled goes back with the same bytes, so its digest stays.
+//! An image that was pulled goes back with the same bytes, so its digest stays, unless the node had one of its layers
+//! in another compression and the repository lacks that layer.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -174,7 +175,7 @@ impl Images {
         let ids: Vec<String> = image.config.diff_ids.iter().map(Digest::short).collect();
         ids.iter()
             .for_each(|id| progress.layer(id, LayerState::Preparing));
-        let (body, _) = self.registry_manifest(image).await?;
+        let (body, _) = self.registry_manifest(image, Some(registry)).await?;
         let manifest = image_manifest(&body, &image.id)?;
         let mut uploads = Vec::new();
         for ((layer, id), diff_id) in manifest.layers.iter().zip(&ids).zip(&image.config.diff_ids) {

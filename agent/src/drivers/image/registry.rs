@@ -128,7 +128,7 @@ pub enum RegistryError {
     },
     #[error("cannot set up TLS: {reason}")]
     Tls { reason: String },
-    #[error("cannot store the download")]
+    #[error(transparent)]
     Store(#[from] super::store::StoreError),
 }
 

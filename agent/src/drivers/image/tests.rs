@@ -251,6 +251,7 @@ async fn an_archive_brings_all_platforms_and_attestations_of_a_name() {
         let options = SaveOptions {
             known,
             platform: None,
+            is_for_node: true,
         };
         from.images.save(&name, options, writer).await.unwrap();
         let archive = std::io::Cursor::new(std::fs::read(&file).unwrap());

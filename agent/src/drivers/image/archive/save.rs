@@ -2,7 +2,8 @@
 //!
 //! Docker detects the compression of a layer from its bytes, containerd and umoci from its media type,
 //! and old tools do not know zstd. So media types are derived from the bytes, and zstd layers are
-//! written uncompressed.
+//! written uncompressed. syft and crane assume that all layers are compressed like the first one, so an archive has
+//! either only gzip layers or only uncompressed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -27,6 +28,8 @@ pub struct SaveOptions {
     pub known: BTreeSet<Digest>,
     /// Of a name for several platforms, only the image for this one.
     pub platform: Option<Platform>,
+    /// The reader is another node, which accepts mixed compressions: gzip layers are never decompressed for it.
+    pub is_for_node: bool,
 }
 
 /// The content of one archive.
@@ -41,13 +44,15 @@ struct Contents {
     docker: Vec<Value>,
     /// Layers that the reader has, by their ids or as blobs: they are left out.
     known: BTreeSet<Digest>,
+    /// False if gzip layers are decompressed.
+    keeps_gzip: bool,
 }
 
 /// A blob of the archive, in the store.
 struct Blob {
     path: PathBuf,
-    /// The format in the store. Zstd is decompressed for the archive.
-    format: Format,
+    /// The archive gets the uncompressed content.
+    is_decompressed: bool,
     /// Bytes in the archive.
     size: u64,
 }
@@ -55,7 +60,11 @@ struct Blob {
 pub(super) async fn save(
     images: &Images,
     references: &[String],
-    SaveOptions { known, platform }: SaveOptions,
+    SaveOptions {
+        known,
+        platform,
+        is_for_node,
+    }: SaveOptions,
     writer: impl Write + Send + 'static,
 ) -> Result<(), ImageError> {
     let _no_gc = images.gc_lock.read().await;
@@ -64,6 +73,8 @@ pub(super) async fn save(
     blocking(move || {
         let mut contents = Contents {
             known,
+            keeps_gzip: is_for_node
+                || is_all_gzip(&store, &view, selected.iter().map(|(id, _)| id)),
             ..Contents::default()
         };
         for (id, names) in selected {
@@ -111,7 +122,10 @@ pub(super) async fn save_as(
     };
     let (store, view) = (images.store.clone(), images.view());
     blocking(move || {
-        let mut contents = Contents::default();
+        let mut contents = Contents {
+            keeps_gzip: is_all_gzip(&store, &view, [&id]),
+            ..Contents::default()
+        };
         match index {
             Some(index) => contents.add_index(&store, &index, &id, &names)?,
             None => contents.add(&store, &view, &id, &names)?,
@@ -142,6 +156,21 @@ fn select(
     Ok(selected)
 }
 
+/// True if the store has all layers of these images as gzip.
+fn is_all_gzip<'a>(
+    store: &ContentStore,
+    view: &MetadataView,
+    images: impl IntoIterator<Item = &'a Digest>,
+) -> bool {
+    let images = images.into_iter().filter_map(|id| view.images.get(id));
+    let layers = images.flat_map(|image| &image.config.diff_ids);
+    let mut records = layers.filter_map(|layer| view.metadata.layers.get(layer));
+    records.all(|record| {
+        let format = Format::of_file(&store.blob_path(&record.blob.digest));
+        matches!(format, Ok(Format::Gzip))
+    })
+}
+
 impl Contents {
     fn add(
         &mut self,
@@ -161,7 +190,7 @@ impl Contents {
         }
         let config = Blob {
             path: store.blob_path(id),
-            format: Format::Plain,
+            is_decompressed: false,
             size: image.config_json.len() as u64,
         };
         self.blobs.insert(*id, config);
@@ -206,7 +235,7 @@ impl Contents {
                     .map_err(|error| failed("read", &file, error))?;
                 let blob = Blob {
                     path: file,
-                    format: Format::Plain,
+                    is_decompressed: false,
                     size: size.len(),
                 };
                 self.blobs.insert(*part, blob);
@@ -243,23 +272,32 @@ impl Contents {
         }
         let path = store.layer_blob(blob)?;
         let unreadable = |error| failed("read", &path, error);
-        let format = Format::of_file(&path).map_err(unreadable)?;
-        let (digest, size) = match format {
-            Format::Plain | Format::Gzip => (blob.digest, blob.size),
+        let stored = Format::of_file(&path).map_err(unreadable)?;
+        let format = match stored {
+            Format::Gzip if self.keeps_gzip => Format::Gzip,
+            Format::Plain | Format::Gzip | Format::Zstd => Format::Plain,
+        };
+        let (digest, size) = if format == stored {
+            (blob.digest, blob.size)
+        } else if let Some(added) = self.blobs.get(diff_id) {
+            (*diff_id, added.size)
+        } else {
+            let size = File::open(&path).and_then(|file| {
+                let mut content = decompress(file)?;
+                io::copy(&mut content, &mut io::sink())
+            });
             // The digest of the uncompressed bytes is the diff id.
-            Format::Zstd => {
-                let size = File::open(&path).and_then(|file| {
-                    let mut content = decompress(file)?;
-                    io::copy(&mut content, &mut io::sink())
-                });
-                (*diff_id, size.map_err(unreadable)?)
-            }
+            (*diff_id, size.map_err(unreadable)?)
         };
-        let media_type = match format {
-            Format::Gzip => Format::Gzip.layer_type(),
-            Format::Plain | Format::Zstd => Format::Plain.layer_type(),
-        };
-        self.blobs.insert(digest, Blob { path, format, size });
+        let (media_type, is_decompressed) = (format.layer_type(), format != stored);
+        self.blobs.insert(
+            digest,
+            Blob {
+                path,
+                is_decompressed,
+                size,
+            },
+        );
         Ok(Descriptor {
             media_type,
             digest,
@@ -282,9 +320,10 @@ impl Contents {
                 format!("blobs/sha256/{}", digest.hex()),
             );
             let mut header = header(blob.size);
-            match blob.format {
-                Format::Plain | Format::Gzip => archive.append_data(&mut header, name, file)?,
-                Format::Zstd => archive.append_data(&mut header, name, decompress(file)?)?,
+            if blob.is_decompressed {
+                archive.append_data(&mut header, name, decompress(file)?)?;
+            } else {
+                archive.append_data(&mut header, name, file)?;
             }
         }
         let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": self.index });
