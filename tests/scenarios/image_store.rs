@@ -66,3 +66,37 @@ fn commands_that_free_space_work_on_a_full_disk() {
     host.start_agent();
     assert_eq!(images(&host), 0);
 }
+
+#[test]
+fn up_replaces_a_container_whose_mounted_image_has_changed() {
+    let host = Host::new();
+    let file = "services:
+  site:
+    image: busybox:1.35
+    command: sleep 1000
+    stop_grace_period: 0s
+    volumes: [{type: image, source: 'assets:1', target: /assets}]
+";
+    let compose = |words: &str| host.compose("site", file, words).succeeds();
+    let version = || {
+        host.exec("site", "site", "cat /assets/version")
+            .succeeds()
+            .stdout
+    };
+    build(&host, "assets:1", "first");
+    compose("up -d");
+    compose("plan").says("Nothing to do");
+
+    // Until the next `up`, the container keeps its image, which has lost its tag.
+    build(&host, "assets:1", "second");
+    host.wharfie("image prune -f").succeeds();
+    compose("restart");
+    assert_eq!(version(), "first");
+
+    compose("plan").says("image digest of assets:1");
+    compose("up -d");
+    assert_eq!(version(), "second");
+    compose("rollback");
+    assert_eq!(version(), "first");
+    compose("down");
+}

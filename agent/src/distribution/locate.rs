@@ -125,7 +125,7 @@ fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
         .node_tasks(node)
         .filter(|task| !task.status.state.is_terminal())
         .filter_map(|task| spec_of(state, task))
-        .any(|spec| (spec.container.pin.as_ref()).is_some_and(|pin| pin.id == image))
+        .any(|spec| spec.container.pins().any(|pin| pin.id == image))
 }
 
 impl PeerImages {

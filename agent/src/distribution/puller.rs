@@ -176,13 +176,13 @@ impl Puller {
         request: ImageRequest<'_>,
         pin: &ImagePin,
     ) -> Result<Arc<Image>, ImageError> {
+        if let Ok(image) = self.images.resolve(&pin.id) {
+            return Ok(image);
+        }
         let name: Reference = request.image.parse()?;
         let by_digest = (pin.digest.as_deref())
             .and_then(|digest| digest.parse().ok())
             .map(|digest| name.with_digest(digest));
-        if let Ok(image) = self.images.resolve(&pin.id) {
-            return Ok(image);
-        }
         // On another platform than the manager's the same digest leads to an image with another id.
         if let Some(reference) = &by_digest
             && let Ok(image) = self.images.resolve(&reference.canonical())

@@ -374,7 +374,7 @@ pub struct DeployOptions {
     /// Services that are in the files but not selected, by name or by profile: they are not orphans.
     pub disabled: BTreeSet<String>,
     /// Resolved images by service, as far as they are known: containers with another image are
-    /// recreated.
+    /// recreated. For mounted images, see [`mount_pin_key`](crate::model::image::mount_pin_key).
     pub pins: BTreeMap<String, ImagePin>,
     /// Registry credentials for the stack's images, by registry. They are added to the stored ones.
     pub logins: BTreeMap<String, Secret>,

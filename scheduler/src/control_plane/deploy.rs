@@ -18,7 +18,7 @@ use crate::control_plane::error::CommandError;
 use crate::model::container::{ContainerSpec, NetworkMode};
 use crate::model::deployment::DeploymentCause;
 use crate::model::id::NetworkId;
-use crate::model::image::ImagePin;
+use crate::model::image::{ImagePin, mount_pin_key};
 use crate::model::rollout::{Rollout, RolloutPhase};
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::{Stack, StackRecord};
@@ -381,17 +381,15 @@ fn set_service(
     options: &DeployOptions,
 ) -> Result<ServiceChange, CommandError> {
     let mut spec = spec.clone();
-    let resolved = options.pins.get(&spec.name);
     let Some(old) = draft.state().service_named(stack, &spec.name).cloned() else {
-        set_pin(&mut spec, resolved.cloned());
+        pin_images(&mut spec, None, options);
         new_service(draft, stack, &spec, options);
         return Ok(ServiceChange::New);
     };
     let previous = returns_to(draft.state(), &old, &spec, options);
     let returns = previous.is_some();
     let base = previous.unwrap_or_else(|| (*old).clone());
-    let image = resolved_image(&base.spec, resolved, &spec.container);
-    set_pin(&mut spec, image);
+    pin_images(&mut spec, Some(&base.spec), options);
     if options.recreate == Recreate::Never {
         spec.container = old.spec.container.clone();
         spec.container_name.clone_from(&old.spec.container_name);
@@ -504,9 +502,7 @@ fn returns_to(
     options: &DeployOptions,
 ) -> Option<Service> {
     let mut current = wanted.clone();
-    let resolved = options.pins.get(&wanted.name);
-    let image = resolved_image(&service.spec, resolved, &wanted.container);
-    set_pin(&mut current, image);
+    pin_images(&mut current, Some(&service.spec), options);
     must_replace(state, service, &current, options)
         .then(|| unreplaced_version(state, service, wanted, options))?
 }
@@ -534,9 +530,7 @@ fn unreplaced_version(
         ..service.clone()
     };
     let mut wanted = wanted.clone();
-    let resolved = options.pins.get(&wanted.name);
-    let image = resolved_image(&before.spec, resolved, &wanted.container);
-    set_pin(&mut wanted, image);
+    pin_images(&mut wanted, Some(&before.spec), options);
     (!must_replace(state, &before, &wanted, options)).then_some(before)
 }
 
@@ -561,21 +555,31 @@ fn has_failed_everywhere(state: &State, service: &Service) -> bool {
         && !state.service_tasks(&service.id).any(is_current)
 }
 
-fn set_pin(spec: &mut ServiceSpec, pin: Option<ImagePin>) {
-    if spec.container.pin != pin {
-        Arc::make_mut(&mut spec.container).pin = pin;
+/// Pins all images of a spec: its own and the mounted ones. An image keeps its `old` pin as long as its name is the same
+/// and the deployment has not resolved it to another one.
+fn pin_images(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, options: &DeployOptions) {
+    let (wanted, old) = (&spec.container, old.map(|old| &old.container));
+    let same_name = old.filter(|old| old.image == wanted.image && old.platform == wanted.platform);
+    let pinned = same_name.and_then(|old| old.pin.as_ref());
+    let pin = choose_pin(pinned, options.pins.get(&spec.name));
+    let mount_pins: BTreeMap<String, ImagePin> = (wanted.mounted_images())
+        .filter_map(|image| {
+            let pinned = old.and_then(|old| old.mount_pins.get(image));
+            let resolved = options.pins.get(&mount_pin_key(&spec.name, image));
+            // The definition that a rollback deploys has the pins of its time.
+            let resolved = resolved.or(wanted.mount_pins.get(image));
+            Some((image.to_owned(), choose_pin(pinned, resolved)?))
+        })
+        .collect();
+    if wanted.pin != pin || wanted.mount_pins != mount_pins {
+        let container = Arc::make_mut(&mut spec.container);
+        container.pin = pin;
+        container.mount_pins = mount_pins;
     }
 }
 
-/// The newly resolved image if it differs, otherwise the pinned one, as long as the name is the same.
-fn resolved_image(
-    old: &ServiceSpec,
-    resolved: Option<&ImagePin>,
-    wanted: &ContainerSpec,
-) -> Option<ImagePin> {
-    let old = &old.container;
-    let same_name = old.image == wanted.image && old.platform == wanted.platform;
-    let pinned = old.pin.as_ref().filter(|_| same_name);
+/// The newly resolved image if it differs, otherwise the pinned one.
+fn choose_pin(pinned: Option<&ImagePin>, resolved: Option<&ImagePin>) -> Option<ImagePin> {
     match resolved {
         Some(resolved) if pinned.is_none_or(|pinned| !pinned.is_same(resolved)) => {
             Some(resolved.clone())
@@ -717,6 +721,7 @@ fn must_recreate(
         || old.spec.container_name != spec.container_name
         || old.spec.content_digest != spec.content_digest
         || image_differs(state, old, spec.container.pin.as_ref())
+        || mounted_image_differs(&old.spec.container, &spec.container)
 }
 
 /// True if the resolved image is another one. Without a pinned image, it is compared with the images
@@ -733,6 +738,16 @@ fn image_differs(state: &State, service: &Service, wanted: Option<&ImagePin>) ->
         .filter(|task| task.version == service.version)
         .filter_map(|task| task.status.image_id.as_ref());
     running.any(|image| **image != *wanted.id)
+}
+
+/// True if a mounted image was resolved to another one than before.
+fn mounted_image_differs(old: &ContainerSpec, wanted: &ContainerSpec) -> bool {
+    let mut pins = wanted.mount_pins.iter();
+    pins.any(|(image, pin)| {
+        old.mount_pins
+            .get(image)
+            .is_some_and(|old| !old.is_same(pin))
+    })
 }
 
 /// The specs that are still needed: the current one, the rollback target, and those of existing

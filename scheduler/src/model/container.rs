@@ -28,6 +28,9 @@ pub struct ContainerSpec {
     /// The exact image that the name was resolved to at deployment. Absent: each node resolves the name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin: Option<ImagePin>,
+    /// The same for the images that it mounts, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mount_pins: BTreeMap<String, ImagePin>,
 
     /// Replaces the image's entrypoint, and drops the image's command as well.
     pub entrypoint: Option<Vec<String>>,
@@ -119,18 +122,42 @@ pub struct ContainerSpec {
 
 impl ContainerSpec {
     /// The parts of the spec whose change requires a new container: all but the pull policy and the
-    /// resolved image. For copies of host paths, see [`Self::has_changed_copy`].
+    /// resolved images. For copies of host paths, see [`Self::has_changed_copy`].
     pub fn recreate_spec(&self) -> Cow<'_, Self> {
-        let is_bare = self.pin.is_none() && self.bind_copies.is_empty();
+        let is_bare =
+            self.pin.is_none() && self.mount_pins.is_empty() && self.bind_copies.is_empty();
         if is_bare && self.pull_policy == PullPolicy::default() {
             return self.with_current_names();
         }
         Cow::Owned(Self {
             pin: None,
+            mount_pins: BTreeMap::new(),
             pull_policy: PullPolicy::default(),
             bind_copies: BTreeMap::new(),
             ..self.with_current_names().into_owned()
         })
+    }
+
+    /// The names of the images that the container mounts.
+    pub fn mounted_images(&self) -> impl Iterator<Item = &str> {
+        self.mounts.iter().filter_map(|mount| match &mount.source {
+            MountSource::Image { image, .. } => Some(image.as_str()),
+            _ => None,
+        })
+    }
+
+    /// A spec that has only a mounted image, which is resolved and pulled like the image of a container.
+    pub fn of_mounted_image(&self, image: &str) -> Self {
+        Self {
+            image: image.to_owned(),
+            pin: self.mount_pins.get(image).cloned(),
+            ..Self::default()
+        }
+    }
+
+    /// The pins of all images that the container uses: its own and the mounted ones.
+    pub fn pins(&self) -> impl Iterator<Item = &ImagePin> {
+        self.pin.iter().chain(self.mount_pins.values())
     }
 
     /// The spec with the names of secrets and configs that users know, whichever contents it has.

@@ -28,6 +28,12 @@ pub fn registry_of(image: &str) -> &str {
     }
 }
 
+/// The key of a mounted image among the pins of a deployment, where the service's name is the key of its own image.
+/// Service names have no slash.
+pub fn mount_pin_key(service: &str, image: &str) -> String {
+    format!("{service}/{image}")
+}
+
 impl ImagePin {
     /// True if both are the same image, perhaps for two platforms.
     pub fn is_same(&self, other: &Self) -> bool {

@@ -54,6 +54,7 @@ fn attributes(spec: &ServiceSpec) -> BTreeMap<String, BTreeSet<String>> {
     let container = spec.container.with_current_names();
     let mut values = object(&*container);
     values.remove("pin");
+    values.remove("mount_pins");
     values.remove("requested");
     values.remove("bind_copies");
     for (path, copy) in &container.bind_copies {
@@ -85,6 +86,10 @@ fn attributes(spec: &ServiceSpec) -> BTreeMap<String, BTreeSet<String>> {
     if let Some(pin) = &container.pin {
         let digest = pin.digest.as_ref().unwrap_or(&pin.id);
         values.insert("image digest".to_owned(), digest.as_str().into());
+    }
+    for (image, pin) in &container.mount_pins {
+        let digest = pin.digest.as_ref().unwrap_or(&pin.id);
+        values.insert(format!("image digest of {image}"), digest.as_str().into());
     }
     let mut deploy = Map::new();
     match spec.mode {

@@ -629,10 +629,17 @@ pub(super) fn publish_removal(context: &Context, removed: &[Removed]) {
 }
 
 fn users<'a>(state: &'a State, image_id: &'a str) -> impl Iterator<Item = &'a Arc<Task>> {
-    state
-        .tasks
-        .values()
-        .filter(move |task| task.status.image_id.as_deref() == Some(image_id))
+    let mounts_it = move |task: &Task| {
+        let spec = scheduler::assignment::build::spec_of(state, task);
+        spec.is_some_and(|spec| {
+            spec.container
+                .mount_pins
+                .values()
+                .any(|pin| pin.id == image_id)
+        })
+    };
+    let tasks = state.tasks.values();
+    tasks.filter(move |task| task.status.image_id.as_deref() == Some(image_id) || mounts_it(task))
 }
 
 /// A container that uses the image, preferably a running one.

@@ -172,13 +172,15 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
     // A service with a schedule may have no container at the moment.
     let scheduled: BTreeSet<&str> = (state.services.values())
         .filter(|service| service.is_scheduled())
-        .filter_map(|service| Some(service.spec.container.pin.as_ref()?.id.as_str()))
+        .flat_map(|service| service.spec.container.pins())
+        .map(|pin| pin.id.as_str())
         .collect();
     // An image that has lost its name to a new build cannot be pulled again, and `rollback` needs it.
     let way_back: BTreeSet<&str> = (state.services.values())
         .filter(|_| !include_tagged)
         .filter_map(|service| service.versions.get(&service.rollout.previous?))
-        .filter_map(|spec| Some(spec.container.pin.as_ref()?.id.as_str()))
+        .flat_map(|spec| spec.container.pins())
+        .map(|pin| pin.id.as_str())
         .collect();
     let candidates: BTreeSet<ImageId> = context
         .images

@@ -17,11 +17,12 @@
 //! one. (This compares the clocks of the managers, to the second.)
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::model::cluster::Secret;
 use scheduler::model::container::{ContainerSpec, PullPolicy};
-use scheduler::model::image::{ImagePin, registry_of};
+use scheduler::model::image::{ImagePin, mount_pin_key, registry_of};
 use scheduler::model::service::Service;
 use scheduler::model::stack::Stack;
 use scheduler::model::time::Timestamp;
@@ -41,7 +42,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(super) struct ResolvedImages {
-    /// By service. Missing if the image is unchanged or unknown.
+    /// By service, and by [`mount_pin_key`]. Missing if the image is unchanged or unknown.
     pub(super) pins: BTreeMap<String, ImagePin>,
     /// For the user.
     pub(super) warnings: Vec<String>,
@@ -103,8 +104,40 @@ pub(super) async fn resolve_all(
             }
         };
         images.pins.extend(pin.map(|pin| (name.clone(), pin)));
+        for image in service.container.mounted_images() {
+            let pin = resolve_mounted(context, &resolution, image, &mut images.warnings).await?;
+            (images.pins).extend(pin.map(|pin| (mount_pin_key(name, image), pin)));
+        }
     }
     Ok(images)
+}
+
+/// Resolves an image that a service mounts, as if it were the service's own; `None` if it is unchanged or unknown.
+async fn resolve_mounted(
+    context: &Context,
+    service: &Resolution<'_>,
+    image: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Option<ImagePin>, EngineError> {
+    let deployed = service.deployed.cloned().map(|mut deployed| {
+        let spec = Arc::make_mut(&mut deployed.spec);
+        spec.container = Arc::new(spec.container.of_mounted_image(image));
+        deployed
+    });
+    let spec = service.spec.of_mounted_image(image);
+    let resolution = Resolution {
+        spec: &spec,
+        deployed: deployed.as_ref(),
+        logins: service.logins,
+    };
+    let resolved = resolve(context, &resolution, warnings).await?;
+    let is_known = resolved.is_some() || resolution.deployed_with_pin().is_some();
+    if is_known || context.state().nodes.len() > 1 {
+        return Ok(resolved);
+    }
+    // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry fails,
+    // the container reports the error when it pulls.
+    Ok(ask_registry(context, &resolution).await.ok().map(pin))
 }
 
 /// Asks the registries for the images of these services, and pulls nothing. The errors are for the user.

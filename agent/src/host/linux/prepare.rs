@@ -190,7 +190,7 @@ impl LinuxHost {
                     self.anonymous(run, fill, &mount.target).await?
                 }
                 MountSource::Image { image, subpath } => {
-                    self.image_files(image, subpath.as_deref()).await?
+                    self.image_files(run, image, subpath.as_deref()).await?
                 }
                 MountSource::Bind {
                     path,

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
-use scheduler::model::container::PullPolicy;
 use scheduler::model::id::ContainerId;
 use scheduler::model::volume::is_generated_name;
 
@@ -110,6 +109,7 @@ impl LinuxHost {
     /// Mounts the files of an image, or of a directory in it.
     pub(super) async fn image_files(
         &self,
+        run: &Run,
         name: &str,
         subpath: Option<&str>,
     ) -> Result<ResolvedSource, OpError> {
@@ -118,14 +118,8 @@ impl LinuxHost {
             exit_code: Some(125),
         };
         let puller = &self.drivers.puller;
-        let image_request = ImageRequest {
-            image: name,
-            platform: None,
-            policy: PullPolicy::Missing,
-            pin: None,
-            login: None,
-        };
-        let image = puller.ensure(image_request).await;
+        let spec = run.task.spec.of_mounted_image(name);
+        let image = puller.ensure(ImageRequest::of(&spec, None)).await;
         let image = image.map_err(|source| error(ErrorChain(&source).to_string()))?;
         let layers = self.drivers.images.layers(&image);
         let path = Path::new(subpath.unwrap_or_default());

@@ -25,6 +25,7 @@ impl Resolver<'_> {
             platform: text(node, "platform"),
             pull_policy: self.pull_policy(node),
             pin: None,
+            mount_pins: BTreeMap::new(),
             entrypoint: words(node, "entrypoint"),
             command: words(node, "command"),
             environment: environment(node),
