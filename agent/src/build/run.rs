@@ -45,7 +45,7 @@ const HOSTNAME: &str = "buildkitsandbox";
 #[derive(Default)]
 struct Mounts {
     mounts: Vec<ResolvedMount>,
-    /// `NAME=VALUE`, from secrets and the SSH agent.
+    /// `NAME=VALUE`, from secrets and the SSH agent. They are not written to the bundle.
     env: Vec<String>,
     caches: Vec<CacheMount>,
     contexts: Vec<Sandbox>,
@@ -83,13 +83,15 @@ pub(super) async fn run(
         (None, _) => Namespace::Private,
     };
     let cgroup = sandbox.cgroup(request.cgroup_parent.as_deref()).await;
-    let built = configure(sandbox, step, &mounts, request, (network, gateway), cgroup)?;
+    let mut built = configure(sandbox, step, &mounts, request, (network, gateway), cgroup)?;
+    let is_secret = |line: &mut String| mounts.env.contains(line);
+    let secret_env = built.spec.process.env.extract_if(.., is_secret).collect();
     sandbox.prepare(built).await?;
     let exit = sandbox.exit();
     let containers = &sandboxes.containers;
     let task = TaskId::new(sandbox.id.as_str());
     let started = async {
-        let created = containers.create(&sandbox.id, &task).await?;
+        let created = (containers.create_with_env(&sandbox.id, &task, secret_env)).await?;
         if step.network == NetworkKind::None
             && let Err(error) = sandboxes.network.isolate(&sandbox.id, created.pid).await
         {
@@ -392,7 +394,12 @@ async fn mounts(
                     return Err(BuildError::Other(format!("secret {id}: not found")));
                 }
                 if let Some(name) = env {
-                    let value = content.map(|content| String::from_utf8_lossy(content.reveal()));
+                    let value = content.map(|content| str::from_utf8(content.reveal()));
+                    let value = value.transpose().map_err(|_| {
+                        BuildError::Other(format!(
+                            "secret {id} is not valid UTF-8 and cannot be the variable {name}: mount it as a file"
+                        ))
+                    })?;
                     all.env
                         .push(format!("{name}={}", value.unwrap_or_default()));
                 }

@@ -55,6 +55,19 @@ pub(super) struct CreateRequest {
     pub(super) exec_directory: PathBuf,
     pub(super) init_layer: PathBuf,
     pub(super) durability: Durability,
+    #[serde(default)]
+    pub(super) secret_env: SecretEnv,
+}
+
+/// Variables (`NAME=VALUE`) that the process gets in addition to those in its bundle.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SecretEnv(pub(super) Vec<String>);
+
+/// Omits the values.
+impl std::fmt::Debug for SecretEnv {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SecretEnv").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]

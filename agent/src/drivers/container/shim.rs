@@ -122,8 +122,9 @@ struct Container {
 fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
     let directory = &request.directory;
     let missing = |what| RuntimeError::new("read", directory.join(what), "missing or damaged");
-    let spec: Spec =
+    let mut spec: Spec =
         record::read(directory, record::CONFIG).ok_or_else(|| missing(record::CONFIG))?;
+    spec.process.env.extend_from_slice(&request.secret_env.0);
     let bundle: BundleRecord =
         record::read(directory, record::BUNDLE).ok_or_else(|| missing(record::BUNDLE))?;
     let process = &spec.process;

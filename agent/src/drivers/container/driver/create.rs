@@ -15,7 +15,7 @@ use super::{
 };
 use crate::drivers::container::cgroup::Cgroup;
 use crate::drivers::container::process::boot_id;
-use crate::drivers::container::protocol::{CreateRequest, Reply, Request};
+use crate::drivers::container::protocol::{CreateRequest, Reply, Request, SecretEnv};
 use crate::drivers::container::record;
 use crate::drivers::container::record::RunRecord;
 use crate::drivers::container::shim_connection::ShimConnection;
@@ -37,10 +37,20 @@ impl Containers {
         id: &ContainerId,
         task: &TaskId,
     ) -> Result<Created, ContainerError> {
+        self.create_with_env(id, task, Vec::new()).await
+    }
+
+    /// Like [`Self::create`], with additional variables (`NAME=VALUE`) that are never written to disk.
+    pub(crate) async fn create_with_env(
+        self: &Arc<Self>,
+        id: &ContainerId,
+        task: &TaskId,
+        secret_env: Vec<String>,
+    ) -> Result<Created, ContainerError> {
         if !self.creating().insert(id.clone()) {
             return Err(ContainerError::AlreadyRunning { id: id.clone() });
         }
-        let created = self.create_exclusively(id, task).await;
+        let created = self.create_exclusively(id, task, secret_env).await;
         self.creating().remove(id);
         created
     }
@@ -49,10 +59,11 @@ impl Containers {
         self: &Arc<Self>,
         id: &ContainerId,
         task: &TaskId,
+        secret_env: Vec<String>,
     ) -> Result<Created, ContainerError> {
         let (this, owned_id, owned_task) = (self.clone(), id.clone(), task.clone());
         let (connection, shim, request) =
-            blocking(move || this.spawn_shim(&owned_id, &owned_task)).await?;
+            blocking(move || this.spawn_shim(&owned_id, &owned_task, secret_env)).await?;
         let reply = connection.call(&Request::Create(Box::new(request))).await;
         match reply {
             Ok(Reply::Created { pid }) => {
@@ -85,6 +96,7 @@ impl Containers {
         &self,
         id: &ContainerId,
         task: &TaskId,
+        secret_env: Vec<String>,
     ) -> Result<(ShimConnection, OwnedFd, CreateRequest), ContainerError> {
         let directory = self.directory(id);
         let exec_directory = self.exec_directory(id);
@@ -114,6 +126,7 @@ impl Containers {
             exec_directory,
             init_layer: self.root.join(INIT_LAYER),
             durability: self.durability,
+            secret_env: SecretEnv(secret_env),
         };
         let (connection, shim) = self.spawn(id).map_err(|error| ContainerError::Shim {
             id: id.clone(),
