@@ -61,6 +61,7 @@ use self::sandbox::UsedSandboxes;
 use self::solve::{Solved, Solver};
 use crate::distribution::puller::{self, Puller};
 use crate::drivers::container::KeptShimCgroup;
+use crate::drivers::image::config::check_layer_count;
 use crate::drivers::image::{
     Digest, Durability, Image, ImageError, Images, LayerRecords, Platform, Reference,
 };
@@ -314,6 +315,14 @@ impl Builder {
                 return Err(BuildError::Entitlement(entitlement.to_owned()));
             }
         }
+        let base = plan.base.as_ref();
+        let base_layers = base.map_or(0, |base| base.document.rootfs.diff_ids.len());
+        let steps = plan.history.iter().filter(|entry| entry.step.is_some());
+        check_layer_count(base_layers + steps.count()).map_err(|error| {
+            BuildError::Other(format!(
+                "{error}: each RUN, COPY, ADD and WORKDIR adds one, so combine some, or use a multi-stage build"
+            ))
+        })?;
         Ok(PlatformBuild {
             request,
             plan,

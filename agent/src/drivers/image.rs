@@ -58,6 +58,7 @@ mod recovery;
 pub mod reference;
 mod registry;
 mod store;
+mod upgrade;
 mod usage;
 
 pub use archive::{ArchiveError, SaveOptions};
@@ -316,6 +317,7 @@ impl Images {
             };
             store.restore_layers(&mut metadata, limits);
             proof::remove_unproven_names(&store, &mut metadata);
+            upgrade::run(&store, &mut metadata);
             let view = MetadataView::new(&store, metadata, &MetadataView::default());
             store.gc(&view.metadata, used_layers(&used_images).as_ref());
             Ok((store, view))

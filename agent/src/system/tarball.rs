@@ -602,6 +602,11 @@ impl<R: Read> Read for Tarball<R> {
     }
 }
 
+/// True if these bytes begin with a tar header in any format. The oldest format has no magic number, only a checksum.
+pub(crate) fn starts_with_header(bytes: &[u8]) -> bool {
+    matches!(Tarball::new(bytes).header(), Ok(Some(_)))
+}
+
 /// The bytes that fill the last block of a content.
 fn padding(size: u64) -> u64 {
     (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64
@@ -616,7 +621,11 @@ fn seconds(text: &[u8]) -> Option<(i64, u32)> {
         .chain(std::iter::repeat('0'))
         .take(9)
         .collect();
-    Some((whole.parse().ok()?, nanos.parse().ok()?))
+    let (seconds, nanos): (i64, u32) = (whole.parse().ok()?, nanos.parse().ok()?);
+    if whole.starts_with('-') && nanos > 0 {
+        return Some((seconds.checked_sub(1)?, 1_000_000_000 - nanos));
+    }
+    Some((seconds, nanos))
 }
 
 #[cfg(test)]

@@ -1,6 +1,96 @@
-//! Tells the extended attributes of a file from those of its host, and names those of overlayfs, which differ without root.
+//! Reads the extended attributes that image layers carry.
+//!
+//! Also tells the extended attributes of a file from those of its host, and names those of overlayfs, which differ without root.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::Path;
+
+use xattr::FileExt as _;
 
 use super::namespace::in_user_namespace;
+
+/// The attribute with a file's capabilities.
+pub(crate) const CAPABILITY: &str = "security.capability";
+
+/// Extended attributes, by name.
+pub(crate) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// True for an attribute that image layers carry: capabilities, ACLs and user attributes. Packing, unpacking, copying and
+/// comparing layers all use this definition.
+pub(crate) fn belongs_to_layer(name: &[u8]) -> bool {
+    name == CAPABILITY.as_bytes()
+        || name.starts_with(b"user.") && !is_user_overlay(name)
+        || name.starts_with(b"system.posix_acl_")
+}
+
+/// The attributes of a file that [belong to a layer](belongs_to_layer). Does not follow a final symlink.
+pub(crate) fn of_path(path: &Path) -> io::Result<Xattrs> {
+    read(xattr::list(path), |name| xattr::get(path, name))
+}
+
+/// Like [`of_path`], for an open file.
+pub(crate) fn of_file(file: &File) -> io::Result<Xattrs> {
+    read(file.list_xattr(), |name| file.get_xattr(name))
+}
+
+/// Like [`of_path`], for a descriptor that was opened with `O_PATH`.
+pub(crate) fn of_descriptor(file: BorrowedFd<'_>) -> io::Result<Xattrs> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    read(xattr::list_deref(&path), |name| {
+        xattr::get_deref(&path, name)
+    })
+}
+
+/// The names of all attributes of a file. Does not follow a final symlink.
+pub(crate) fn names(path: &Path) -> io::Result<Vec<OsString>> {
+    Ok(Vec::from_iter(
+        if_supported(xattr::list(path))?.into_iter().flatten(),
+    ))
+}
+
+/// The value of [`CAPABILITY`]. Does not follow a final symlink.
+pub(crate) fn capability(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    Ok(if_supported(xattr::get(path, CAPABILITY))?.flatten())
+}
+
+/// Sets the layer attributes of a symlink, FIFO or device, which cannot be opened. Linux has no user attributes for these.
+pub(crate) fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) -> io::Result<()> {
+    for (key, value) in all {
+        if belongs_to_layer(key) && !key.starts_with(b"user.") {
+            let path = Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name);
+            if_supported(xattr::set(path, OsStr::from_bytes(key), value))?;
+        }
+    }
+    Ok(())
+}
+
+/// `None` on a file system without extended attributes.
+pub(crate) fn if_supported<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn read(
+    names: io::Result<xattr::XAttrs>,
+    get: impl Fn(&OsStr) -> io::Result<Option<Vec<u8>>>,
+) -> io::Result<Xattrs> {
+    let mut all = Xattrs::new();
+    for name in if_supported(names)?.into_iter().flatten() {
+        if belongs_to_layer(name.as_bytes())
+            && let Some(value) = get(&name)?
+        {
+            all.insert(name.into_vec(), value);
+        }
+    }
+    Ok(all)
+}
 
 /// True for an attribute that a copy of the file has on another host, too: capabilities, access lists, those of users.
 /// Those of overlayfs and SELinux labels belong to the host.

@@ -355,6 +355,10 @@ impl Images {
         diff_id: &Digest,
         imported: &[ImportedCache],
     ) -> Result<Option<Descriptor>, ImageError> {
+        let mut records = self.layer_records(&[*diff_id]).into_values();
+        if records.any(|record| record.unportable.is_some()) {
+            return Ok(None);
+        }
         let mut known = imported.iter().filter_map(|cache| cache.blobs.get(diff_id));
         let known = known.next().cloned();
         Ok(self.registry_blob(diff_id).await?.or(known))

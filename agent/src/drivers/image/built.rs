@@ -10,13 +10,14 @@ use scheduler::dockerfile::image::ImageDocument;
 
 use super::annotations::annotate;
 use super::archive::oci_manifest;
+use super::config::check_layer_count;
 use super::digest::{BackgroundHash, Hashing};
 use super::layer::pack::{pack, pack_new};
 use super::manifest::Descriptor;
 use super::metadata::{LayerRecord, MetadataStore, StepRecord};
 use super::pull::now;
 use super::push::manifest_type;
-use super::store::failed;
+use super::store::{StoreError, failed};
 use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
 use crate::system::tasks::blocking;
 
@@ -193,9 +194,9 @@ impl Images {
         let (diff_id, record) = blocking::<_, ImageError>(move || {
             // Only its digest is needed now: see `ContentStore::layer_blob`.
             let packed = pack_new(&directory, deferred, BackgroundHash::default());
-            let hashed = packed.and_then(|(hash, size)| Ok((hash.finish()?, size)));
-            let ((digest, bytes), size) =
-                hashed.map_err(|error| failed("complete the layer in", &directory, error))?;
+            let hashed = packed.and_then(|(hash, packed)| Ok((hash.finish()?, packed)));
+            let ((digest, bytes), packed) = hashed.map_err(StoreError::NewLayer)?;
+            store.mark_upgraded()?;
             let path = store.layer_path(&digest);
             match std::fs::rename(&directory, &path) {
                 // The same files exist already.
@@ -211,8 +212,9 @@ impl Images {
             let record = LayerRecord {
                 blob,
                 compressed: None,
-                size,
+                size: packed.size,
                 implied: Vec::new(),
+                unportable: packed.unportable,
             };
             Ok((digest, record))
         })
@@ -230,6 +232,10 @@ impl Images {
         names: Vec<Reference>,
         annotations: &BTreeMap<String, String>,
     ) -> Result<Arc<Image>, ImageError> {
+        let unportable = |diff_id: &Digest| layers.get(diff_id)?.unportable.clone();
+        if let Some(reason) = diff_ids.iter().find_map(unportable) {
+            return Err(ImageError::Unportable { reason });
+        }
         let record = |diff_id: &Digest| Some(layers.get(diff_id)?.blob.clone());
         let blobs: Option<Vec<Descriptor>> = diff_ids.iter().map(record).collect();
         let blobs = blobs.ok_or_else(|| ImageError::Interrupted {
@@ -250,6 +256,7 @@ impl Images {
         mut document: ImageDocument,
         names: Vec<Reference>,
     ) -> Result<Arc<Image>, ImageError> {
+        check_layer_count(document.rootfs.diff_ids.len() + 1)?;
         let _no_gc = self.gc_lock.read().await;
         let (store, limits) = (self.store.clone(), self.limits);
         let (diff_id, record) = blocking::<_, ImageError>(move || {
@@ -257,7 +264,10 @@ impl Images {
             // A container that never ran has written nothing.
             std::fs::create_dir_all(&changes).map_err(|error| failed("create", &changes, error))?;
             let packed = pack(&changes, file);
-            let (file, _) = packed.map_err(|error| failed("pack", &changes, error))?;
+            let (file, packed) = packed.map_err(|error| failed("pack", &changes, error))?;
+            if let Some(reason) = packed.unportable {
+                return Err(ImageError::Unportable { reason });
+            }
             let (digest, bytes, file) = file.finish();
             store.keep(file.into_temp_path(), &digest)?;
             let path = store.blob_path(&digest);

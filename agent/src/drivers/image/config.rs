@@ -19,7 +19,7 @@ use super::digest::{Digest, DigestError};
 use super::platform::Platform;
 
 /// overlayfs takes 500 layers, but its option page has room for 127 of our directory names.
-const MAX_LAYERS: usize = 127;
+pub(super) const MAX_LAYERS: usize = 127;
 
 /// An image's config blob, parsed.
 #[derive(Clone, Debug, PartialEq)]
@@ -105,11 +105,7 @@ impl ImageConfig {
             .iter()
             .map(|id| id.parse())
             .collect::<Result<_, _>>()?;
-        if diff_ids.len() > MAX_LAYERS {
-            return Err(ConfigError::TooManyLayers {
-                count: diff_ids.len(),
-            });
-        }
+        check_layer_count(diff_ids.len())?;
         let os = if wire.os.is_empty() {
             "linux"
         } else {
@@ -130,6 +126,14 @@ impl ImageConfig {
             history: wire.history,
         })
     }
+}
+
+/// Refuses an image that has more layers than can be mounted.
+pub(crate) fn check_layer_count(count: usize) -> Result<(), ConfigError> {
+    if count > MAX_LAYERS {
+        return Err(ConfigError::TooManyLayers { count });
+    }
+    Ok(())
 }
 
 /// Deserializes `null` as the default, as Go does.

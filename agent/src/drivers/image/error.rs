@@ -87,6 +87,8 @@ pub enum ImageError {
     UnprovenDigest { reference: String },
     #[error("refusing to create an ambiguous tag using digest algorithm as name: {reference}")]
     AmbiguousTag { reference: String },
+    #[error("an image cannot contain this file: {reason}; remove it before the layer is created")]
+    Unportable { reason: String },
     #[error("the operation was interrupted: {reason}")]
     Interrupted { reason: String },
     /// The error of a pull that several callers shared.
@@ -124,6 +126,7 @@ impl ImageError {
             | Self::DigestTag { .. }
             | Self::UnprovenDigest { .. }
             | Self::AmbiguousTag { .. }
+            | Self::Unportable { .. }
             | Self::Reference(_)
             | Self::Config(_) => ErrorKind::Invalid,
             Self::Credentials(_) | Self::Refused(_) => ErrorKind::Denied,

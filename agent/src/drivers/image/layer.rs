@@ -28,6 +28,7 @@ use crate::system::tarball::{TarError, TarKind, Tarball};
 pub(super) mod deferred;
 pub(super) mod pack;
 mod tree;
+pub(super) mod upgrade;
 
 use tree::Tree;
 pub(super) use tree::inherit_ownership;

@@ -75,6 +75,10 @@ pub(crate) struct LayerRecord {
     /// when the image is added.
     #[serde(skip)]
     pub(crate) implied: Vec<Vec<u8>>,
+    /// Describes a file of a built layer that its archive cannot hold. Such a layer may be part of a build stage, but of no
+    /// image and no exported cache.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unportable: Option<String>,
 }
 
 impl LayerRecord {
@@ -85,6 +89,7 @@ impl LayerRecord {
             compressed: None,
             size: layer.size,
             implied: layer.implied,
+            unportable: None,
         }
     }
 }

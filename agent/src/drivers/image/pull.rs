@@ -358,6 +358,8 @@ impl Images {
         known: LayerRecords,
         names: Vec<Reference>,
     ) -> Result<Arc<Image>, ImageError> {
+        // The store must not get an image that it cannot read again.
+        ImageConfig::parse(&config_json)?;
         let (store, layers) = (self.store.clone(), diff_ids.clone());
         let pending_layers = self.pending_layers().clone();
         let (id, manifest) = blocking::<_, ImageError>(move || {

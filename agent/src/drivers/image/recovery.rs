@@ -47,6 +47,7 @@ pub(super) fn rebuild(store: &ContentStore, used: &[UsedImage]) -> MetadataStore
             compressed: None,
             size: size_of_files(&store.layer_path(&diff_id)),
             implied: Vec::new(),
+            unportable: None,
         };
         metadata.layers.insert(diff_id, record);
     }

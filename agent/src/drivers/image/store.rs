@@ -3,6 +3,7 @@
 //!     blobs/sha256/<hex>   configs, manifests, layers as downloaded
 //!     layers/<26 chars>/   unpacked layers, in the form that overlayfs mounts
 //!     images.json          the metadata, which decides what exists; see [`durable`]
+//!     layers.v2            empty; exists after the [`upgrade`](super::upgrade) of layers from earlier versions
 //!     tmp/                 unfinished content; emptied when the store is opened
 //!
 //! Content is written to `tmp`, verified, and renamed to its place. The metadata is written last, after
@@ -29,6 +30,8 @@ use super::reference::Reference;
 use crate::drivers::image::metadata::MetadataStore;
 use crate::system::durable;
 
+const UPGRADE_MARKER: &str = "layers.v2";
+
 /// An error while reading or writing the store.
 #[derive(Debug, Error)]
 pub enum StoreError {
@@ -46,6 +49,9 @@ pub enum StoreError {
         expected: Digest,
         actual: Digest,
     },
+    /// The cause names the file within the layer.
+    #[error("cannot complete the layer")]
+    NewLayer(#[source] io::Error),
     #[error("cannot unpack layer {layer}")]
     Layer { layer: Digest, source: LayerError },
 }
@@ -104,6 +110,25 @@ impl ContentStore {
         self.root.join("images.json")
     }
 
+    /// True if all built layers have exactly the files of their archives.
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.root.join(UPGRADE_MARKER).exists()
+    }
+
+    /// Must succeed before a new layer is built: an upgrade would damage that layer.
+    pub(super) fn mark_upgraded(&self) -> Result<(), StoreError> {
+        let path = self.root.join(UPGRADE_MARKER);
+        if !path.exists() {
+            File::create(&path).map_err(|error| failed("create", &path, error))?;
+        }
+        Ok(())
+    }
+
+    /// The directory for unfinished content.
+    pub(super) fn temporary_root(&self) -> PathBuf {
+        self.root.join("tmp")
+    }
+
     pub(crate) fn layers_root(&self) -> PathBuf {
         self.root.join("layers")
     }
@@ -145,13 +170,13 @@ impl ContentStore {
 
     /// Creates a file that is deleted when dropped, unless [`ContentStore::keep`] makes it a blob.
     pub(crate) fn temporary(&self) -> Result<NamedTempFile, StoreError> {
-        let tmp = self.root.join("tmp");
+        let tmp = self.temporary_root();
         NamedTempFile::new_in(&tmp).map_err(|error| failed("write to", &tmp, error))
     }
 
     /// Creates a hard link to a temporary file, which is deleted when dropped as well.
     pub(crate) fn link(&self, file: &Path) -> Result<TempPath, StoreError> {
-        let tmp = self.root.join("tmp");
+        let tmp = self.temporary_root();
         tempfile::Builder::new()
             .make_in(&tmp, |path| fs::hard_link(file, path))
             .map(NamedTempFile::into_temp_path)
@@ -224,7 +249,7 @@ impl ContentStore {
         limits: LayerLimits,
         cancelled: &AtomicBool,
     ) -> Result<LayerFiles, LayerError> {
-        let tmp = self.root.join("tmp");
+        let tmp = self.temporary_root();
         let directory = TempDir::new_in(&tmp)
             .map_err(|error| LayerError::unpack(tmp.as_os_str().as_encoded_bytes(), error))?;
         let content = layer::unpack(blob, directory.path(), limits, cancelled)?;

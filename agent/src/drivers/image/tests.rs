@@ -161,6 +161,7 @@ async fn a_metadata_update_keeps_the_pending_layers_of_another_pull() {
             compressed: None,
             size: 7,
             implied: Vec::new(),
+            unportable: None,
         },
     );
     fixture.import("app:1", "hello").await;

@@ -1,6 +1,7 @@
 //! Writes an unpacked layer, such as the files that a build step has changed, as a tar archive.
 //!
-//! Equal files give equal bytes: entries are sorted by name, owners are numbers, and times are cut to whole seconds.
+//! Equal files give equal bytes: entries are sorted by name, and owners are numbers. PAX records hold what
+//! the header has no room for: extended attributes, fractions of a second, and the exact target of a symlink.
 //! overlayfs' marks for removed files become whiteouts: a character device 0:0 is `.wh.name`, and the attribute
 //! `trusted.overlay.opaque` is `.wh..wh..opq`. Source: OCI image specification, `layer.md`.
 //!
@@ -8,7 +9,7 @@
 //! for a push, and must then have the digest that the image names.
 
 use std::collections::HashMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -18,22 +19,29 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, major, minor};
 use tar::{Builder, EntryType, Header};
-use xattr::FileExt as _;
 
 use super::deferred::DeferredContents;
+use super::tree::{MAX_DEPTH, TOO_DEEP};
 use crate::system::durable;
-use crate::system::xattrs::overlay_opaque;
-
-const CAPABILITY: &str = "security.capability";
+use crate::system::xattrs::{self, Xattrs, overlay_opaque};
 
 /// With so many files, the disk begins to write a new layer while it is packed.
 const WRITEBACK_FILES: u64 = 1000;
 
-/// Returns the writer, and the bytes of all files.
+/// A summary of the packed files.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::drivers::image) struct Packed {
+    /// Bytes of all files.
+    pub(in crate::drivers::image) size: u64,
+    /// Names the first file that unpacking the archive would not reproduce, and the reason.
+    pub(in crate::drivers::image) unportable: Option<String>,
+}
+
+/// Returns the writer, and a summary.
 pub(in crate::drivers::image) fn pack<W: Write>(
     directory: &Path,
     writer: W,
-) -> io::Result<(W, u64)> {
+) -> io::Result<(W, Packed)> {
     Packer::new(directory, None, writer).finish()
 }
 
@@ -42,7 +50,7 @@ pub(in crate::drivers::image) fn pack_new<W: Write>(
     directory: &Path,
     deferred: DeferredContents,
     writer: W,
-) -> io::Result<(W, u64)> {
+) -> io::Result<(W, Packed)> {
     Packer::new(directory, Some(deferred), writer).finish()
 }
 
@@ -54,7 +62,7 @@ struct Packer<'a, W: Write> {
     archive: Builder<W>,
     /// Files with several names, by device and inode, and the name that was packed first.
     links: HashMap<(u64, u64), PathBuf>,
-    size: u64,
+    packed: Packed,
 }
 
 impl<'a, W: Write> Packer<'a, W> {
@@ -65,16 +73,16 @@ impl<'a, W: Write> Packer<'a, W> {
             files: 0,
             archive: Builder::new(writer),
             links: HashMap::new(),
-            size: 0,
+            packed: Packed::default(),
         }
     }
 
-    fn finish(mut self) -> io::Result<(W, u64)> {
+    fn finish(mut self) -> io::Result<(W, Packed)> {
         self.directory(self.root, Path::new(""))?;
         if self.deferred.is_some_and(|deferred| !deferred.is_empty()) {
             return Err(io::Error::other("a copied file is missing"));
         }
-        Ok((self.archive.into_inner()?, self.size))
+        Ok((self.archive.into_inner()?, self.packed))
     }
 
     fn directory(&mut self, path: &Path, name: &Path) -> io::Result<()> {
@@ -85,7 +93,14 @@ impl<'a, W: Write> Packer<'a, W> {
             .collect::<io::Result<_>>()?;
         children.sort();
         let directory = File::open(path)?;
+        let is_too_deep = name.iter().count() >= MAX_DEPTH;
         for (child, is_file) in children {
+            if is_too_deep {
+                self.note_unportable(&name.join(&child), TOO_DEEP);
+            } else if child.as_bytes().starts_with(b".wh.") {
+                let reason = "has the prefix `.wh.`, which marks deleted files in a layer";
+                self.note_unportable(&name.join(&child), reason);
+            }
             if is_file {
                 // A new time of access would have to be written to the disk as well.
                 let flags = OFlag::O_RDONLY | OFlag::O_NOATIME | OFlag::O_CLOEXEC;
@@ -108,6 +123,7 @@ impl<'a, W: Write> Packer<'a, W> {
         let mut header = header(&metadata);
         if kind.is_dir() {
             header.set_entry_type(EntryType::Directory);
+            self.extended_header(name, &metadata, xattrs::of_path(path)?, None)?;
             let mut with_slash = name.as_os_str().to_owned().into_vec();
             with_slash.push(b'/');
             let name_of_entry = OsString::from_vec(with_slash);
@@ -123,9 +139,11 @@ impl<'a, W: Write> Packer<'a, W> {
         }
         if kind.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
-            return self
-                .archive
-                .append_link(&mut header, name, fs::read_link(path)?);
+            let target = fs::read_link(path)?;
+            let exact = Some(target.as_os_str().as_bytes());
+            let exact = exact.filter(|exact| normalized_target(exact) != *exact);
+            self.extended_header(name, &metadata, xattrs::of_path(path)?, exact)?;
+            return self.archive.append_link(&mut header, name, target);
         }
         if kind.is_fifo() {
             header.set_entry_type(EntryType::Fifo);
@@ -143,7 +161,41 @@ impl<'a, W: Write> Packer<'a, W> {
             // A socket is useless without its process.
             return Ok(());
         }
+        self.extended_header(name, &metadata, xattrs::of_path(path)?, None)?;
         self.archive.append_data(&mut header, name, io::empty())
+    }
+
+    /// Writes the PAX records of the next entry, if it needs any.
+    fn extended_header(
+        &mut self,
+        name: &Path,
+        metadata: &Metadata,
+        attributes: Xattrs,
+        link_target: Option<&[u8]>,
+    ) -> io::Result<()> {
+        let mut records = Vec::new();
+        for (key, value) in attributes {
+            match String::from_utf8(key) {
+                Ok(key) if !key.contains('=') => {
+                    records.push((format!("SCHILY.xattr.{key}"), value))
+                }
+                Ok(_) | Err(_) => {
+                    let reason =
+                        "has an extended attribute whose name contains `=` or is not UTF-8";
+                    self.note_unportable(name, reason);
+                }
+            }
+        }
+        records.extend(link_target.map(|target| ("linkpath".to_owned(), target.to_vec())));
+        records.extend(exact_time(metadata).map(|time| ("mtime".to_owned(), time.into_bytes())));
+        let records = records.iter();
+        self.archive
+            .append_pax_extensions(records.map(|(key, value)| (key.as_str(), value.as_slice())))
+    }
+
+    fn note_unportable(&mut self, name: &Path, reason: &str) {
+        let describe = || format!("{:?} {reason}", Path::new("/").join(name));
+        self.packed.unportable.get_or_insert_with(describe);
     }
 
     /// Packs a link if another name of the file was packed before. Returns true if it did.
@@ -168,13 +220,9 @@ impl<'a, W: Write> Packer<'a, W> {
             return Ok(());
         }
         let (mut header, size) = (header(&metadata), metadata.len());
-        self.size += size;
+        self.packed.size += size;
         self.files += 1;
-        if let Some(value) = file.get_xattr(CAPABILITY)? {
-            let key = format!("SCHILY.xattr.{CAPABILITY}");
-            let extensions = [(key.as_str(), value.as_slice())];
-            self.archive.append_pax_extensions(extensions)?;
-        }
+        self.extended_header(name, &metadata, xattrs::of_file(&file)?, None)?;
         header.set_entry_type(EntryType::Regular);
         header.set_size(size);
         if let Some(deferred) = &mut self.deferred {
@@ -204,6 +252,26 @@ impl<'a, W: Write> Packer<'a, W> {
         header.set_size(0);
         header.set_mtime(0);
         self.archive.append_data(&mut header, path, io::empty())
+    }
+}
+
+/// The target of a symlink as a header without PAX records has it: the `tar` crate drops repeated slashes and inner dots.
+pub(super) fn normalized_target(target: &[u8]) -> Vec<u8> {
+    let mut header = Header::new_gnu();
+    match header.set_link_name(OsStr::from_bytes(target)) {
+        Ok(()) => header.link_name_bytes().unwrap_or_default().into_owned(),
+        // A long target gets an extension header, and stays as it is.
+        Err(_) => target.to_vec(),
+    }
+}
+
+/// The modification time in decimal seconds; `None` if the header holds it exactly.
+fn exact_time(metadata: &Metadata) -> Option<String> {
+    match (metadata.mtime(), metadata.mtime_nsec()) {
+        (0.., 0) => None,
+        (seconds, 0) => Some(seconds.to_string()),
+        (seconds @ 0.., nanos) => Some(format!("{seconds}.{nanos:09}")),
+        (seconds, nanos) => Some(format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos)),
     }
 }
 
@@ -251,12 +319,15 @@ mod tests {
         }
         std::os::unix::fs::lchown(path("d/file"), Some(5), Some(70_000)).unwrap();
         xattr::set(path("d"), overlay_opaque(), b"y").unwrap();
+        xattr::set(path("d/file"), "user.dropped", b"").unwrap();
         let time = TimeSpec::new(1_700_000_000, 5);
         for name in ["d/file", long, "link", "null", "pipe", "d"] {
             let flags = UtimensatFlags::NoFollowSymlink;
             utimensat(AT_FDCWD, &path(name), &time, &time, flags).unwrap();
         }
-        let (packed, size) = pack(root.path(), Hashing::new(io::sink())).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        super::super::upgrade::reduce_to_archive(root.path(), None, scratch.path()).unwrap();
+        let (packed, Packed { size, .. }) = pack(root.path(), Hashing::new(io::sink())).unwrap();
         let (digest, length, _) = packed.finish();
         assert_eq!(
             (digest.to_string().as_str(), length, size),

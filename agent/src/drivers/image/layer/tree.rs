@@ -18,11 +18,12 @@ use nix::unistd::{self, Gid, LinkatFlags, Uid, UnlinkatFlags};
 use super::LayerError;
 use crate::system::namespace::{in_user_namespace, is_mapped};
 use crate::system::tarball::{TarEntry, TarKind, Tarball};
-use crate::system::xattrs::{is_user_overlay, overlay_opaque};
+use crate::system::xattrs::{self, belongs_to_layer, overlay_opaque};
 
 /// Nested directories. Removing a tree takes one file descriptor for each level.
-const MAX_DEPTH: usize = 256;
-const TOO_DEEP: &str = "is nested more than 256 directories deep";
+pub(super) const MAX_DEPTH: usize = 256;
+pub(super) const TOO_DEEP: &str = "is nested more than 256 directories deep";
+const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 /// An open directory tree that grows entry by entry.
 pub(super) struct Tree {
@@ -33,6 +34,8 @@ pub(super) struct Tree {
     parent: Option<(Vec<u8>, OwnedFd)>,
     /// Times of directories. They are set at the end, since each new file changes them.
     times: Vec<(Vec<u8>, (i64, u32))>,
+    /// Default ACLs of directories. They are set at the end, since new files would inherit them.
+    default_acls: Vec<(Vec<u8>, Vec<u8>)>,
     /// Directories that contain entries, but have had no entry of their own so far.
     implied: BTreeSet<Vec<u8>>,
 }
@@ -54,6 +57,7 @@ impl Tree {
             root_depth,
             parent: None,
             times: Vec::new(),
+            default_acls: Vec::new(),
             implied: BTreeSet::new(),
         })
     }
@@ -88,6 +92,11 @@ impl Tree {
     /// Sets the times of directories, after the last entry. Returns the directories without an entry of
     /// their own, parents first.
     pub(super) fn finish(self) -> Result<Vec<Vec<u8>>, LayerError> {
+        for (path, acl) in &self.default_acls {
+            if let Ok(directory) = open_directory(self.root.as_fd(), path) {
+                set_xattr(directory.as_fd(), OsStr::new(DEFAULT_ACL), acl, path)?;
+            }
+        }
         for (path, modified) in self.times.iter().rev() {
             // A later entry may have replaced the directory.
             if let Ok(directory) = open_in(
@@ -111,8 +120,16 @@ impl Tree {
                 "would replace the root directory",
             ));
         }
-        self.times.push((b".".to_vec(), entry.modified));
+        self.finish_later(b".".to_vec(), entry);
         set_metadata(&self.root, entry)
+    }
+
+    /// Remembers the properties of a directory that [`Self::finish`] sets.
+    fn finish_later(&mut self, path: Vec<u8>, entry: &TarEntry) {
+        if let Some(acl) = entry.xattrs.get(DEFAULT_ACL.as_bytes()) {
+            self.default_acls.push((path.clone(), acl.clone()));
+        }
+        self.times.push((path, entry.modified));
     }
 
     /// Opens the directory of an entry, and creates it if the layer did not list it.
@@ -171,7 +188,7 @@ impl Tree {
                 let path = [parents, b"/", name].concat();
                 let path = path.strip_prefix(b"/").map(<[u8]>::to_vec).unwrap_or(path);
                 self.implied.remove(&path);
-                self.times.push((path, entry.modified));
+                self.finish_later(path, entry);
                 create_directory(parent.as_fd(), name, entry, existing)
             }
             TarKind::File { .. } => create_file(parent.as_fd(), name, entry, content),
@@ -179,7 +196,7 @@ impl Tree {
             TarKind::Symlink { target } => {
                 let target = CString::new(target.as_slice()).map_err(|_| failed(Errno::EINVAL))?;
                 unistd::symlinkat(target.as_c_str(), parent, name).map_err(failed)?;
-                set_owner_and_times(parent.as_fd(), name, entry)
+                set_node_metadata(parent.as_fd(), name, entry)
             }
             TarKind::Fifo => create_node(parent.as_fd(), name, SFlag::S_IFIFO, (0, 0), entry),
             TarKind::CharDevice { major: 0, minor: 0 } => Err(LayerError::entry(
@@ -429,15 +446,11 @@ fn create_node(
     // Safe to follow: this function has just created the node, in a directory that no other process can reach.
     let mode = Mode::from_bits_truncate(entry.mode);
     stat::fchmodat(parent, name, mode, stat::FchmodatFlags::FollowSymlink).map_err(failed)?;
-    set_owner_and_times(parent, name, entry)
+    set_node_metadata(parent, name, entry)
 }
 
 /// For links and nodes, which cannot be opened.
-fn set_owner_and_times(
-    parent: BorrowedFd,
-    name: &[u8],
-    entry: &TarEntry,
-) -> Result<(), LayerError> {
+fn set_node_metadata(parent: BorrowedFd, name: &[u8], entry: &TarEntry) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
     let (uid, gid) = owner(entry)?;
     unistd::fchownat(
@@ -448,6 +461,8 @@ fn set_owner_and_times(
         AtFlags::AT_SYMLINK_NOFOLLOW,
     )
     .map_err(failed)?;
+    xattrs::set_on_node(parent, OsStr::from_bytes(name), &entry.xattrs)
+        .map_err(|error| LayerError::unpack(&entry.name, error))?;
     let time = time(entry.modified);
     stat::utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink).map_err(failed)
 }
@@ -466,7 +481,7 @@ fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
                 "sets an attribute of overlayfs",
             ));
         }
-        if is_kept_xattr(name) {
+        if belongs_to_layer(name) && name != DEFAULT_ACL.as_bytes() {
             set_xattr(file.as_fd(), OsStr::from_bytes(name), value, &entry.name)?;
         }
     }
@@ -487,13 +502,6 @@ fn owner(entry: &TarEntry) -> Result<(Uid, Gid), LayerError> {
             "has an owner id that is out of range",
         )),
     }
-}
-
-/// Others, such as SELinux labels, belong to the host where the image was built.
-fn is_kept_xattr(name: &[u8]) -> bool {
-    name == b"security.capability"
-        || name.starts_with(b"user.") && !is_user_overlay(name)
-        || name.starts_with(b"system.posix_acl_")
 }
 
 fn set_xattr(file: BorrowedFd, name: &OsStr, value: &[u8], entry: &[u8]) -> Result<(), LayerError> {
