@@ -161,6 +161,8 @@ impl Containers {
         let directory = self.directory(id);
         blocking(move || {
             make_directory(&directory)?;
+            overlay::inherit_etc(&directory, &bundle.layers)
+                .map_err(io_error("create /etc in", &directory))?;
             let record = BundleRecord {
                 image: bundle.image,
                 layers: bundle.layers,

@@ -8,10 +8,12 @@
 //! the engine creates device nodes. The overlay is mounted inside the container's mount namespace: no mount
 //! is left on the host, even if the shim is killed.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{OFlag, open};
@@ -22,8 +24,9 @@ use nix::unistd::{chdir, fchdir};
 use super::kernel;
 use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
+use super::user::layers::{OverlayEntry, look_up};
 use crate::system::durable::Durability;
-use crate::system::xattrs::overlay_options;
+use crate::system::xattrs::{self, overlay_options};
 
 /// The directories of one container's root.
 #[derive(Clone, Debug)]
@@ -160,6 +163,35 @@ fn mount_overlay(target: &Path, options: &str, flags: MsFlags) -> Result<OwnedFd
 fn open_directory(path: &Path) -> Result<OwnedFd, RuntimeError> {
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     open(path, flags, Mode::empty()).context("open", path)
+}
+
+/// Gives `/etc` the owner, mode and extended attributes that it has in the image, if the init layer would hide them.
+///
+/// Does nothing once the container in `directory` has a writable layer.
+pub(super) fn inherit_etc(directory: &Path, layers: &[PathBuf]) -> io::Result<()> {
+    let Some(OverlayEntry::Directory(merged)) = look_up(layers, &"etc".into()) else {
+        return Ok(());
+    };
+    let upper = directory.join("upper");
+    let Some(of_image) = merged.first().filter(|_| !upper.exists()) else {
+        return Ok(());
+    };
+    let (metadata, attributes) = (fs::symlink_metadata(of_image)?, xattrs::of_path(of_image)?);
+    let (uid, gid, mode) = (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777);
+    if (uid, gid, mode) == (0, 0, 0o755) && attributes.is_empty() {
+        return Ok(());
+    }
+    // Created under another name and renamed, so that an incomplete directory is never used.
+    let making = upper.with_extension("new");
+    let etc = making.join("etc");
+    fs::create_dir_all(&etc)?;
+    chown(&etc, Some(uid), Some(gid))?;
+    fs::set_permissions(&etc, fs::Permissions::from_mode(mode))?;
+    for (name, value) in &attributes {
+        xattr::set(&etc, OsStr::from_bytes(name), value)?;
+    }
+    fs::File::open(&etc)?.set_modified(metadata.modified()?)?;
+    fs::rename(making, upper)
 }
 
 /// Creates the init layer at `path`, unless it exists.
