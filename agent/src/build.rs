@@ -28,6 +28,7 @@
 //! | [`transfer`], [`chmod`] | hand files from a source to a step, with the owner and mode that they get |
 //! | [`vacant`] | the targets to which a copy may bypass the overlay |
 //! | [`source_date_epoch`] | gives a layer reproducible times |
+//! | [`mount_points`], [`unportable`] | remove from a layer what does not belong in an image |
 //! | [`unchanged`] | removes from a layer what does not differ from those below |
 //! | [`sandbox`], [`step_network`], [`cache_mount`], [`ssh_agent`] | where steps run, and what they share |
 //!
@@ -83,6 +84,7 @@ mod key;
 pub(crate) mod large_context;
 mod limits;
 mod lookup;
+mod mount_points;
 mod prune;
 mod remote_cache;
 mod reporter;
@@ -101,6 +103,7 @@ mod ssh_agent;
 mod step_network;
 mod transfer;
 mod unchanged;
+mod unportable;
 mod vacant;
 
 pub use attestation::{AttestationOptions, ProvenanceMode};

@@ -23,8 +23,7 @@ use tokio::task::JoinSet;
 use super::cache_mount::{CacheMount, CacheRequest};
 use super::copy::{self, Source};
 use super::sandbox::{Sandbox, Sandboxes};
-use super::ssh_agent;
-use super::{BuildError, BuildRequest};
+use super::{BuildError, BuildRequest, mount_points, ssh_agent, unportable};
 use crate::drivers::container::capability::CapabilitySet;
 use crate::drivers::container::spec::{
     self, BuiltSpec, EtcFiles, ImageDefaults, Namespace, Namespaces, ResolvedMount, ResolvedSource,
@@ -37,6 +36,7 @@ use crate::drivers::image::Platform;
 use crate::drivers::secret::SecretFile;
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
+use crate::system::tasks::blocking;
 
 /// As in BuildKit: some scripts look for it.
 const HOSTNAME: &str = "buildkitsandbox";
@@ -131,9 +131,8 @@ pub(super) async fn run(
     if let Some(namespace) = namespace.filter(|_| !step.is_insecure) {
         namespace.give_back();
     }
-    remove_mount_points(&sandbox.changes(), &sandbox.layers, &mounts.mounts);
     match exit {
-        Exit { code: 0, .. } => Ok(()),
+        Exit { code: 0, .. } => clean_up(sandbox, &mounts).await,
         Exit {
             oom_killed: true, ..
         } => {
@@ -142,6 +141,19 @@ pub(super) async fn run(
         }
         Exit { code, .. } => Err(BuildError::Exit(code)),
     }
+}
+
+/// Removes from the writable layer what does not belong in an image.
+async fn clean_up(sandbox: &Sandbox, mounts: &Mounts) -> Result<(), BuildError> {
+    let (changes, layers) = (sandbox.changes(), sandbox.layers.clone());
+    let targets = Vec::from_iter(mounts.mounts.iter().map(|mount| mount.target.clone()));
+    let cleaned = blocking(move || {
+        mount_points::remove(&changes, &layers, targets.iter().map(String::as_str))?;
+        unportable::remove(&changes, &layers)
+    });
+    cleaned.await.map_err(|error: io::Error| {
+        BuildError::Other(format!("cannot clean up the files of the step: {error}"))
+    })
 }
 
 /// True if this host's processor runs programs for an architecture without an emulator.
@@ -549,32 +561,4 @@ fn overlay(
             work,
         },
     })
-}
-
-/// Removes the empty files and directories that were created as mount points.
-fn remove_mount_points(changes: &Path, layers: &[PathBuf], mounts: &[ResolvedMount]) {
-    for mount in mounts {
-        let target = spec::normalize_path(&mount.target);
-        for path in target.ancestors() {
-            let Some(own) = path
-                .strip_prefix("/")
-                .ok()
-                .filter(|own| !own.as_os_str().is_empty())
-            else {
-                break;
-            };
-            let created = changes.join(own);
-            let is_new = layers::locate(layers, path).is_empty();
-            let removed = match fs::symlink_metadata(&created) {
-                Ok(found) if is_new && found.is_dir() => fs::remove_dir(&created).is_ok(),
-                Ok(found) if is_new && found.is_file() && found.len() == 0 => {
-                    fs::remove_file(&created).is_ok()
-                }
-                _ => false,
-            };
-            if !removed {
-                break;
-            }
-        }
-    }
 }

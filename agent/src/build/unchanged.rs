@@ -2,6 +2,8 @@
 //!
 //! overlayfs copies a directory as soon as something in it changes, and a file as soon as it is opened for writing. Such
 //! copies say nothing new, and would make equal steps give different layers.
+//!
+//! The merged file system must look exactly the same afterwards, so one comparison covers every property of every file type.
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
@@ -10,24 +12,29 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::drivers::container::user::layers::{OverlayEntry, is_opaque, look_up};
+use crate::system::xattrs;
 
 /// `layers` are those below, the uppermost first.
 pub(super) fn remove_unchanged(changes: &Path, layers: &[PathBuf]) -> io::Result<()> {
+    if layers.is_empty() {
+        return Ok(());
+    }
     clean(changes, layers).map(drop)
 }
 
-/// Returns true if the directory is empty now.
+/// Returns true if the directory is empty now. It keeps its modification time.
 fn clean(directory: &Path, below: &[PathBuf]) -> io::Result<bool> {
-    let mut is_empty = true;
+    let modified = fs::symlink_metadata(directory)?.modified()?;
+    let (mut is_empty, mut has_removed) = (true, false);
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if below.is_empty() {
-            // All of it is new.
-            return Ok(false);
-        }
         let (path, name) = (entry.path(), entry.file_name());
-        let metadata = entry.metadata()?;
-        is_empty &= remove_if_unchanged(&path, &name, &metadata, below)?;
+        let is_removed = remove_if_unchanged(&path, &name, &entry.metadata()?, below)?;
+        is_empty &= is_removed;
+        has_removed |= is_removed;
+    }
+    if has_removed {
+        File::open(directory)?.set_modified(modified)?;
     }
     Ok(is_empty)
 }
@@ -38,43 +45,48 @@ fn remove_if_unchanged(
     metadata: &Metadata,
     below: &[PathBuf],
 ) -> io::Result<bool> {
-    let lower = look_up(below, name);
-    if metadata.is_dir() {
-        let Some(OverlayEntry::Directory(lower)) = lower.filter(|_| !is_opaque(path)) else {
-            return Ok(false);
-        };
-        let is_same = match lower.first() {
-            Some(first) => has_same_owner_and_mode(metadata, &fs::symlink_metadata(first)?),
-            None => false,
-        };
-        let is_unchanged = clean(path, &lower)? && is_same;
-        if is_unchanged {
-            fs::remove_dir(path)?;
-        }
-        return Ok(is_unchanged);
-    }
-    let is_whiteout = metadata.file_type().is_char_device() && metadata.rdev() == 0;
-    let is_unchanged = match lower {
-        // Nothing is there to be hidden.
-        None => is_whiteout,
-        Some(OverlayEntry::File(file, lower)) => {
-            metadata.is_file()
-                && metadata.nlink() == 1
-                && has_same_owner_and_mode(metadata, &lower)
-                && (metadata.len(), metadata.mtime()) == (lower.len(), lower.mtime())
-                && has_same_content(path, &file)?
-        }
-        Some(OverlayEntry::Link(target)) => metadata.is_symlink() && fs::read_link(path)? == target,
-        Some(OverlayEntry::Directory(_)) => false,
+    let is_unchanged = match look_up(below, name) {
+        // A whiteout that hides nothing.
+        None => metadata.file_type().is_char_device() && metadata.rdev() == 0,
+        Some(OverlayEntry::Directory(merged)) => match merged.first() {
+            Some(lower) if metadata.is_dir() && !is_opaque(path) => {
+                clean(path, &merged)? && is_same(path, metadata, lower)?
+            }
+            Some(_) | None => false,
+        },
+        Some(
+            OverlayEntry::File(lower, _) | OverlayEntry::Link(lower) | OverlayEntry::Special(lower),
+        ) => is_same(path, metadata, &lower)?,
     };
-    if is_unchanged {
-        fs::remove_file(path)?;
+    match (is_unchanged, metadata.is_dir()) {
+        (true, true) => fs::remove_dir(path)?,
+        (true, false) => fs::remove_file(path)?,
+        (false, _) => {}
     }
     Ok(is_unchanged)
 }
 
-fn has_same_owner_and_mode(a: &Metadata, b: &Metadata) -> bool {
-    (a.uid(), a.gid(), a.mode()) == (b.uid(), b.gid(), b.mode())
+/// Compares two files of any type; of directories, not the children.
+fn is_same(path: &Path, metadata: &Metadata, lower_path: &Path) -> io::Result<bool> {
+    let lower = fs::symlink_metadata(lower_path)?;
+    // The mode includes the type.
+    let properties = |file: &Metadata| {
+        let modified = (file.mtime(), file.mtime_nsec());
+        (file.mode(), file.uid(), file.gid(), file.rdev(), modified)
+    };
+    // A copy is never linked to the other names of its original.
+    let has_hard_links = !metadata.is_dir() && (metadata.nlink(), lower.nlink()) != (1, 1);
+    if has_hard_links
+        || properties(metadata) != properties(&lower)
+        || xattrs::of_path(path)? != xattrs::of_path(lower_path)?
+    {
+        return Ok(false);
+    }
+    if metadata.is_symlink() {
+        // Paths would be compared by their components.
+        return Ok(fs::read_link(path)?.as_os_str() == fs::read_link(lower_path)?.as_os_str());
+    }
+    Ok(!metadata.is_file() || metadata.len() == lower.len() && has_same_content(path, lower_path)?)
 }
 
 fn has_same_content(a: &Path, b: &Path) -> io::Result<bool> {
@@ -96,21 +108,13 @@ fn has_same_content(a: &Path, b: &Path) -> io::Result<bool> {
 mod tests {
     use super::*;
 
-    /// `d/`, `d/f=text`
-    fn tree(entries: &[&str]) -> tempfile::TempDir {
+    /// The files that a shell script makes. All times are equal.
+    fn tree(script: &str) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
-        for entry in entries {
-            match entry.split_once('=') {
-                Some((name, text)) => {
-                    let path = root.path().join(name);
-                    fs::create_dir_all(path.parent().unwrap()).unwrap();
-                    fs::write(&path, text).unwrap();
-                    let time = std::time::UNIX_EPOCH;
-                    File::open(&path).unwrap().set_modified(time).unwrap();
-                }
-                None => fs::create_dir_all(root.path().join(entry)).unwrap(),
-            }
-        }
+        let script = format!("set -e; {script}; find . -exec touch -h -d @5 {{}} +");
+        let mut shell = std::process::Command::new("sh");
+        let status = shell.args(["-c", &script]).current_dir(&root).status();
+        assert!(status.unwrap().success());
         root
     }
 
@@ -127,27 +131,14 @@ mod tests {
 
     #[test]
     fn only_changes_stay() {
-        let lower = tree(&["same/f=1", "changed/f=1", "empty", "content/f=1"]);
-        let upper = tree(&[
-            "same/f=1",
-            "changed/f=12",
-            "empty",
-            "content/f=2",
-            "new/f=1",
-            "new/e",
-        ]);
+        let both = "mkdir same changed empty; echo 1 >same/f; ln -s x link; mkfifo pipe";
+        let lower = tree(&format!("{both}; echo 1 >changed/f"));
+        let upper = tree(&format!(
+            "{both}; echo 2 >changed/f; mkdir -p new/e; mknod nothing c 0 0"
+        ));
         remove_unchanged(upper.path(), &[lower.path().to_owned()]).unwrap();
         let mut left = Vec::new();
         names(upper.path(), "", &mut left);
-        let expected = [
-            "changed",
-            "changed/f",
-            "content",
-            "content/f",
-            "new",
-            "new/e",
-            "new/f",
-        ];
-        assert_eq!(left, expected);
+        assert_eq!(left, ["changed", "changed/f", "new", "new/e"]);
     }
 }

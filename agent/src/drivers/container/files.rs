@@ -68,14 +68,24 @@ impl Root {
 
     /// Reads a regular file.
     pub(crate) fn read(&self, path: &Path) -> std::io::Result<Vec<u8>> {
-        // Opening a FIFO without a writer must not block.
-        let file = self.open(path, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?;
+        let mut bytes = Vec::new();
+        self.open_regular(path)?.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Opens a regular file for reading. Any other type is an error, and is never opened: a FIFO would block, and a device
+    /// belongs to the host.
+    pub(crate) fn open_regular(&self, path: &Path) -> std::io::Result<std::fs::File> {
+        let file = self.open(path, OFlag::O_PATH)?;
         if path::file_type(&fstat(&file)?) != SFlag::S_IFREG {
             return Err(std::io::Error::other("it is no regular file"));
         }
-        let mut bytes = Vec::new();
-        std::fs::File::from(file).read_to_end(&mut bytes)?;
-        Ok(bytes)
+        std::fs::File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
+    }
+
+    /// Opens a file with `O_PATH`; fails with `ELOOP` if any part of the path is a symlink.
+    pub(crate) fn find_without_links(&self, path: &Path) -> nix::Result<OwnedFd> {
+        self.directory.find_without_links(path)
     }
 
     /// Opens a file, following symlinks inside the root. Without `O_PATH` this also opens devices and

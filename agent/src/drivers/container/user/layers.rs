@@ -14,6 +14,8 @@ use std::io::Read;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+use crate::system::xattrs::overlay_opaque;
+
 /// The kernel's limit for symlinks in one path. Source: path_resolution(7).
 const MAX_LINKS: u32 = 40;
 
@@ -43,7 +45,7 @@ pub fn locate(layers: &[PathBuf], path: &Path) -> Vec<PathBuf> {
     match walk(layers, path) {
         Some(OverlayEntry::Directory(merged)) => merged,
         Some(OverlayEntry::File(file, _)) => vec![file],
-        Some(OverlayEntry::Link(_)) | None => Vec::new(),
+        Some(OverlayEntry::Link(_) | OverlayEntry::Special(_)) | None => Vec::new(),
     }
 }
 
@@ -52,13 +54,16 @@ pub(crate) enum OverlayEntry {
     /// The directories that are merged, uppermost first.
     Directory(Vec<PathBuf>),
     File(PathBuf, Metadata),
+    /// A symlink: the link itself, not its target.
     Link(PathBuf),
+    /// A FIFO, socket or device.
+    Special(PathBuf),
 }
 
 fn find(layers: &[PathBuf], path: &Path) -> Option<(PathBuf, Metadata)> {
     match walk(layers, path)? {
         OverlayEntry::File(file, metadata) => Some((file, metadata)),
-        OverlayEntry::Directory(_) | OverlayEntry::Link(_) => None,
+        OverlayEntry::Directory(_) | OverlayEntry::Link(_) | OverlayEntry::Special(_) => None,
     }
 }
 
@@ -83,12 +88,13 @@ fn walk(layers: &[PathBuf], path: &Path) -> Option<OverlayEntry> {
                     .is_empty()
                     .then_some(OverlayEntry::File(file, metadata));
             }
-            OverlayEntry::Link(target) => {
+            OverlayEntry::Special(_) => return None,
+            OverlayEntry::Link(link) => {
                 links += 1;
                 if links > MAX_LINKS {
                     return None;
                 }
-                todo.extend(components(&target));
+                todo.extend(components(&fs::read_link(link).ok()?));
             }
         }
     }
@@ -137,19 +143,20 @@ pub(crate) fn look_up(merged: &[PathBuf], name: &OsString) -> Option<OverlayEntr
         if !directories.is_empty() || whiteout {
             break;
         }
-        if kind.is_symlink() {
-            return fs::read_link(path).ok().map(OverlayEntry::Link);
-        }
-        return kind.is_file().then_some(OverlayEntry::File(path, metadata));
+        return Some(if kind.is_symlink() {
+            OverlayEntry::Link(path)
+        } else if kind.is_file() {
+            OverlayEntry::File(path, metadata)
+        } else {
+            OverlayEntry::Special(path)
+        });
     }
     (!directories.is_empty()).then_some(OverlayEntry::Directory(directories))
 }
 
 /// True if the directory hides those of the same name in the layers below.
 pub(crate) fn is_opaque(directory: &Path) -> bool {
-    ["trusted.overlay.opaque", "user.overlay.opaque"]
-        .iter()
-        .any(|name| xattr::get(directory, name).is_ok_and(|value| value.as_deref() == Some(b"y")))
+    xattr::get(directory, overlay_opaque()).is_ok_and(|value| value.as_deref() == Some(b"y"))
 }
 
 #[cfg(test)]
