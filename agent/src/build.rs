@@ -25,6 +25,7 @@
 //! | [`sent_context`] | keeps those of clients on other machines |
 //! | [`selection`] | the files that a `COPY` means |
 //! | [`copy`], [`run`], [`fetch`] | execute one step |
+//! | [`entry`] | describes a source file, for both the copy and its cache key |
 //! | [`transfer`], [`chmod`] | hand files from a source to a step, with the owner and mode that they get |
 //! | [`vacant`] | the targets to which a copy may bypass the overlay |
 //! | [`source_date_epoch`] | gives a layer reproducible times |
@@ -76,6 +77,7 @@ mod chmod;
 mod context;
 mod context_paths;
 mod copy;
+mod entry;
 mod error;
 mod export;
 mod fetch;

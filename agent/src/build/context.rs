@@ -19,7 +19,7 @@ use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::unpack::{UnpackOptions, unpack_with};
 use crate::drivers::image::decompress::decompress;
 use crate::system::error_chain::ErrorChain;
-use crate::system::tarball::Tarball;
+use crate::system::tarball::{Tarball, starts_with_header};
 use crate::system::tasks;
 
 /// The files of such a context. They are removed with this value.
@@ -100,7 +100,9 @@ fn unpack(content: impl Read + Send, files: &Path) -> Result<(), BuildError> {
     let mut start = Vec::new();
     let read = content.by_ref().take(512).read_to_end(&mut start);
     read.map_err(|error| failed(&error))?;
-    let is_archive = start.get(257..262) == Some(b"ustar") || start.first() == Some(&0);
+    let is_archive = starts_with_header(&start)
+        || start.get(257..262) == Some(b"ustar")
+        || start.first() == Some(&0);
     let mut content = io::Cursor::new(start).chain(content);
     if !is_archive {
         let path = files.join("Dockerfile");

@@ -5,7 +5,6 @@
 //! Source and target are mounted by different threads, which see only their own one. Files that replace nothing bypass the
 //! overlay ([`vacant`]), and the large ones among them get their contents while the layer is hashed ([`DeferredContents`]).
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -34,7 +33,7 @@ use crate::drivers::container::user::{self, UserFiles};
 use crate::drivers::image::DeferredContents;
 use crate::drivers::image::decompress::decompress;
 use crate::system::error_chain::ErrorChain;
-use crate::system::tarball::Tarball;
+use crate::system::tarball::{Tarball, starts_with_header};
 use crate::system::tasks;
 
 /// The source of the files of a step.
@@ -230,7 +229,7 @@ async fn make_parents(
         .and_then(|mode| u32::from_str_radix(mode, 8).ok());
     let directory = directory.unwrap_or(Path::new("/")).to_owned();
     let shown = directory.clone();
-    let owner = attributes.owner.unwrap_or((0, 0));
+    let owner = attributes.owner;
     let made = sandbox
         .with_root(move |root| make_directories(root, &directory, owner, octal.unwrap_or(0o755)));
     made.await?.map_err(|errno| {
@@ -243,7 +242,14 @@ async fn make_parents(
 }
 
 /// Makes what is missing of a path. Existing directories stay as they are.
-fn make_directories(root: &Root, path: &Path, owner: (u32, u32), mode: u32) -> nix::Result<()> {
+///
+/// Below a setgid directory, new ones inherit that bit, and without an `owner` also the group.
+fn make_directories(
+    root: &Root,
+    path: &Path,
+    owner: Option<(u32, u32)>,
+    mode: u32,
+) -> nix::Result<()> {
     let mut above = PathBuf::from("/");
     for part in path.components() {
         match part {
@@ -261,12 +267,15 @@ fn make_directories(root: &Root, path: &Path, owner: (u32, u32), mode: u32) -> n
         }
         root.make_directory(&above)?;
         let directory = root.open(&above, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        let created = fstat(&directory)?;
+        let setgid = created.st_mode & libc::S_ISGID;
+        let (uid, gid) = owner.unwrap_or((0, if setgid == 0 { 0 } else { created.st_gid }));
         fchown(
             &directory,
-            Some(Uid::from_raw(owner.0)),
-            Some(Gid::from_raw(owner.1)),
+            Some(Uid::from_raw(uid)),
+            Some(Gid::from_raw(gid)),
         )?;
-        fchmod(&directory, Mode::from_bits_truncate(mode))?;
+        fchmod(&directory, Mode::from_bits_truncate(mode | setgid))?;
     }
     Ok(())
 }
@@ -343,16 +352,11 @@ fn resolve_owner(owner: &str, layers: &[PathBuf]) -> Result<(u32, u32), BuildErr
 /// True for a tar archive, compressed or not. The content decides, not the name.
 fn is_archive(root: &Root, path: &Path) -> bool {
     let open = || {
-        let file = root
-            .open(&Path::new("/").join(path), OFlag::O_RDONLY)
-            .ok()?;
+        let file = root.open_regular(&Path::new("/").join(path)).ok()?;
         let mut start = Vec::new();
-        decompress(File::from(file))
-            .ok()?
-            .take(512)
-            .read_to_end(&mut start)
-            .ok()?;
-        Some(start.get(257..262)? == b"ustar")
+        let mut content = decompress(file).ok()?.take(512);
+        content.read_to_end(&mut start).ok()?;
+        Some(starts_with_header(&start))
     };
     open().unwrap_or(false)
 }
@@ -365,10 +369,6 @@ async fn send(
     attributes: &Attributes,
     mut deferred: DeferredContents,
 ) -> Result<DeferredContents, BuildError> {
-    let mut attributes = attributes.clone();
-    if matches!(source, Source::Directory { .. }) {
-        attributes.owner.get_or_insert((0, 0));
-    }
     let (target, is_directory) = (transfer.target.clone(), transfer.selected.is_directory);
     let resolve = move |root: &Root| vacant::resolve(root, &target, is_directory);
     let vacant = sandbox.with_root(resolve).await?;
@@ -382,7 +382,12 @@ async fn send(
             (Route::Overlay, None)
         }
     };
-    let (mut sender, files) = transfer::channel(attributes, deferred, source.file_digests());
+    let (mut sender, files) = transfer::channel(
+        source.kind(),
+        attributes.clone(),
+        deferred,
+        source.file_digests(),
+    );
     let directory = is_directory.then(|| transfer.target.clone());
     let finding = source.with_root(move |root, ignored| {
         let mut modified = 0;
@@ -455,8 +460,7 @@ async fn unpack_archive(
     let (reader, mut writer) = io::pipe().map_err(|error| BuildError::Other(error.to_string()))?;
     let reading = source.with_root(move |root, _| -> io::Result<()> {
         let path = Path::new("/").join(&transfer.selected.path);
-        let file = root.open(&path, OFlag::O_RDONLY)?;
-        io::copy(&mut decompress(File::from(file))?, &mut writer).map(drop)
+        io::copy(&mut decompress(root.open_regular(&path)?)?, &mut writer).map(drop)
     });
     let writing = write(
         sandbox,
@@ -479,6 +483,7 @@ async fn write(
     let options = UnpackOptions {
         owner,
         changes_directories: true,
+        sets_layer_xattrs: true,
         ..UnpackOptions::default()
     };
     let write = move |root: &Root| {
@@ -536,13 +541,10 @@ pub(super) async fn make_workdir(
     user: &str,
 ) -> Result<(), BuildError> {
     sandbox.prepare_files().await?;
-    let (uid, gid) = if user.is_empty() {
-        (0, 0)
-    } else {
-        resolve_owner(user, &sandbox.layers)?
-    };
+    let owner = (!user.is_empty()).then(|| resolve_owner(user, &sandbox.layers));
+    let owner = owner.transpose()?;
     let path = PathBuf::from(path);
-    let made = sandbox.with_root(move |root| make_directories(root, &path, (uid, gid), 0o755));
+    let made = sandbox.with_root(move |root| make_directories(root, &path, owner, 0o755));
     made.await?.map_err(|errno| {
         BuildError::Other(format!(
             "cannot create the working directory: {}",

@@ -10,6 +10,8 @@ use nix::sys::stat::FileStat;
 const MAX_FILES: usize = 200_000;
 /// A file may change twice within one tick of the kernel's clock. Then its times do not tell.
 const CLOCK_TICK: Duration = Duration::from_millis(100);
+/// The same for file systems that store whole seconds. FAT stores every other second.
+pub(super) const COARSE_TICK: Duration = Duration::from_millis(2100);
 
 /// By device and inode.
 #[derive(Debug, Default)]
@@ -45,14 +47,39 @@ impl FileVersion {
         }
     }
 
+    /// On a file system that stores whole seconds, blocks until a further change would give the file another version.
+    pub(super) fn wait_for_coarse_clock(&self) {
+        if self.is_coarse()
+            && let Ok(left) = self.settles_at().duration_since(SystemTime::now())
+            // Otherwise the file's time lies in the future.
+            && left <= COARSE_TICK
+        {
+            std::thread::sleep(left);
+        }
+    }
+
     /// True if a later change is sure to have another time.
     fn is_settled(&self, now: SystemTime) -> bool {
+        self.settles_at() < now
+    }
+
+    fn settles_at(&self) -> SystemTime {
         let (seconds, nanos) = self.changed;
         let since = Duration::new(
-            u64::try_from(seconds).unwrap_or_default(),
+            u32::try_from(seconds.max(0)).unwrap_or(u32::MAX).into(),
             u32::try_from(nanos).unwrap_or_default(),
         );
-        UNIX_EPOCH + since + CLOCK_TICK < now
+        let tick = if self.is_coarse() {
+            COARSE_TICK
+        } else {
+            CLOCK_TICK
+        };
+        UNIX_EPOCH + since + tick
+    }
+
+    /// No program can set the change time, so a missing fraction reveals the file system's resolution.
+    fn is_coarse(&self) -> bool {
+        self.changed.1 == 0
     }
 }
 
@@ -89,6 +116,22 @@ mod tests {
     use nix::sys::stat::stat;
 
     use super::*;
+
+    #[test]
+    fn a_time_in_whole_seconds_proves_nothing_within_the_next_two() {
+        let mut stat = stat("/").unwrap();
+        (stat.st_ctime, stat.st_ctime_nsec) = (1000, 0);
+        let digests = FileDigests::default();
+        let get = |millis: u64, content: u8| {
+            let now = UNIX_EPOCH + Duration::from_millis(millis);
+            let read = || Ok::<_, ()>([content; 32]);
+            digests.get(&stat, now, read).unwrap()[0]
+        };
+        assert_eq!(get(1_000_500, 1), 1);
+        assert_eq!(get(1_001_900, 2), 2);
+        assert_eq!(get(1_003_000, 3), 3);
+        assert_eq!(get(1_004_000, 4), 3);
+    }
 
     #[test]
     fn reads_a_file_again_only_after_a_change() {

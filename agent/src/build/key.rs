@@ -9,6 +9,9 @@
 use scheduler::dockerfile::plan::{CopyItem, CopyStep, MountKind, Operation};
 use scheduler::sha256::Sha256;
 
+/// Part of every key. Raise it when a fix changes the layer that a step produces, so that no cache returns the old one.
+const FORMAT: u32 = 2;
+
 /// Both keys of a result.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
@@ -105,12 +108,7 @@ pub(super) fn is_independent(operation: &Operation) -> bool {
 
 /// The key of a step.
 pub(super) fn of(operation: &Operation, below: Option<&str>, sources: &[String]) -> String {
-    let mut hash = Sha256::new();
-    // Serializing a plain type to memory cannot fail.
-    hash.update(serde_json::to_vec(operation).unwrap_or_default());
-    for part in below.into_iter().chain(sources.iter().map(String::as_str)) {
-        hash.update([0]);
-        hash.update(part);
-    }
-    hex::encode(hash.finalize())
+    // JSON keeps the parts apart. Serializing a plain type to memory cannot fail.
+    let text = serde_json::to_vec(&(FORMAT, operation, below, sources)).unwrap_or_default();
+    hex::encode(Sha256::digest(text))
 }

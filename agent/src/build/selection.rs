@@ -11,7 +11,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -25,6 +25,7 @@ use scheduler::dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, m
 use super::key::{Read, ReadKind};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
+use crate::system::xattrs::{self, Xattrs};
 
 /// A file or directory that was selected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,6 +270,17 @@ impl<'a> Found<'a> {
             )));
         }
         reopen(&file)
+    }
+
+    /// The extended attributes that a layer carries.
+    pub(super) fn xattrs(&self) -> io::Result<Xattrs> {
+        match self.location {
+            Location::Open(file) => xattrs::of_descriptor(file.as_fd()),
+            Location::Child(directory, name) => {
+                let directory = format!("/proc/self/fd/{}", directory.as_raw_fd());
+                xattrs::of_path(&Path::new(&directory).join(name))
+            }
+        }
     }
 
     pub(crate) fn link_target(&self) -> io::Result<PathBuf> {

@@ -12,7 +12,8 @@ mod known;
 mod tail;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures::stream::FuturesUnordered;
@@ -35,6 +36,7 @@ use super::sandbox::UsedSandboxes;
 use super::{
     BuildError, BuildEvent, BuildRequest, Builder, PlatformBuild, ProgramExit, UsedLayers, key,
 };
+use crate::drivers::container::files::Root;
 use crate::drivers::image::{CachedStep, CachedSteps, Digest, Durability, Records};
 
 /// The files that a step has made.
@@ -353,8 +355,10 @@ impl<'a> Solver<'a> {
             Some(name) => {
                 let path = self.request.contexts.get(name).map(PathBuf::from);
                 let path = path.ok_or_else(|| BuildError::Other(format!("no context {name:?}")))?;
-                let ignore = std::fs::read_to_string(path.join(".dockerignore"));
-                (path, ignore.unwrap_or_default())
+                let ignore = read_ignore(&path).map_err(|error| {
+                    BuildError::Other(format!("cannot read .dockerignore of {name:?}: {error}"))
+                })?;
+                (path, ignore)
             }
         };
         let ignored = Patterns::parse(&ignore).map_err(|error| {
@@ -394,6 +398,17 @@ impl<'a> Solver<'a> {
             exit,
         }
     }
+}
+
+/// The `.dockerignore` of a named context; empty if it has none. A symlink is followed only within the context.
+fn read_ignore(context: &Path) -> io::Result<String> {
+    let name = Path::new(".dockerignore");
+    match context.join(name).symlink_metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
+        found => found?,
+    };
+    let text = Root::of_host(context)?.read(name)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// The part of a key that stands for files of a stage that were not read.

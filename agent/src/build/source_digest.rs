@@ -14,21 +14,23 @@ use std::time::SystemTime;
 
 use nix::sys::stat::{FileStat, SFlag};
 use scheduler::dockerfile::ignore::Patterns;
-use scheduler::sha256::Sha256;
 use tokio_util::sync::CancellationToken;
 
 use super::BuildError;
 use super::copy::{Source, missing};
+use super::entry::{Entries, SourceKind};
 use super::file_digests::{FileDigests, FileVersion};
 use super::key::{Read, ReadKind};
 use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
+use crate::system::tarball::{TarEntry, TarKind};
+use crate::system::xattrs::Xattrs;
 
 #[derive(Clone)]
 pub(super) struct SourceDigest {
-    /// Of names, contents, modes and links. Times do not count, nor the owners of a directory of the host.
+    /// Covers the [entries](super::entry) that a copy writes, and their contents. Times do not count.
     pub(super) content: String,
     /// As [`Source::version`] returns it.
     pub(super) version: Option<SourceVersion>,
@@ -51,24 +53,27 @@ impl Source {
         read: Read<'_>,
         notice: Option<Notice>,
     ) -> Result<SourceDigest, BuildError> {
-        let (digests, walk) = (self.file_digests(), SourceWalk::new(read, notice));
+        let (digests, walk) = (self.file_digests(), SourceWalk::new(self, read, notice));
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         // A directory of a context is mounted as a copy, which does not have its mode.
         let shows_own_mode = read.kind == ReadKind::Mount && !self.can_change();
+        let kind = self.kind();
         let hashed = self.with_root(move |root, ignored| {
-            let mut hash = Sha256::new();
+            let mut hasher = SourceHasher {
+                hash: Encoder::default(),
+                kind,
+                entries: Entries::new(kind),
+                shows_own_mode,
+                digests: digests.as_deref(),
+                cancel: &cancel,
+            };
             let version = walk.run(root, ignored, &mut |selected, found| {
-                if found.path.as_os_str().is_empty() {
-                    hash.update(selected.path.file_name().unwrap_or_default().as_bytes());
-                    if shows_own_mode {
-                        hash.update(found.stat.st_mode.to_le_bytes());
-                    }
-                }
-                add_content(&mut hash, found, digests.as_deref(), &cancel)
+                hasher.add(selected, found)
             })?;
+            let content = hasher.hash.0.finalize().to_string();
             Ok::<_, io::Error>(SourceDigest {
-                content: hex::encode(hash.finalize()),
+                content,
                 version: digests.map(|_| version),
             })
         });
@@ -84,13 +89,20 @@ impl Source {
         if !self.can_change() {
             return None;
         }
-        let walk = SourceWalk::new(read, notice);
+        let walk = SourceWalk::new(self, read, notice);
         let version = self.with_root(|root, ignored| walk.run(root, ignored, &mut |_, _| Ok(())));
         version.await.ok()?.ok()
     }
 
     pub(super) fn can_change(&self) -> bool {
         matches!(self, Self::Directory { .. })
+    }
+
+    pub(super) fn kind(&self) -> SourceKind {
+        match self {
+            Self::Directory { .. } => SourceKind::Context,
+            Self::Layers(_) => SourceKind::Layers,
+        }
     }
 
     /// `None` for layers: their files have other device numbers each time.
@@ -106,13 +118,15 @@ impl Source {
 struct SourceWalk {
     selection: Selection,
     size: SizeWatch,
+    can_change: bool,
 }
 
 impl SourceWalk {
-    fn new(read: Read<'_>, notice: Option<Notice>) -> Self {
+    fn new(source: &Source, read: Read<'_>, notice: Option<Notice>) -> Self {
         Self {
             selection: Selection::of(read),
             size: SizeWatch::new(notice),
+            can_change: source.can_change(),
         }
     }
 
@@ -122,78 +136,163 @@ impl SourceWalk {
         ignored: &Patterns,
         work: &mut dyn FnMut(&Selected, &Found<'_>) -> io::Result<()>,
     ) -> io::Result<SourceVersion> {
-        let mut version = blake3::Hasher::new();
+        let mut version = Encoder::default();
         for selected in self.selection.select(root, ignored)? {
-            version.update(selected.path.as_os_str().as_bytes());
+            version.bytes(selected.path.as_os_str().as_bytes());
             self.selection
                 .visit(root, &selected, ignored, &mut |found| {
                     if self.size.is_large_now(found) {
                         self.size.warn(root, &selected, ignored, &self.selection)?;
                     }
+                    if self.can_change {
+                        FileVersion::of(&found.stat).wait_for_coarse_clock();
+                    }
                     add_version(&mut version, found);
                     work(&selected, found)
                 })?;
         }
-        Ok(SourceVersion(version.finalize()))
+        Ok(SourceVersion(version.0.finalize()))
     }
 }
 
 /// The times and sizes of directories do not count: files that the context ignores change them too.
-fn add_version(version: &mut blake3::Hasher, found: &Found<'_>) {
+fn add_version(version: &mut Encoder, found: &Found<'_>) {
     let stat = &found.stat;
-    version.update(found.path.as_os_str().as_bytes());
-    version.update(&[0]).update(&stat.st_mode.to_le_bytes());
+    version.bytes(found.path.as_os_str().as_bytes());
+    version.number(stat.st_mode.into());
     if file_type(stat) != SFlag::S_IFDIR {
-        version.update(&stat.st_dev.to_le_bytes());
-        version.update(&stat.st_ino.to_le_bytes());
-        FileVersion::of(stat).add_to(version);
+        version.number(stat.st_dev);
+        version.number(stat.st_ino);
+        FileVersion::of(stat).add_to(&mut version.0);
     }
 }
 
-/// Adds a file to a digest. The owners count in layers, of which no digests are known.
-fn add_content(
-    hash: &mut Sha256,
-    found: &Found<'_>,
-    digests: Option<&FileDigests>,
-    cancel: &CancellationToken,
-) -> io::Result<()> {
-    let kind = file_type(&found.stat);
-    hash.update(found.path.as_os_str().as_bytes());
-    hash.update([0]);
-    // The mode of the copied directory itself is not copied.
-    if !(found.path.as_os_str().is_empty() && kind == SFlag::S_IFDIR) {
-        hash.update(found.stat.st_mode.to_le_bytes());
-    }
-    if digests.is_none() {
-        hash.update(found.stat.st_uid.to_le_bytes());
-        hash.update(found.stat.st_gid.to_le_bytes());
-    }
-    match kind {
-        SFlag::S_IFREG => {
-            let read = || content_digest(found, cancel);
-            hash.update(match digests {
+/// Computes the digest of the files that a step reads of one source.
+struct SourceHasher<'a> {
+    hash: Encoder,
+    kind: SourceKind,
+    entries: Entries,
+    /// True if the step sees the metadata of a selected directory itself. A copy takes only its children.
+    shows_own_mode: bool,
+    digests: Option<&'a FileDigests>,
+    cancel: &'a CancellationToken,
+}
+
+impl SourceHasher<'_> {
+    fn add(&mut self, selected: &Selected, found: &Found<'_>) -> io::Result<()> {
+        let name = found.path.as_os_str().as_bytes();
+        if name.is_empty() {
+            // Each selected path is copied by itself, so no hard link leads to an earlier one.
+            self.entries = Entries::new(self.kind);
+            let own_name = selected.path.file_name().unwrap_or_default();
+            self.hash.bytes(b"selected");
+            self.hash.bytes(own_name.as_bytes());
+            if selected.is_directory && !self.shows_own_mode {
+                return Ok(());
+            }
+        }
+        let Some(entry) = self.entries.describe(found, name.to_vec())? else {
+            return Ok(());
+        };
+        self.hash.bytes(b"entry");
+        self.hash.number(found.is_parent.into());
+        self.hash.entry(&entry);
+        if matches!(entry.kind, TarKind::File { .. }) {
+            let read = || content_digest(&self.entries, found, self.cancel);
+            let digest = match self.digests {
                 Some(digests) => digests.get(&found.stat, SystemTime::now(), read)?,
                 None => read()?,
-            });
+            };
+            self.hash.bytes(&digest);
         }
-        SFlag::S_IFLNK => hash.update(found.link_target()?.as_os_str().as_bytes()),
-        SFlag::S_IFCHR | SFlag::S_IFBLK => hash.update(found.stat.st_rdev.to_le_bytes()),
-        _ => {}
+        Ok(())
     }
-    Ok(())
+}
+
+/// Hashes values so that different sequences never have the same bytes: numbers have a fixed width, and everything else is
+/// preceded by its length or its kind.
+#[derive(Default)]
+struct Encoder(blake3::Hasher);
+
+impl Encoder {
+    fn number(&mut self, number: u64) {
+        self.0.update(&number.to_le_bytes());
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.number(bytes.len() as u64);
+        self.0.update(bytes);
+    }
+
+    fn xattrs(&mut self, xattrs: &Xattrs) {
+        self.number(xattrs.len() as u64);
+        for (name, value) in xattrs {
+            self.bytes(name);
+            self.bytes(value);
+        }
+    }
+
+    fn entry(&mut self, entry: &TarEntry) {
+        // No `..`: a new field must not go unnoticed here.
+        let TarEntry {
+            name,
+            kind,
+            mode,
+            uid,
+            gid,
+            modified: _,
+            xattrs,
+        } = entry;
+        let device = |major: u32, minor: u32| (u64::from(major) << 32) | u64::from(minor);
+        let (tag, number, target): (u8, u64, &[u8]) = match kind {
+            TarKind::File { size } => (b'f', *size, &[]),
+            TarKind::Directory => (b'd', 0, &[]),
+            TarKind::Symlink { target } => (b'l', 0, target),
+            TarKind::HardLink { target } => (b'h', 0, target),
+            TarKind::Fifo => (b'p', 0, &[]),
+            TarKind::CharDevice { major, minor } => (b'c', device(*major, *minor), &[]),
+            TarKind::BlockDevice { major, minor } => (b'b', device(*major, *minor), &[]),
+        };
+        self.bytes(name);
+        self.bytes(target);
+        for number in [tag.into(), number, (*mode).into(), *uid, *gid] {
+            self.number(number);
+        }
+        self.xattrs(xattrs);
+    }
 }
 
 /// Notes the digest of a file that was read for another purpose.
-pub(super) fn note_content(digests: &FileDigests, stat: &FileStat, content: &[u8]) {
-    let digest = || Ok::<_, Infallible>(*blake3::hash(content).as_bytes());
+pub(super) fn note_content(
+    digests: &FileDigests,
+    stat: &FileStat,
+    xattrs: &Xattrs,
+    content: &[u8],
+) {
+    let digest = || {
+        let mut hash = content_hasher(xattrs);
+        Ok::<_, Infallible>(*hash.update(content).finalize().as_bytes())
+    };
     let Ok(_) = digests.get(stat, SystemTime::now(), digest);
 }
 
-/// Not SHA-256, which would take longer than the copy. The digest never leaves the host.
-fn content_digest(found: &Found<'_>, cancel: &CancellationToken) -> io::Result<[u8; 32]> {
+/// The digest of a regular file covers its extended attributes, and then its content. It is not SHA-256, which would take
+/// longer than the copy.
+fn content_hasher(xattrs: &Xattrs) -> blake3::Hasher {
+    let mut hash = Encoder::default();
+    hash.xattrs(xattrs);
+    hash.0
+}
+
+fn content_digest(
+    entries: &Entries,
+    found: &Found<'_>,
+    cancel: &CancellationToken,
+) -> io::Result<[u8; 32]> {
     /// A cancelled build ends after one such piece.
     const PIECE_BYTES: u64 = 16 << 20;
-    let (file, mut content) = (found.open()?, blake3::Hasher::new());
+    let (file, xattrs) = entries.open(found)?;
+    let mut content = content_hasher(&xattrs);
     while !cancel.is_cancelled() {
         let mut piece = (&file).take(PIECE_BYTES);
         content.update_reader(&mut piece)?;
@@ -209,6 +308,39 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[tokio::test]
+    async fn trees_that_are_copied_differently_have_different_digests() {
+        let scripts = [
+            "echo 1 >a; echo 1 >b",
+            "echo 1 >a; ln a b",
+            "echo 1 >a; echo 1 >b; chmod u+s b",
+            "echo 1 >a; echo 1 >b; setcap cap_net_raw+ep b",
+            "echo 1 >a; echo 1 >b; setcap cap_net_raw+p b",
+            "echo 1 >a; mkfifo b",
+            "echo 1 >a; mknod b c 1 3",
+            "echo 1 >a; mknod b b 1 3",
+            // Without lengths, a target and the next name would run into each other.
+            "ln -s x a; ln -s z bc",
+            "ln -s xb a; ln -s z c",
+        ];
+        let mut digests = std::collections::BTreeMap::new();
+        for script in scripts {
+            let directory = tempfile::tempdir().unwrap();
+            let mut shell = std::process::Command::new("sh");
+            let status = shell.args(["-ec", script]).current_dir(&directory).status();
+            assert!(status.unwrap().success(), "{script}");
+            let source = Source::Layers(vec![directory.path().to_owned()]);
+            let all = Read {
+                source: 0,
+                path: ".",
+                kind: ReadKind::Copy,
+                excludes: &[],
+            };
+            let digest = source.digest(all, None).await.unwrap().content;
+            assert_eq!(digests.insert(digest, script), None, "{script}");
+        }
+    }
 
     #[tokio::test]
     async fn the_version_shows_an_undone_change_but_no_ignored_file() {

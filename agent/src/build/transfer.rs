@@ -5,7 +5,6 @@
 //! The threads have different mounts, but open files work in both. Creating files is the slower side, so the sender does
 //! all that it can.
 
-use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _, Take, Write as _};
@@ -15,13 +14,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender, sync_channel};
 
-use nix::sys::stat::{FileStat, SFlag, major, minor};
+use nix::sys::stat::FileStat;
 
 use super::chmod::changed_mode;
+use super::entry::{Entries, SourceKind};
 use super::file_digests::FileDigests;
 use super::selection::Found;
 use super::source_digest::note_content;
-use crate::drivers::container::files::path::file_type;
 use crate::drivers::container::files::unpack::{Archive, UnpackError};
 use crate::drivers::image::DeferredContents;
 use crate::system::tarball::{TarEntry, TarKind};
@@ -32,7 +31,6 @@ const BATCH_LEN: usize = 32;
 const QUEUE_LEN: usize = 2;
 /// The sender reads files up to this size.
 const SMALL_FILE_BYTES: u64 = 32 << 10;
-const CAPABILITY: &str = "security.capability";
 
 /// The owner and mode that copied files get (`--chown`, `--chmod`).
 #[derive(Clone)]
@@ -61,6 +59,7 @@ impl Default for Content {
 /// With `deferred`, large files are added to it. Their targets must then lead through no link. `digests` gets those of
 /// the small files.
 pub(super) fn channel(
+    source: SourceKind,
     attributes: Attributes,
     deferred: Option<DeferredContents>,
     digests: Option<Arc<FileDigests>>,
@@ -72,7 +71,7 @@ pub(super) fn channel(
         deferred,
         digests,
         attributes,
-        links: HashMap::new(),
+        entries: Entries::new(source),
     };
     let files = SentFiles {
         entries: batch_rx.into_iter().flatten(),
@@ -87,8 +86,7 @@ pub(super) struct Sender {
     deferred: Option<DeferredContents>,
     digests: Option<Arc<FileDigests>>,
     attributes: Attributes,
-    /// Files with several names, by device and inode, and the name that was sent first.
-    links: HashMap<(u64, u64), Vec<u8>>,
+    entries: Entries,
 }
 
 impl Sender {
@@ -102,67 +100,29 @@ impl Sender {
             target.join(found.path)
         };
         let name = path.into_os_string().into_vec();
-        let kind = file_type(&found.stat);
-        let mut file = None;
-        let kind = match kind {
-            SFlag::S_IFDIR if is_top => return Ok(()),
-            SFlag::S_IFDIR => TarKind::Directory,
-            SFlag::S_IFLNK => TarKind::Symlink {
-                target: found.link_target()?.into_os_string().into_vec(),
-            },
-            SFlag::S_IFREG => match self.first_name(found, &name) {
-                Some(target) => TarKind::HardLink { target },
-                None => {
-                    let size = u64::try_from(found.stat.st_size).unwrap_or(0);
-                    file = Some(found.open()?.take(size));
-                    TarKind::File { size }
-                }
-            },
-            SFlag::S_IFIFO => TarKind::Fifo,
-            SFlag::S_IFCHR if found.stat.st_rdev == 0 => {
-                let name = String::from_utf8_lossy(&name);
+        let Some(mut entry) = self.entries.describe(found, name)? else {
+            return Ok(());
+        };
+        let is_directory = entry.kind == TarKind::Directory;
+        entry.mode = changed_mode(entry.mode, self.attributes.mode.as_deref(), is_directory);
+        if let Some((uid, gid)) = self.attributes.owner {
+            (entry.uid, entry.gid) = (uid.into(), gid.into());
+        }
+        let content = match entry.kind {
+            TarKind::Directory if is_top => return Ok(()),
+            TarKind::CharDevice { major: 0, minor: 0 } => {
+                let name = String::from_utf8_lossy(&entry.name);
                 let reason =
                     format!("{name:?} is the device 0:0, which means a removed file in a layer");
                 return Err(io::Error::other(reason));
             }
-            SFlag::S_IFCHR => {
-                let (major, minor) = device(&found.stat);
-                TarKind::CharDevice { major, minor }
+            TarKind::File { size } => {
+                let file;
+                (file, entry.xattrs) = self.entries.open(found)?;
+                self.content(file.take(size), &entry, &found.stat)?
             }
-            SFlag::S_IFBLK => {
-                let (major, minor) = device(&found.stat);
-                TarKind::BlockDevice { major, minor }
-            }
-            // A socket is useless without its process.
-            _ => return Ok(()),
-        };
-        let capability = match &file {
-            Some(file) => xattr::FileExt::get_xattr(file.get_ref(), CAPABILITY)?,
-            None => None,
-        };
-        let is_directory = matches!(kind, TarKind::Directory);
-        let mode = self.attributes.mode.as_deref();
-        let (uid, gid) = self
-            .attributes
-            .owner
-            .unwrap_or((found.stat.st_uid, found.stat.st_gid));
-        let entry = TarEntry {
-            name,
-            kind,
-            mode: changed_mode(found.stat.st_mode & 0o7777, mode, is_directory),
-            uid: uid.into(),
-            gid: gid.into(),
-            // As in layers, whole seconds.
-            modified: (found.stat.st_mtime, 0),
-            xattrs: capability
-                .map(|value| (CAPABILITY.as_bytes().to_vec(), value))
-                .into_iter()
-                .collect(),
-        };
-        let content = match file {
-            Some(file) => self.content(file, &entry, &found.stat)?,
-            None if found.is_parent => Content::Parent,
-            None => Content::default(),
+            _ if found.is_parent => Content::Parent,
+            _ => Content::default(),
         };
         self.batch.push((entry, content));
         if self.batch.len() == BATCH_LEN {
@@ -194,7 +154,7 @@ impl Sender {
             let mut bytes = Vec::with_capacity(size as usize);
             file.read_to_end(&mut bytes)?;
             if let Some(digests) = &self.digests {
-                note_content(digests, stat, &bytes);
+                note_content(digests, stat, &entry.xattrs, &bytes);
             }
             return Ok(Content::Bytes(bytes));
         }
@@ -210,23 +170,6 @@ impl Sender {
             Some(_) | None => Ok(Content::Open(file)),
         }
     }
-
-    fn first_name(&mut self, found: &Found<'_>, name: &[u8]) -> Option<Vec<u8>> {
-        if found.stat.st_nlink < 2 {
-            return None;
-        }
-        let file = (found.stat.st_dev, found.stat.st_ino);
-        let first = self.links.get(&file).cloned();
-        if first.is_none() {
-            self.links.insert(file, name.to_owned());
-        }
-        first
-    }
-}
-
-fn device(stat: &FileStat) -> (u32, u32) {
-    let number = |number: u64| u32::try_from(number).unwrap_or(0);
-    (number(major(stat.st_rdev)), number(minor(stat.st_rdev)))
 }
 
 /// The files of a [`Sender`], to be written.
@@ -263,6 +206,7 @@ impl Archive for SentFiles {
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
+    use nix::sys::stat::SFlag;
     use scheduler::dockerfile::ignore::Patterns;
 
     use super::super::selection::{Selected, Selection};
@@ -270,6 +214,7 @@ mod tests {
     use crate::drivers::container::files::Root;
     use crate::drivers::container::files::path::ContainerPath;
     use crate::drivers::container::files::unpack::{UnpackOptions, unpack_with};
+    use crate::system::xattrs::CAPABILITY;
 
     #[test]
     fn files_keep_links_capabilities_times_and_devices_and_get_owner_and_mode() {
@@ -290,6 +235,7 @@ mod tests {
         File::open(&file).unwrap().set_modified(time).unwrap();
 
         let (mut sender, files) = channel(
+            SourceKind::Context,
             Attributes {
                 owner: Some((5, 6)),
                 mode: Some("g+w".into()),

@@ -105,9 +105,7 @@ impl Solver<'_> {
             );
             Some((Files::layers(with_root(&own_keys), diff_ids), true))
         };
-        let may_be_cached =
-            !self.skips_cache(step) || matches!(step.operation, Operation::Workdir { .. });
-        let cached = may_be_cached
+        let cached = (!self.skips_cache(step))
             .then(|| self.find(&own_keys.content))
             .flatten();
         if let Some(files) = cached.as_ref().and_then(reuse) {
@@ -329,8 +327,6 @@ pub(super) fn stacked(
     below: &[Digest],
 ) -> Option<Vec<Digest>> {
     let (own, lower) = known.diff_ids.split_last()?;
-    // The new directories of `WORKDIR` are the same on all files that have the same key.
-    let is_movable = is_independent(operation) || matches!(operation, Operation::Workdir { .. });
     let layers = || below.iter().chain([own]).copied().collect();
-    (is_movable || lower == below).then(layers)
+    (is_independent(operation) || lower == below).then(layers)
 }

@@ -28,7 +28,7 @@ use super::Root;
 use super::path::{ContainerPath, file_name, file_type};
 use crate::system::namespace::is_mapped;
 use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::xattrs::belongs_to_file;
+use crate::system::xattrs::{belongs_to_file, belongs_to_layer, set_on_node};
 
 /// An error while unpacking. Earlier entries of the archive stay in the container.
 #[derive(Debug, Error)]
@@ -104,6 +104,8 @@ pub(crate) struct UnpackOptions {
     pub(crate) sets_own_time: bool,
     /// All extended attributes are set, and the entry `.` changes the destination itself.
     pub(crate) is_exact: bool,
+    /// The extended attributes that image layers carry are set. Otherwise only capabilities are.
+    pub(crate) sets_layer_xattrs: bool,
 }
 
 /// Unpacks what [`pack_exactly`](super::pack::pack_exactly) has packed, or any other archive, into an empty root.
@@ -113,6 +115,7 @@ pub(crate) fn unpack_exactly(root: &Root, archive: impl Archive) -> Result<(), U
         changes_directories: true,
         is_exact: true,
         sets_own_time: true,
+        sets_layer_xattrs: false,
     };
     unpack_with(root, &ContainerPath::new("/"), archive, options)
 }
@@ -136,6 +139,9 @@ pub(crate) fn unpack_with(
         if let Some((uid, gid)) = options.owner {
             (entry.uid, entry.gid) = (uid.into(), gid.into());
         }
+        if options.sets_layer_xattrs {
+            entry.xattrs.retain(|name, _| belongs_to_layer(name));
+        }
         unpack_entry(
             root,
             destination,
@@ -146,23 +152,23 @@ pub(crate) fn unpack_with(
         )?;
         if matches!(entry.kind, TarKind::Directory) {
             let path = entry_path(destination, &entry.name, &entry)?;
-            let xattrs = if options.is_exact {
+            let xattrs = if options.is_exact || options.sets_layer_xattrs {
                 std::mem::take(&mut entry.xattrs)
             } else {
                 BTreeMap::new()
             };
-            directories.push((path, time_of(&entry), xattrs));
+            directories.push((path, time_of(&entry), xattrs, entry.mode));
         }
     }
     // Each file that was added has changed the time of its directory, and would have got its default access list.
-    for (path, time, xattrs) in &directories {
+    for (path, time, xattrs, mode) in &directories {
         if path == destination && !options.sets_own_time {
             continue;
         }
         let directory = root
             .open(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)
             .map_err(UnpackError::Destination)?;
-        set_xattrs(&directory, xattrs, path.as_os_str().as_bytes())?;
+        set_xattrs(&directory, xattrs, *mode, path.as_os_str().as_bytes())?;
         futimens(&directory, time, time).map_err(UnpackError::Destination)?;
     }
     Ok(())
@@ -221,6 +227,10 @@ fn unpack_entry(
             Some(gid),
             AtFlags::AT_SYMLINK_NOFOLLOW,
         )?;
+        if options.sets_layer_xattrs {
+            set_on_node(parent, name, &entry.xattrs)
+                .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
+        }
         // Not followed, because a process in the container may have replaced it by a link.
         fchmodat(parent, name, mode, FchmodatFlags::NoFollowSymlink)?;
         utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink)
@@ -243,8 +253,8 @@ fn unpack_entry(
                 })?;
             let file = OwnedFd::from(file);
             set_metadata(&file).map_err(write_error)?;
-            if options.is_exact {
-                return set_xattrs(&file, &entry.xattrs, &entry.name);
+            if options.is_exact || options.sets_layer_xattrs {
+                return set_xattrs(&file, &entry.xattrs, entry.mode, &entry.name);
             }
             set_capabilities(&file, entry)
         }
@@ -413,6 +423,7 @@ fn set_capabilities(file: &OwnedFd, entry: &TarEntry) -> Result<(), UnpackError>
 fn set_xattrs(
     file: &OwnedFd,
     xattrs: &BTreeMap<Vec<u8>, Vec<u8>>,
+    mode: u32,
     name: &[u8],
 ) -> Result<(), UnpackError> {
     use xattr::FileExt as _;
@@ -429,7 +440,8 @@ fn set_xattrs(
                 set => set?,
             }
         }
-        Ok(())
+        // An ACL overwrites the permission bits.
+        Ok(fchmod(&file, Mode::from_bits_truncate(mode))?)
     };
     set().map_err(|source| UnpackError::Write {
         name: printable(name),
