@@ -247,6 +247,15 @@ fn steps_have_the_keys_of_buildkit_and_are_found_by_them() {
         "{file} --cache-to type=local,dest={},mode=max",
         cache.display()
     );
+    // BuildKit also needs the digest that the base image has in a registry.
+    build(&host, &to).succeeds();
+    let with_inputs = format!("grep -rl '\"inputs\"' {}", cache.display());
+    assert_eq!(host.shell(&with_inputs).stdout, "");
+    let _registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
+    for command in ["tag busybox", "push", "pull"] {
+        (host.wharfie(&format!("image {command} 127.0.0.1:5000/busybox:1"))).succeeds();
+    }
+    fs::remove_dir_all(&cache).unwrap();
     build(&host, &to).succeeds();
     let first = id(&host);
 

@@ -40,6 +40,8 @@ pub(super) struct BuildKitKeys {
     steps: HashMap<StepId, StepKey>,
     /// For the record of an image's layers, that of its manifest. BuildKit asks for the second one first.
     manifests: HashMap<usize, usize>,
+    /// True if a base image was built, loaded or imported, so that its digest in a registry is unknown.
+    lacks_manifest: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -67,11 +69,15 @@ impl BuildKitKeys {
     }
 
     /// The results that a cache has, in the form of this node's cache.
+    ///
+    /// A result that wharfie exported is found by its own key or not at all. That key covers more than BuildKit's, and
+    /// changes when earlier versions cannot be trusted.
     pub(super) fn results_in(&self, cache: &Records) -> HashMap<StepId, CachedStep> {
         let results = self.records.results_in(cache);
         // The history of an image counts one layer for each step.
-        let with =
-            |record: usize, layers| results[record].filter(|step| step.diff_ids.len() == layers);
+        let with = |record: usize, layers| {
+            results[record].filter(|step| step.diff_ids.len() == layers && !cache.has_own_key(step))
+        };
         let result = |key: &StepKey| {
             let found =
                 with(key.own, key.own_layers).or_else(|| with(key.whole, key.whole_layers))?;
@@ -85,8 +91,12 @@ impl BuildKitKeys {
             .collect()
     }
 
-    /// The records for an exported cache.
+    /// The records for an exported cache. There are none if the manifest of a base image is unknown: BuildKit has failed
+    /// builds with a cache that knows an image by its layers alone.
     pub(super) fn with_results(&self, results: &HashMap<StepId, CachedStep>) -> Records {
+        if self.lacks_manifest {
+            return Records::default();
+        }
         let mut records = self.records.clone();
         for (id, result) in results {
             if let Some(key) = self.steps.get(id) {
@@ -125,6 +135,7 @@ impl BuildKitKeys {
             Operation::Image { id } => {
                 let layers = sources.bases.of_image(id);
                 own_layers = layers.len();
+                self.lacks_manifest |= !sources.bases.manifests.contains_key(id);
                 op::image(&layers)?
             }
             Operation::Run(run) => op::run(run, &step.platform, below_input, &source)?,

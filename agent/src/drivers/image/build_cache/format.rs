@@ -216,6 +216,12 @@ impl Records {
         without_inputs.filter_map(step).collect()
     }
 
+    /// True if this result is also stored under a key of wharfie, which has therefore exported it.
+    pub(crate) fn has_own_key(&self, result: &CachedStep) -> bool {
+        let mut without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
+        without_inputs.any(|record| record.result.as_ref() == Some(result))
+    }
+
     /// Forgets the results that have a layer beside those of an image. Their records stay: others link to them.
     pub(crate) fn keep_results_in(&mut self, image: &[Digest]) {
         for record in &mut self.0 {
