@@ -13,10 +13,14 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::stat::SFlag;
 use scheduler::dockerfile::ignore::Patterns;
 use serde::{Deserialize, Serialize};
+
+use super::file_digests::COARSE_TICK;
+use crate::system::xattrs;
 
 /// The files of a context, without the ignored ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,6 +46,9 @@ pub struct ContextEntry {
     pub hard_link: Option<FileName>,
     /// Of a device, as in stat(2).
     pub device: u64,
+    /// The extended attribute with a regular file's capabilities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capability: Option<Vec<u8>>,
 }
 
 /// The node's answer to a listing.
@@ -127,7 +134,23 @@ impl ContextEntry {
             } else {
                 0
             },
+            capability: if is_file {
+                xattrs::capability(path)?
+            } else {
+                None
+            },
         })
+    }
+
+    /// Makes sure that the next build sends a file again if it may still change without getting another time. That happens
+    /// on file systems that store whole seconds. The file gets the fraction of `now`, which no image keeps.
+    pub fn distrust_recent_time(&mut self, now: SystemTime) {
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let modified = u64::try_from(self.modified.0).map(Duration::from_secs);
+        let is_recent = modified.is_ok_and(|modified| now.abs_diff(modified) <= COARSE_TICK);
+        if self.size > 0 && self.modified.1 == 0 && is_recent {
+            self.modified.1 = now.subsec_nanos().max(1).into();
+        }
     }
 
     pub fn is_directory(&self) -> bool {
@@ -293,6 +316,26 @@ mod tests {
         assert!(!copy.path().join("old").exists());
         fs::write(client.path().join("a"), "two").unwrap();
         assert_eq!(missing(), ["", "a", "d", "d/same"]);
+    }
+
+    #[test]
+    fn a_file_whose_time_in_whole_seconds_is_recent_is_sent_again() {
+        let listed = |millis: u64| {
+            let mut entry = ContextEntry {
+                mode: libc::S_IFREG,
+                size: 1,
+                modified: (1000, 0),
+                target: None,
+                hard_link: None,
+                device: 0,
+                capability: None,
+            };
+            entry.distrust_recent_time(UNIX_EPOCH + Duration::from_millis(millis));
+            entry
+        };
+        assert_ne!(listed(1_000_200), listed(1_000_700));
+        assert_ne!(listed(1_000_700), listed(1_005_000));
+        assert_eq!(listed(1_005_000), listed(1_006_300));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::io::{self, Cursor, Write};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::SystemTime;
 
 use agent::build::{
     BuildRequest, ContextEntry, ContextListing, FileName, MissingFiles, list_context,
@@ -95,8 +96,12 @@ async fn send_directory(
 ) -> Result<SentContext, CliError> {
     let ignored = Patterns::parse(ignore)
         .map_err(|error| CliError::new(format!(".dockerignore, {error}")))?;
-    let entries = list_context(directory, &ignored)
+    let now = SystemTime::now();
+    let mut entries = list_context(directory, &ignored)
         .map_err(|error| CliError::new(format!("cannot read {}: {error}", directory.display())))?;
+    for entry in entries.values_mut() {
+        entry.distrust_recent_time(now);
+    }
     let mut listing = ContextListing { key, entries };
     let headers = [("content-type", "application/json".to_owned())];
     let body = body_of(Cursor::new(serde_json::to_vec(&listing)?));
@@ -175,8 +180,11 @@ fn pack(root: &Path, files: &[(FileName, ContextEntry)], writer: impl Write) -> 
             archive.append_data(&mut header, name, io::empty())?;
         } else {
             // Whole seconds would hide a second change.
-            let modified = modified(&metadata);
-            archive.append_pax_extensions([("mtime", modified.as_bytes())])?;
+            let modified = modified(entry);
+            let capability = entry.capability.as_deref();
+            let capability = capability.map(|value| ("SCHILY.xattr.security.capability", value));
+            let records = [("mtime", modified.as_bytes())];
+            archive.append_pax_extensions(records.into_iter().chain(capability))?;
             let content = fs::File::open(&path)?;
             let size = content.metadata()?.len();
             header.set_size(size);
@@ -214,6 +222,10 @@ fn header(metadata: &Metadata) -> io::Result<Header> {
     Ok(header)
 }
 
-fn modified(metadata: &Metadata) -> String {
-    format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec())
+/// The modification time in decimal seconds.
+fn modified(entry: &ContextEntry) -> String {
+    match entry.modified {
+        (seconds @ ..0, nanos @ 1..) => format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos),
+        (seconds, nanos) => format!("{seconds}.{nanos:09}"),
+    }
 }

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::system::tarball::{TarEntry, TarKind};
+use crate::system::xattrs;
 
 /// Removes what the client does not have any more. Returns the names of the files that are the same: their size, mode and
 /// time of modification are.
@@ -29,7 +30,10 @@ pub(super) fn keep_unchanged<'a>(
             let metadata = file.metadata()?;
             match wanted.get(&name).map(|entry| (&entry.kind, *entry)) {
                 Some((TarKind::Directory, _)) if metadata.is_dir() => directories.push(name),
-                Some((TarKind::File { size }, entry)) if is_same(&metadata, *size, entry) => {
+                Some((TarKind::File { size }, entry))
+                    if is_same(&metadata, *size, entry)
+                        && xattrs::capability(&file.path())?.is_none() =>
+                {
                     unchanged.insert(entry.name.clone());
                 }
                 _ if metadata.is_dir() => fs::remove_dir_all(file.path())?,
@@ -41,7 +45,9 @@ pub(super) fn keep_unchanged<'a>(
 }
 
 fn is_same(metadata: &Metadata, size: u64, entry: &TarEntry) -> bool {
+    // The client may have separated hard links.
     metadata.is_file()
+        && metadata.nlink() == 1
         && metadata.len() == size
         && metadata.mode() & 0o7777 == entry.mode
         && (metadata.mtime(), metadata.mtime_nsec()) == (entry.modified.0, entry.modified.1.into())
