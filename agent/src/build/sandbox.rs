@@ -6,8 +6,8 @@
 //! sandbox is removed when its handle is dropped. Those of a process that was killed are removed at the next start.
 
 use std::collections::HashMap;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::{DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -71,6 +71,13 @@ impl Sandboxes {
         std::fs::create_dir_all(&temporary).map_err(|source| ContainerError::Io {
             action: "create",
             path: temporary.clone(),
+            source,
+        })?;
+        // Contexts and cache mounts hold setuid programs and devices of untrusted code.
+        let closed = std::fs::set_permissions(&root, Permissions::from_mode(0o700));
+        closed.map_err(|source| ContainerError::Io {
+            action: "change the mode of",
+            path: root.clone(),
             source,
         })?;
         let sandboxes = Arc::new(Self {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use agent::build::cache_option::{CacheStore, CacheTarget};
@@ -107,8 +108,11 @@ pub(crate) async fn receive_context() -> Result<TemporaryContext, CliError> {
     received.map_err(|error| CliError::new(error.to_string()))
 }
 
+/// Other users cannot enter it: a context may contain secrets, setuid programs and devices.
 fn temporary_directory() -> Result<tempfile::TempDir, CliError> {
-    tempfile::tempdir().map_err(|error| {
+    let private = fs::Permissions::from_mode(0o700);
+    let created = tempfile::Builder::new().permissions(private).tempdir();
+    created.map_err(|error| {
         CliError::new(format!(
             "cannot create a directory for the context: {error}"
         ))
