@@ -115,7 +115,7 @@ pub use error::{BuildError, ProgramExit};
 pub(crate) use limits::requested_limits;
 pub use limits::set_limit;
 pub use prune::{CacheUsage, PruneSelection};
-pub use request::{BuildRequest, answer, remote_names};
+pub use request::{BuildRequest, answer, base_names, remote_names};
 pub(crate) use result_files::{pack_files, visit_files};
 pub use sandbox::{SandboxConfig, Sandboxes};
 pub(crate) use sent_context::compare as compare_context;
@@ -484,9 +484,10 @@ impl Builder {
         let suits = |image: &Image| image.config.platform.architecture == platform.architecture;
         let own = self.images.resolve(&wanted.reference).ok();
         let known = self.images.resolve_for(&wanted.reference, Some(&platform));
-        let known = known.ok().filter(|image| suits(image) && !request.pull);
+        let pulls = request.pull && !request.fresh_bases.contains(&wanted.reference);
+        let known = known.ok().filter(|image| suits(image) && !pulls);
         // A name that is known here is known for another platform.
-        let policy = if request.pull || own.is_some() {
+        let policy = if pulls || own.is_some() {
             PullPolicy::Always
         } else {
             PullPolicy::Missing

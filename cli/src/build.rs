@@ -8,6 +8,7 @@ mod context;
 pub(crate) mod destination;
 pub(crate) mod metadata;
 mod named_context;
+mod order;
 pub(crate) mod progress;
 mod request;
 pub(crate) mod services;

@@ -58,6 +58,8 @@ pub struct BuildRequest {
     pub no_cache_filter: Vec<String>,
     /// Asks the registries for all base images.
     pub pull: bool,
+    /// Base images that the client has just built, as the Dockerfile names them. `pull` does not apply to them.
+    pub fresh_bases: BTreeSet<String>,
     /// Additional lines of `/etc/hosts`.
     pub hosts: Vec<(String, HostAddress)>,
     /// Results of other builds.
@@ -122,10 +124,15 @@ pub fn answer(
     answered.map_err(|problems| invalid(&file, &problems))
 }
 
+/// The images that a build takes files from, as the Dockerfile or a named context names them.
+pub fn base_names(request: &BuildRequest) -> BTreeSet<String> {
+    let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
+    // The build reports an invalid option.
+    base_images(&file, &options(request).unwrap_or_default())
+}
+
 /// The images and caches that a build may ask registries for.
 pub fn remote_names(request: &BuildRequest) -> BTreeSet<String> {
-    let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
-    let options = options(request).unwrap_or_default();
     let targets = request
         .cache_to
         .iter()
@@ -135,7 +142,7 @@ pub fn remote_names(request: &BuildRequest) -> BTreeSet<String> {
         CacheStore::Registry(name) => Some(name.clone()),
         CacheStore::Directory { .. } => None,
     });
-    caches.chain(base_images(&file, &options)).collect()
+    caches.chain(base_names(request)).collect()
 }
 
 pub(super) fn parse_names(tags: &[String]) -> Result<Vec<Reference>, BuildError> {

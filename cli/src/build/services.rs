@@ -7,6 +7,7 @@ use futures::future::try_join_all;
 use scheduler::compose::{Project, ServiceBuild};
 use scheduler::model::container::Resources;
 
+use super::order::built_bases;
 use super::progress::BuildProgress;
 use super::{Built, SentContexts, build, fetch_context, service_request};
 use crate::args::ProgressMode;
@@ -34,15 +35,21 @@ pub(crate) async fn build_services(
         fetched.extend(files);
         requests.insert(service.as_str(), request);
     }
+    let bases: BTreeMap<&str, _> = (requests.iter())
+        .map(|(service, request)| (*service, built_bases(request, &requests)))
+        .collect();
+    for (request, bases) in requests.values_mut().zip(bases.values()) {
+        request.fresh_bases = bases.iter().map(|(name, _)| name.clone()).collect();
+    }
     let contexts = &SentContexts::default();
     let mut done: BTreeMap<String, Built> = BTreeMap::new();
     while done.len() < requests.len() {
         let is_ready = |service: &str| {
-            let mut needed = builds
-                .get(service)
-                .into_iter()
-                .flat_map(|build| &build.depends_on);
-            needed.all(|other| done.contains_key(other) || !requests.contains_key(other.as_str()))
+            let declared = (builds.get(service).into_iter())
+                .flat_map(|build| build.depends_on.iter().map(String::as_str));
+            let used = bases.get(service).into_iter().flatten();
+            let mut needed = declared.chain(used.map(|(_, other)| *other));
+            needed.all(|other| done.contains_key(other) || !requests.contains_key(other))
         };
         let ready: Vec<_> = requests
             .iter()
