@@ -32,7 +32,7 @@ bounded() {
 }
 
 install_missing() {
-    wanted="gcc libc6-dev nftables iptables iproute2 procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat tcpdump zstd slirp4netns uidmap python3-pip"
+    wanted="gcc libc6-dev nftables iptables iproute2 procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip"
     missing=
     for package in $wanted; do
         dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing="$missing $package"

@@ -12,6 +12,7 @@ mod backup;
 mod bad_days;
 mod build;
 mod build_cache;
+mod build_layers;
 mod build_outputs;
 mod ca_rotation;
 mod clients;
