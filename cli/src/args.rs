@@ -47,7 +47,7 @@ pub(crate) struct Global {
         value_parser = clap::builder::FalseyValueParser::new()
     )]
     pub(crate) compatibility: bool,
-    /// With `up`, `create`, `build` and `publish`: shows what would change. Other commands refuse it
+    /// Show what the command would change, without changing anything
     #[arg(long, global = true, hide = true)]
     pub(crate) dry_run: bool,
     /// Set type of progress output

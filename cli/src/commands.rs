@@ -174,7 +174,10 @@ impl Command {
             Self::Wait(args) => args.run(context).await,
             Self::Why(args) => args.run(context).await,
             Self::Events(args) => args.run(context).await,
-            Self::Dashboard(args) => args.run(context).await,
+            Self::Dashboard(args) => {
+                context.unless_dry_run("open the dashboard")?;
+                args.run(context).await
+            }
             Self::Token(args) => args.run(context).await,
             Self::Ui(args) => args.run(context).await,
             Self::Image(args) => args.run(context).await,
@@ -190,7 +193,7 @@ impl Command {
             Self::Leave(args) => args.run(context).await,
             Self::Node(args) => args.run(context).await,
             Self::Migrate(args) => args.run(context).await,
-            Self::Agent(args) => args.run().await,
+            Self::Agent(args) => args.run(context).await,
             Self::Completion(args) => args.run(),
             Self::Complete(args) => args.run().await,
             Self::Version(args) => args.run(context).await,
@@ -198,7 +201,7 @@ impl Command {
             Self::Builder(args) => args.run(context).await,
             Self::Push(args) => args.run(context).await,
             Self::Login(args) => args.run(context).await,
-            Self::Logout(args) => args.run(),
+            Self::Logout(args) => args.run(context),
             Self::Publish(args) => args.run(context).await,
             Self::Watch(args) => args.run(context).await,
             Self::Commit(args) => args.run(context).await,

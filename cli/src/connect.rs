@@ -27,11 +27,13 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
+use self::dry_run::{Change, JsonBody};
 use crate::output;
 
 pub(crate) mod credentials;
 mod demux;
 pub(crate) mod docker_config;
+mod dry_run;
 mod lines;
 pub(crate) mod node;
 mod ssh;
@@ -59,6 +61,9 @@ pub(crate) enum ApiError {
         message: String,
         hint: Option<String>,
     },
+    /// The request was described instead of sent. The command ends here, and succeeds.
+    #[error("this is a dry run")]
+    DryRun,
     #[error("the connection to the node was lost")]
     Broken(#[from] hyper::Error),
     #[error("{endpoint} does not answer in plain HTTP")]
@@ -89,6 +94,11 @@ impl ApiError {
             Self::Refused { status, .. } => Some(*status),
             _ => None,
         }
+    }
+
+    /// The message for a list of failures; `None` in a dry run, which goes on with the next item.
+    pub(crate) fn failure(&self) -> Option<String> {
+        (!matches!(self, Self::DryRun)).then(|| self.to_string())
     }
 
     /// The advice for an unreachable node.
@@ -189,11 +199,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     endpoint: Endpoint,
+    is_dry_run: bool,
 }
 
 impl Client {
-    pub(crate) fn new(endpoint: Endpoint) -> Self {
-        Self { endpoint }
+    /// Commands get their clients from [`Context::connect`](crate::project::Context::connect).
+    pub(crate) fn new(endpoint: Endpoint, is_dry_run: bool) -> Self {
+        Self {
+            endpoint,
+            is_dry_run,
+        }
+    }
+
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.is_dry_run
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -412,7 +431,23 @@ impl Client {
     }
 
     /// Sends a request on a connection of its own. An error status becomes an [`ApiError::Refused`].
-    async fn exchange(&self, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+    async fn exchange(&self, request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+        if self.is_dry_run {
+            let (target, body) = (request.uri().to_string(), request.extensions().get());
+            if let Some(change) = Change::of(request.method(), &target, body) {
+                return Err(change.report(self).await);
+            }
+        }
+        self.transmit(request).await
+    }
+
+    /// Like [`Self::get`], for the checks of a dry run.
+    async fn look_up<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
+        let request = build_request(Method::GET, path, None)?;
+        decode(path, self.transmit(request).await?).await
+    }
+
+    async fn transmit(&self, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
         if let Some(token) = token() {
             request.headers_mut().insert(AUTHORIZATION, token);
         }
@@ -481,8 +516,10 @@ fn build_request(
         .header(USER_AGENT, OWN_USER_AGENT)
         // Stale reads are accepted, since they are printed with a warning.
         .header(STALE_HEADER, "accept");
-    if json.is_some() {
-        builder = builder.header(CONTENT_TYPE, "application/json");
+    if let Some(bytes) = &json {
+        builder = builder
+            .header(CONTENT_TYPE, "application/json")
+            .extension(JsonBody(bytes.clone()));
     }
     let body = match json {
         Some(bytes) => Full::new(bytes).map_err(|never| match never {}).boxed(),

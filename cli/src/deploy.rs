@@ -6,9 +6,11 @@ mod failure_report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use agent::api::x::{Accepted, DownRequest, ServicesRequest};
+use agent::api::x::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
 use hyper::Method;
 use scheduler::model::rollout::RolloutPhase;
+use scheduler::model::task::{DesiredState, TaskState};
+use scheduler::plan::Plan;
 use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
 use serde::Serialize;
 
@@ -39,6 +41,28 @@ pub(crate) async fn send_request(
         output::note(note);
     }
     Ok(accepted)
+}
+
+/// Asks the node what a request about existing services would change. Fails if the node would refuse it.
+pub(crate) async fn plan_action(
+    client: &Client,
+    stack: &str,
+    verb: &str,
+    request: &ServicesRequest,
+) -> Result<Plan, ApiError> {
+    let path = stack_path(stack, &format!("/plan/{verb}"));
+    let answer: PlanAnswer = client.send_json(Method::POST, &path, request).await?;
+    Ok(answer.plan)
+}
+
+/// Prints the removal of a container in a dry run.
+pub(crate) fn preview_removal(container: &str, with_volumes: bool) {
+    let volumes = if with_volumes {
+        " and its anonymous volumes"
+    } else {
+        ""
+    };
+    output::would(format!("remove container {container}{volumes}"));
 }
 
 /// A command about existing services: `start`, `stop`, `restart`, `kill`, `rollback`.
@@ -92,6 +116,9 @@ impl ServiceAction {
         if targets.is_empty() {
             return self.no_container(&project);
         }
+        if context.global.dry_run {
+            return self.preview(&client, &before).await;
+        }
         let path = stack_path(&project, &format!("/{}", self.verb));
         let accepted = send_request(&client, Method::POST, &path, &self.request).await?;
         let mut status_diff = StatusDiff::new(&before, self.intent);
@@ -122,6 +149,49 @@ impl ServiceAction {
         });
         let (convergence, status) = interruptible(converging).await?;
         finish(&client, &convergence, &status).await
+    }
+
+    /// Prints the containers and schedules that the request would change.
+    async fn preview(&self, client: &Client, stack: &StackStatus) -> CommandResult {
+        let named = &self.request.services;
+        let mut affected = named.clone();
+        if self.intent != Intent::Kill {
+            let plan = plan_action(client, &stack.name, self.verb, &self.request).await?;
+            let restarted = plan.services.into_iter();
+            let restarted = restarted.filter(|service| service.restart.is_some());
+            affected.extend(restarted.map(|service| service.name));
+        }
+        if !self.stops_containers() {
+            affected = converge::with_dependencies(stack, named);
+        }
+        let is_affected =
+            |service: &&ServiceStatus| named.is_empty() || affected.contains(&service.name);
+        for service in stack.services.iter().filter(is_affected) {
+            if service.job.is_some() && self.intent != Intent::Kill {
+                output::would(format!("{} the schedule of {}", self.verb, service.name));
+            }
+            let is_dependency = !named.is_empty() && !named.contains(&service.name);
+            for container in service
+                .containers
+                .iter()
+                .filter(|container| !container.one_off)
+            {
+                let is_up =
+                    !container.state.is_terminal() && container.desired == DesiredState::Running;
+                let changes = match self.intent {
+                    Intent::Stop | Intent::Kill => is_up,
+                    Intent::Restart => is_up || service.job.is_none(),
+                    Intent::Up | Intent::UpAndWait | Intent::Run => {
+                        let has_completed = is_dependency && container.state == TaskState::Complete;
+                        !is_up && !has_completed && service.job.is_none()
+                    }
+                };
+                if changes {
+                    output::would(format!("{} container {}", self.verb, container.name));
+                }
+            }
+        }
+        Ok(ExitCode::SUCCESS)
     }
 
     fn stops_containers(&self) -> bool {

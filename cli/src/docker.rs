@@ -372,7 +372,7 @@ pub(crate) struct ContainerHostConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ContainerState {
-    running: bool,
+    pub(crate) running: bool,
     paused: bool,
     restarting: bool,
 }

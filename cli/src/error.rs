@@ -44,6 +44,18 @@ impl CliError {
         }
     }
 
+    /// Ends a dry run at a change, which is printed. The command succeeds.
+    pub(crate) fn dry_run(change: impl AsRef<str>) -> Self {
+        output::would(change);
+        ApiError::DryRun.into()
+    }
+
+    /// True if this is no failure, but the end of a dry run.
+    pub(crate) fn is_dry_run(&self) -> bool {
+        let mut causes = self.cause.iter().flat_map(anyhow::Error::chain);
+        causes.any(|cause| matches!(cause.downcast_ref(), Some(ApiError::DryRun)))
+    }
+
     /// Says what was done when the error happened.
     pub(crate) fn context(mut self, action: impl Into<String>) -> Self {
         self.cause = self.cause.map(|cause| cause.context(action.into()));
@@ -71,6 +83,9 @@ impl CliError {
 
     /// Prints the error, and returns the exit code.
     pub(crate) fn report(&self, color: Color) -> u8 {
+        if self.is_dry_run() {
+            return 0;
+        }
         if let Some(text) = self.render(color) {
             output::note(text);
         }

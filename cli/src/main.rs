@@ -41,7 +41,6 @@ use std::process::ExitCode;
 
 use crate::cli::Cli;
 use crate::commands::Command;
-use crate::commands::unsupported::Unsupported;
 use crate::error::{CliError, CommandResult};
 use crate::project::Context;
 
@@ -73,17 +72,6 @@ fn main() -> ExitCode {
 }
 
 fn run(global: args::Global, command: Command) -> CommandResult {
-    let has_dry_run = matches!(
-        command,
-        Command::Up(_)
-            | Command::Create(_)
-            | Command::Build(_)
-            | Command::Publish(_)
-            | Command::Migrate(_)
-    );
-    if global.dry_run && !has_dry_run {
-        return Err(Unsupported::DryRun.error());
-    }
     if global.compatibility {
         output::note("warning: --compatibility has no effect: containers are named with `-`");
     }
@@ -91,7 +79,9 @@ fn run(global: args::Global, command: Command) -> CommandResult {
         // A node handles many requests at once; a command waits for one thing after the other.
         Command::Agent(args) => {
             agent::daemon::allocator::configure_for_daemon();
-            args.enter_namespaces()?;
+            if !global.dry_run {
+                args.enter_namespaces()?;
+            }
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             // Directories of an image may be nested two thousand times.
             builder.thread_stack_size(8 << 20);

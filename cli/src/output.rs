@@ -24,6 +24,11 @@ pub(crate) fn line(text: impl AsRef<str>) {
     result(format!("{}\n", text.as_ref()));
 }
 
+/// Prints a change that a dry run leaves out.
+pub(crate) fn would(change: impl AsRef<str>) {
+    line(format!("would {}", change.as_ref()));
+}
+
 /// Writes a line with a message to standard error.
 pub(crate) fn note(text: impl AsRef<str>) {
     raw_stderr(format!("{}\n", text.as_ref()).as_bytes());

@@ -265,8 +265,29 @@ impl Context {
         Endpoint::Unix(exec_root.join(SOCKET))
     }
 
-    /// Connects to the node, and starts this host's own one if it is not running.
+    /// A client for a node. In a dry run it sends no request that changes something.
+    pub(crate) fn connect(&self, endpoint: Endpoint) -> Client {
+        Client::new(endpoint, self.global.dry_run)
+    }
+
+    /// Ends a dry run before a change on this host, such as writing a file.
+    pub(crate) fn unless_dry_run(&self, change: impl AsRef<str>) -> Result<(), CliError> {
+        if self.global.dry_run {
+            return Err(CliError::dry_run(change));
+        }
+        Ok(())
+    }
+
+    /// Connects to the node, and starts this host's own one if it is not running. A dry run does not set up a first one.
     pub(crate) async fn node(&self) -> Result<Client, CliError> {
+        if self.global.dry_run {
+            return self.client().await;
+        }
+        self.started_node().await
+    }
+
+    /// Like [`Self::node`], but also in a dry run.
+    pub(crate) async fn started_node(&self) -> Result<Client, CliError> {
         match self.answering_node().await? {
             Some(client) => Ok(client),
             None => self.start_node().await,
@@ -285,12 +306,12 @@ impl Context {
     /// Like [`Self::existing_node`], but without a node the first request fails with the reason.
     pub(crate) async fn client(&self) -> Result<Client, CliError> {
         let client = self.existing_node().await?;
-        Ok(client.unwrap_or_else(|| Client::new(self.endpoint())))
+        Ok(client.unwrap_or_else(|| self.connect(self.endpoint())))
     }
 
     /// Returns `None` if this host's own node is not running. Any other node must answer.
     async fn answering_node(&self) -> Result<Option<Client>, CliError> {
-        let client = Client::new(self.endpoint());
+        let client = self.connect(self.endpoint());
         match client.probe().await {
             Ok(()) => Ok(Some(client)),
             Err(ApiError::Unreachable { cause, .. })
@@ -304,7 +325,7 @@ impl Context {
 
     /// Starts this host's own node, with systemd if it is installed as a service.
     async fn start_node(&self) -> Result<Client, CliError> {
-        let client = Client::new(self.own_endpoint());
+        let client = self.connect(self.own_endpoint());
         // The service uses the default directories.
         let is_moved = ["WHARFIE_DATA_ROOT", "WHARFIE_EXEC_ROOT"]
             .iter()

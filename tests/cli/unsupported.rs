@@ -12,12 +12,6 @@ fn check(arguments: &str, name: &str, alternative: &str) {
 }
 
 #[test]
-fn a_dry_run_of_other_commands_is_refused_before_anything_changes() {
-    check("--dry-run down", "--dry-run", "wharfie plan");
-    check("restart --dry-run", "--dry-run", "wharfie plan");
-}
-
-#[test]
 fn images_are_not_copied_into_a_published_project() {
     check(
         "publish --app a/b",

@@ -24,6 +24,7 @@ mod damage;
 mod docker_compose;
 mod dockerfiles;
 mod docs;
+mod dry_run;
 mod encryption;
 mod endings;
 mod engine_api;

@@ -55,7 +55,7 @@ impl StateUse {
             | ["networks" | "volumes" | "secrets" | "configs", ..]
             | ["swarm" | "nodes" | "services" | "tasks"]
             | ["nodes" | "services" | "tasks", _]
-            | ["x", "stacks" | "nodes" | "jobs" | "ui", ..]
+            | ["x", "stacks" | "nodes" | "jobs" | "ui" | "unused", ..]
             | ["x", "cluster", "ca" | "backup"]
                 if is_read =>
             {

@@ -23,6 +23,7 @@
 //! | `POST /x/stacks/{name}/jobs/{service}` | → [`JobRequested`]: the service runs besides its schedule |
 //! | `GET /x/jobs` | → [`JobSummary`]s, the services with a schedule of all stacks |
 //! | `/x/volumes…`, `/x/cluster/{backup,restore}` | see [`volumes`] and [`cluster_backup`] |
+//! | `GET /x/unused/{containers,networks,volumes,images}?filters=` | → the names of the objects that `prune` would remove |
 //! | `GET /x/ingress` | → [`IngressStatus`], the host names of all stacks |
 //! | `GET /x/history?since=&until=&step=&stack=&service=` | → [`HistoryAnswer`], the use of resources over time |
 //! | `GET /x/host/history`, the same parameters | → [`NodeSeries`](crate::monitoring::history::NodeSeries) of this host, for managers |
@@ -76,7 +77,7 @@ pub use self::overview::{ClusterSummary, OverviewChange, ServiceView};
 pub use self::plan::{DeploymentSummary, PlanAnswer};
 use super::Context;
 use super::docker::phase::{FreezerState, Phase};
-use super::docker::{container_details, events, lookup};
+use super::docker::{container_details, events, lookup, prune};
 use super::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response;
@@ -118,6 +119,7 @@ pub(super) async fn route(
         ("POST", ["host", "former", name, "remove"]) => {
             former::host_remove(&context, &request, name).await
         }
+        ("GET", ["unused", kind]) => prune::preview(&context, &request, kind).await,
         ("GET", ["jobs"]) => jobs::list(&context),
         ("POST", ["stacks", name, action]) => {
             stack_actions::run_action(&context, request, name, action).await

@@ -26,6 +26,7 @@ use crate::connect::node::DATA_ROOT_IN_USE;
 use crate::connect::{Endpoint, TLS_PORT, with_port};
 use crate::error::CliError;
 use crate::output;
+use crate::project::Context;
 use crate::settings::{self, NodePaths, SOCKET};
 use crate::tls::TlsArgs;
 
@@ -109,15 +110,21 @@ impl Args {
         chosen.unwrap_or(&NodePaths::own().exec_root).clone()
     }
 
-    pub(crate) async fn run(mut self) -> CommandResult {
+    pub(crate) async fn run(mut self, context: &Context) -> CommandResult {
         match self.action.take() {
-            Some(Action::Install(install)) => return install.run(),
-            Some(Action::Uninstall(uninstall)) => return uninstall.run(),
+            Some(Action::Install(install)) => {
+                context.unless_dry_run("install and start the systemd service `wharfie`")?;
+                return install.run();
+            }
+            Some(Action::Uninstall(uninstall)) => {
+                context.unless_dry_run("stop and uninstall the systemd service `wharfie`")?;
+                return uninstall.run();
+            }
             Some(Action::Stop(stop)) => {
                 let mut settings = settings::load(self.config_file.as_deref())?;
                 // Stopping does not need its ranges, which may be the reason for it.
                 settings.userns_remap = None;
-                return stop.run(&self.config(settings)?).await;
+                return stop.run(context, &self.config(settings)?).await;
             }
             Some(Action::PreStop) => {
                 let settings = settings::load(self.config_file.as_deref())?;
@@ -125,6 +132,9 @@ impl Args {
                 return pre_stop::run(&sockets).await;
             }
             None => {}
+        }
+        if !self.validate {
+            context.unless_dry_run("start the daemon")?;
         }
         if self.detached {
             // Fails for a session leader, which has a session of its own already.

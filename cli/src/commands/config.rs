@@ -119,6 +119,7 @@ impl Args {
         std::mem::forget(project);
         match &self.output {
             Some(path) => {
+                context.unless_dry_run(format!("write {}", path.display()))?;
                 std::fs::write(path, text)
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }

@@ -30,6 +30,7 @@ use super::CommandResult;
 use crate::connect::{Client, body_of, url};
 use crate::docker::{self, Container};
 use crate::error::CliError;
+use crate::output;
 use crate::progress::{EventStatus, ProgressEvent};
 use crate::project::Context;
 
@@ -150,7 +151,7 @@ pub(super) fn show_copied(
     from: &CopyEndpoint,
     to: &CopyEndpoint,
 ) {
-    if *to == CopyEndpoint::Stdio {
+    if *to == CopyEndpoint::Stdio || context.global.dry_run {
         return;
     }
     let mut progress = context.progress("Copying");
@@ -194,6 +195,10 @@ impl CopyOptions {
             }
             return Ok(out.flush().await?);
         };
+        if client.is_dry_run() {
+            output::would(format!("copy {}:{path} to {to}", container.name));
+            return Ok(());
+        }
         let chunks = http_body_util::BodyDataStream::new(body).map_err(std::io::Error::other);
         let reader = SyncIoBridge::new(StreamReader::new(chunks));
         let (to, ownership) = (to.clone(), self.ownership());
@@ -211,6 +216,14 @@ impl CopyOptions {
         path: &str,
     ) -> Result<(), CliError> {
         let stat = PathStat::follow(client, &container.id, path).await?;
+        if client.is_dry_run() {
+            if let CopyEndpoint::Local(source) = from {
+                endpoint::resolve_target(source, path, stat.as_ref())?;
+                check_readable(Path::new(source))?;
+            }
+            output::would(format!("copy {from} to {}:{path}", container.name));
+            return Ok(());
+        }
         let CopyEndpoint::Local(source) = from else {
             return match stat {
                 Some(stat) if stat.is_directory() => {

@@ -94,6 +94,10 @@ impl Args {
                 if networks.is_empty() && volumes.is_empty() {
                     return Ok(nothing_to_remove(&project));
                 }
+                if context.global.dry_run {
+                    preview_resources(&networks, &volumes);
+                    return Ok(ExitCode::SUCCESS);
+                }
                 let mut progress = context.progress("Running");
                 remove_resources(&client, Kind::Network, &networks, &mut progress).await;
                 remove_resources(&client, Kind::Volume, &volumes, &mut progress).await;
@@ -108,6 +112,10 @@ impl Args {
         };
         // The volumes of other Compose files of the project stay: those of this one are removed by name.
         let own_volumes = self.own_volumes(&names, &before, is_partial);
+        if context.global.dry_run {
+            self.preview(&before, &own_networks, own_volumes.as_deref());
+            return Ok(ExitCode::SUCCESS);
+        }
         let request = DownRequest {
             services: deploy::existing(&self.services, &before),
             volumes: self.volumes,
@@ -162,6 +170,40 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Prints what the command would remove. `own_networks` and `own_volumes` are those that it removes by name.
+    fn preview(
+        &self,
+        stack: &StackStatus,
+        own_networks: &[String],
+        own_volumes: Option<&[String]>,
+    ) {
+        let is_whole = self.services.is_empty();
+        let services = stack.services.iter();
+        for service in services.filter(|service| is_whole || self.services.contains(&service.name))
+        {
+            if service.job.is_some() {
+                output::would(format!("remove the schedule of {}", service.name));
+            }
+            for container in &service.containers {
+                deploy::preview_removal(&container.name, self.volumes);
+            }
+        }
+        let of_project = |resources: &[ResourceStatus]| -> Vec<String> {
+            let removed = resources
+                .iter()
+                .filter(|resource| is_whole && !is_kept(resource));
+            removed.map(|resource| resource.name.clone()).collect()
+        };
+        let mut networks = of_project(&stack.networks);
+        networks.extend_from_slice(own_networks);
+        let mut volumes = own_volumes.map_or_else(|| of_project(&stack.volumes), <[_]>::to_vec);
+        volumes.retain(|_| self.volumes);
+        preview_resources(&networks, &volumes);
+        for image in self.rmi.iter().flat_map(|which| self.images(*which, stack)) {
+            output::would(format!("remove image {image}"));
+        }
+    }
+
     /// The volumes to remove by name, if other Compose files of the project have volumes or containers that
     /// stay. `None` if the node can remove all volumes of the project.
     fn own_volumes(
@@ -200,13 +242,8 @@ impl Args {
         timeout + grace
     }
 
-    async fn remove_images(
-        &self,
-        client: &Client,
-        which: Images,
-        before: &StackStatus,
-        progress: &mut Progress,
-    ) {
+    /// The images that `--rmi` removes.
+    fn images<'a>(&self, which: Images, before: &'a StackStatus) -> Vec<&'a str> {
         let in_scope = |name: &String| self.services.is_empty() || self.services.contains(name);
         // A service without `image` is built under this name.
         let is_unnamed = |service: &ServiceStatus| {
@@ -227,7 +264,17 @@ impl Args {
             .collect();
         images.sort_unstable();
         images.dedup();
-        for image in images {
+        images
+    }
+
+    async fn remove_images(
+        &self,
+        client: &Client,
+        which: Images,
+        before: &StackStatus,
+        progress: &mut Progress,
+    ) {
+        for image in self.images(which, before) {
             let path = format!("/images/{image}");
             let removed = client.call(Method::DELETE, &path).await;
             let (text, status, details) = match removed {
@@ -262,6 +309,15 @@ fn existing<'a>(
 ) -> Vec<String> {
     let exists = |name: &&String| resources.iter().any(|resource| resource.name == **name);
     own.into_iter().filter(exists).cloned().collect()
+}
+
+fn preview_resources(networks: &[String], volumes: &[String]) {
+    for network in networks {
+        output::would(format!("remove network {network}"));
+    }
+    for volume in volumes {
+        output::would(format!("remove volume {volume}"));
+    }
 }
 
 async fn remove_resources(client: &Client, kind: Kind, names: &[String], progress: &mut Progress) {

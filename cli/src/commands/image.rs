@@ -241,6 +241,9 @@ pub(crate) async fn download(
     file: Option<&Path>,
 ) -> Result<(), CliError> {
     let mut body = client.fetch(Method::GET, path).await?.into_body();
+    if let Some(file) = file.filter(|_| client.is_dry_run()) {
+        return Err(CliError::dry_run(format!("write {}", file.display())));
+    }
     let mut out: Box<dyn AsyncWrite + Unpin> = match file {
         None => Box::new(tokio::io::stdout()),
         Some(path) => Box::new(
@@ -305,7 +308,7 @@ async fn remove(client: &Client, images: &[String], force: bool) -> Result<(), C
         );
         match client.call_json::<Vec<Value>>(Method::DELETE, &path).await {
             Ok(removed) => removed.iter().for_each(print_removed),
-            Err(error) => failed.push(error.to_string()),
+            Err(error) => failed.extend(error.failure()),
         }
     }
     if failed.is_empty() {

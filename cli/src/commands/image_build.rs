@@ -246,6 +246,12 @@ impl Args {
             request.tags = names.stored;
         }
         self.accepted.warn();
+        if context.global.dry_run {
+            output::would(format!("build {}", self.path.display()));
+            (request.tags.iter()).for_each(|tag| output::would(format!("tag the image as {tag}")));
+            (names.pushed.iter()).for_each(|tag| output::would(format!("push {tag}")));
+            return Ok(ExitCode::SUCCESS);
+        }
         let client = context.node().await?;
         let mode = if self.quiet {
             ProgressMode::Quiet

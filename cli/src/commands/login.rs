@@ -78,6 +78,7 @@ impl Args {
         }
         let login =
             json!({ "username": username, "password": password, "serveraddress": registry });
+        context.unless_dry_run(format!("log in to {registry} as {username}"))?;
         let client = context.node().await?;
         client.send(Method::POST, "/auth", &login).await?;
         if let StoredIn::File(path) = docker_config::store(registry, &username, &password)? {
@@ -92,8 +93,9 @@ impl Args {
 }
 
 impl LogoutArgs {
-    pub(crate) fn run(self) -> CommandResult {
+    pub(crate) fn run(self, context: &Context) -> CommandResult {
         let registry = key(self.server.as_deref());
+        context.unless_dry_run(format!("remove the login credentials for {registry}"))?;
         output::line(format!("Removing login credentials for {registry}"));
         if !docker_config::erase(registry)? {
             output::note(format!("Not logged in to {registry}"));

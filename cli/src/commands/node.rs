@@ -202,6 +202,7 @@ async fn change_role(client: &Client, nodes: &[String], role: Role) -> CommandRe
                 output::line(format!("Node {node} promoted to a manager in the cluster."));
             }
             Ok(_) => output::line(format!("Manager {node} demoted in the cluster.")),
+            Err(failure) if failure.is_dry_run() => {}
             Err(failure) => failed.push(failure),
         }
     }
@@ -226,6 +227,7 @@ async fn remove(client: &Client, nodes: &[String], force: bool) -> CommandResult
                     ));
                 }
             }
+            Err(crate::connect::ApiError::DryRun) => {}
             Err(error) => failed = failed.or(Some(error)),
         }
     }

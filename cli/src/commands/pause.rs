@@ -7,6 +7,7 @@ use hyper::Method;
 use super::CommandResult;
 use crate::docker::{self, Container};
 use crate::error::CliError;
+use crate::output;
 use crate::progress::{EventStatus, ProgressEvent};
 use crate::project::{Context, OrphanSelection};
 
@@ -80,6 +81,10 @@ impl PauseAction {
         let mut failures = Vec::new();
         for container in &containers {
             if container.state != self.from_state {
+                continue;
+            }
+            if context.global.dry_run {
+                output::would(format!("{} container {}", self.name, container.name()));
                 continue;
             }
             let path = format!("/containers/{}/{}", container.id, self.name);

@@ -72,7 +72,7 @@ impl Args {
             None => self.deployment(context).await?,
         };
         match self.format {
-            ListFormat::Table => output::result(text::render(&plan)),
+            ListFormat::Table => print(&plan),
             ListFormat::Json => output::line(serde_json::to_string(&plan)?),
         }
         if self.exit_code && plan.has_changes() {
@@ -95,7 +95,11 @@ impl Args {
         };
         let (request, answer) = planned(&up, context).await?;
         if let Some(path) = &self.out {
-            file::write(path, request, &answer)?;
+            if context.global.dry_run {
+                output::would(format!("write {}", path.display()));
+            } else {
+                file::write(path, request, &answer)?;
+            }
         }
         Ok(answer.plan)
     }
@@ -112,8 +116,12 @@ async fn without_node(context: &Context, node: &str) -> Result<Plan, CliError> {
 /// Prints the plan of `up --dry-run`.
 pub(super) async fn show(up: &up::Args, context: &Context) -> CommandResult {
     let (_, answer) = planned(up, context).await?;
-    output::result(text::render(&answer.plan));
+    print(&answer.plan);
     Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn print(plan: &Plan) {
+    output::result(text::render(plan));
 }
 
 /// Asks the node for the plan. A host without one has nothing to compare with.

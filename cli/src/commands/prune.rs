@@ -84,8 +84,8 @@ impl PruneTarget {
         }
     }
 
-    /// Removes the data, prints what was removed, and returns the reclaimed bytes.
-    async fn remove(self, client: &Client, filters: &[Filter]) -> Result<u64, CliError> {
+    /// The name of the kind in the API's paths, and the `filters` parameter.
+    fn request(self, filters: &[Filter]) -> (&'static str, String) {
         let mut filters = filters.to_vec();
         let mut add = |key: &str, value: &str| {
             filters.push(Filter {
@@ -93,22 +93,42 @@ impl PruneTarget {
                 value: value.to_owned(),
             });
         };
-        let path = match self {
-            Self::Containers => "/containers/prune",
-            Self::Networks => "/networks/prune",
-            Self::BuildCache { .. } => "/build/prune",
+        let kind = match self {
+            Self::Containers => "containers",
+            Self::Networks => "networks",
+            Self::BuildCache { .. } => "build",
             Self::Volumes { all } => {
                 if all {
                     add("all", "true");
                 }
-                "/volumes/prune"
+                "volumes"
             }
             Self::Images { all } => {
                 add("dangling", if all { "false" } else { "true" });
-                "/images/prune"
+                "images"
             }
         };
-        let mut path = url(path, &[("filters", &filters_parameter(&filters))]);
+        (kind, filters_parameter(&filters))
+    }
+
+    /// Prints what would be removed.
+    async fn preview(self, client: &Client, filters: &[Filter]) -> Result<(), CliError> {
+        if let Self::BuildCache { .. } = self {
+            output::would("remove unused build cache");
+            return Ok(());
+        }
+        let (kind, filters) = self.request(filters);
+        let path = url(&format!("/x/unused/{kind}"), &[("filters", &filters)]);
+        for name in client.get::<Vec<String>>(&path).await? {
+            output::would(format!("remove {} {name}", kind.trim_end_matches('s')));
+        }
+        Ok(())
+    }
+
+    /// Removes the data, prints what was removed, and returns the reclaimed bytes.
+    async fn remove(self, client: &Client, filters: &[Filter]) -> Result<u64, CliError> {
+        let (kind, filters) = self.request(filters);
+        let mut path = url(&format!("/{kind}/prune"), &[("filters", &filters)]);
         if let Self::BuildCache { keep_bytes } = self {
             let separator = if path.contains('?') { '&' } else { '?' };
             path += &format!("{separator}keep-storage={keep_bytes}");
@@ -146,6 +166,9 @@ pub(super) async fn prune(
     target: PruneTarget,
     options: &Options,
 ) -> CommandResult {
+    if context.global.dry_run {
+        return preview(context, &[target], options).await;
+    }
     let question = format!("WARNING! This will remove {}.", target.warning());
     if !options.force && ask(&question) != Some(true) {
         return Ok(ExitCode::SUCCESS);
@@ -175,6 +198,12 @@ pub(super) async fn system_prune(
         return Err(CliError::new(
             "the \"until\" filter is not supported with \"--volumes\"",
         ));
+    }
+    if context.global.dry_run {
+        output::note(
+            "Networks, volumes and images that only stopped containers use are removed with them, and are not listed.",
+        );
+        return preview(context, targets, options).await;
     }
     if !options.force {
         let mut question = "WARNING! This will remove:\n".to_owned();
@@ -207,6 +236,15 @@ pub(super) async fn system_prune(
         return Err(error);
     }
     print_reclaimed(reclaimed);
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn preview(context: &Context, targets: &[PruneTarget], options: &Options) -> CommandResult {
+    if let Some(client) = context.existing_node().await? {
+        for target in targets {
+            target.preview(&client, &options.filter).await?;
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -72,8 +72,12 @@ impl Args {
         }
         images.sort_unstable();
         images.dedup();
-        if self.policy == PullPolicyArg::Missing {
+        if self.policy == PullPolicyArg::Missing && context.existing_node().await?.is_some() {
             retain_missing(&client, &mut images).await?;
+        }
+        if context.global.dry_run {
+            (images.iter()).for_each(|image| output::would(format!("pull {image}")));
+            return Ok(ExitCode::SUCCESS);
         }
         let mut progress = if self.quiet {
             Progress::Quiet
@@ -214,6 +218,7 @@ pub(super) async fn pull_one(
     platform: Option<&str>,
     quiet: bool,
 ) -> Result<(), CliError> {
+    context.unless_dry_run(format!("pull {image}"))?;
     let progress = std::cell::RefCell::new(context.progress("Pulling"));
     let show = |event: ProgressEvent| {
         if !quiet {

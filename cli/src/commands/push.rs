@@ -53,6 +53,7 @@ impl Args {
         for image in images {
             let pushed = deploy::cancellable(push(&client, image, self.quiet)).await;
             match pushed {
+                Err(error) if error.is_dry_run() => {}
                 Err(error) if self.ignore_push_failures => {
                     error.report(context.error_color());
                 }

@@ -93,7 +93,7 @@ pub(super) async fn remove_all(client: &Client, path: &str, names: &[String]) ->
         let path = format!("{path}/{}", escape(name));
         match client.call(Method::DELETE, &path).await {
             Ok(()) => output::line(name),
-            Err(error) => errors.push(error.to_string()),
+            Err(error) => errors.extend(error.failure()),
         }
     }
     success_unless(&errors)

@@ -79,6 +79,10 @@ impl Args {
         let names: Vec<&str> = (containers.iter())
             .map(|container| container.name.as_str())
             .collect();
+        if context.global.dry_run {
+            (names.iter()).for_each(|name| deploy::preview_removal(name, self.volumes));
+            return Ok(ExitCode::SUCCESS);
+        }
         if !self.force && !confirm(&names) {
             return Ok(ExitCode::SUCCESS);
         }

@@ -1,6 +1,8 @@
 //! `rollback`: reverts services to the last version whose rollout was completed before the current one, or the stack to
 //! an earlier deployment.
 
+use std::process::ExitCode;
+
 use agent::api::x::ServicesRequest;
 use hyper::Method;
 
@@ -41,6 +43,10 @@ pub(super) async fn change_versions(
 ) -> CommandResult {
     let project = context.project_names()?.name;
     let client = context.client().await?;
+    if context.global.dry_run {
+        super::plan::print(&deploy::plan_action(&client, &project, verb, &request).await?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let before = converge::status(&client, &project).await?;
     let path = stack_path(&project, &format!("/{verb}"));
     let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;

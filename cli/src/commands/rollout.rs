@@ -91,6 +91,9 @@ async fn change(context: &Context, verb: &str, services: Vec<String>) -> Command
     let client = context.client().await?;
     let path = stack_path(&project, &format!("/{verb}"));
     let request = of_services(services);
+    if context.global.dry_run {
+        deploy::plan_action(&client, &project, verb, &request).await?;
+    }
     let _: Accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
     Ok(ExitCode::SUCCESS)
 }

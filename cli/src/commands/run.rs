@@ -19,7 +19,8 @@ use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatu
 
 use super::CommandResult;
 use super::exec::resolve_env;
-use super::up::Pull;
+use super::plan;
+use super::up::{self, Pull};
 use crate::args::NameAndCommand;
 use crate::build::services::{BuildPolicy, build_for};
 use crate::connect::{Client, credentials, url};
@@ -147,6 +148,9 @@ impl Args {
         } else {
             service.depends_on.clone()
         };
+        if context.global.dry_run {
+            return self.preview(context, &conditions).await;
+        }
         let client = context.node().await?;
         let policy = BuildPolicy::of_flags(self.build, false);
         let built = build_for(context, &client, &project, policy, self.quiet_build).await?;
@@ -197,6 +201,26 @@ impl Args {
             return Ok(ExitCode::SUCCESS);
         }
         self.attach(&client, &created, tty).await
+    }
+
+    /// Prints the plan for the dependencies, and the container that would run.
+    async fn preview(&self, context: &Context, conditions: &DependencyConditions) -> CommandResult {
+        if !conditions.is_empty() {
+            let dependencies = up::Args {
+                no_recreate: true,
+                build: self.build,
+                pull: self.pull,
+                remove_orphans: self.remove_orphans,
+                services: conditions.keys().cloned().collect(),
+                ..up::Args::default()
+            };
+            plan::show(&dependencies, context).await?;
+        } else if self.remove_orphans {
+            output::would("remove orphan containers");
+        }
+        let service = &self.target.name;
+        output::would(format!("run a one-off container of service {service}"));
+        Ok(ExitCode::SUCCESS)
     }
 
     /// The definition of the service with the options of the command line.

@@ -29,6 +29,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        context.unless_dry_run("serve the web UI")?;
         serve(context.node().await?, self.port.unwrap_or(0)).await
     }
 }

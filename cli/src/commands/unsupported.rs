@@ -14,7 +14,6 @@ pub(crate) struct Args {
 /// A command or an option of Docker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Unsupported {
-    DryRun,
     PublishApp,
     Swarm,
     Stack,
@@ -48,10 +47,6 @@ impl Unsupported {
                     "`wharfie ps`, `logs`, `scale`, `rollback` and `why` take services of the Compose file; `wharfie up -d` updates them.",
                 );
             }
-            Self::DryRun => (
-                "--dry-run",
-                "`wharfie up --dry-run` and `wharfie plan` show what a deployment would change.",
-            ),
             Self::PublishApp => (
                 "publish --app",
                 "It copies the images into the repository of the project, but no `up` takes them from there. `--resolve-image-digests` pins them where they are.",

@@ -243,6 +243,9 @@ impl Args {
         &self,
         context: &Context,
     ) -> Result<(Option<Client>, DeployRequest), CliError> {
+        if let Some(file) = &self.plan_file {
+            return Ok((context.existing_node().await?, plan::read(file)?));
+        }
         let selection = ServiceSelection::new(&self.services, dependencies(self.no_deps));
         let mut project = context.load_for_up(selection)?;
         self.check_service_names(&project.stack)?;

@@ -137,7 +137,9 @@ impl Args {
                     let path = url(&format!("/volumes/{}", escape(name)), &[("force", force)]);
                     match client.call(Method::DELETE, &path).await {
                         Ok(()) => output::line(name),
-                        Err(error) => failed.push(error.to_string()),
+                        // Only a dry run gets this answer with `force`.
+                        Err(error) if force == "1" && error.status() == Some(404) => {}
+                        Err(error) => failed.extend(error.failure()),
                     }
                 }
                 if !failed.is_empty() {

@@ -1,4 +1,4 @@
-//! `watch`: starts services, and keeps copying changed files into their containers.
+//! `watch`: builds and starts services, and keeps copying changed files into their containers.
 
 use clap::FromArgMatches;
 
@@ -10,15 +10,15 @@ use crate::project::Context;
 /// Watch source files and refresh containers when they are updated
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Do not start services before watching
+    /// Do not build and start services before watching
     #[arg(long)]
     no_up: bool,
-    /// Don't print what is copied
+    /// Hide the build output, and don't print what is copied
     #[arg(long)]
     quiet: bool,
-    /// Accepted for compatibility with Docker Compose: nothing is built, so that no image is left over
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    prune: Option<bool>,
+    /// Prune dangling images on rebuild
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    prune: bool,
     /// Services to watch [default: all]
     services: Vec<String>,
 }
@@ -27,16 +27,19 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let mut watcher = Watcher::new(context, &self.services).await?;
         watcher.quiet = self.quiet;
+        watcher.prunes = self.prune;
         if !self.no_up {
             // Parsed like a command line, so that variables such as COMPOSE_REMOVE_ORPHANS apply.
-            let arguments = ["up", "--detach"]
+            let arguments = ["up", "--detach", "--build"]
                 .into_iter()
+                .chain(self.quiet.then_some("--quiet-build"))
                 .map(str::to_owned)
                 .chain(self.services.iter().cloned());
             let command = <up::Args as clap::Args>::augment_args(clap::Command::new("up"));
             let matches = command.try_get_matches_from(arguments)?;
             up::Args::from_arg_matches(&matches)?.run(context).await?;
         }
+        context.unless_dry_run("watch for changes")?;
         tokio::select! {
             outcome = watcher.run(context) => outcome,
             _ = tokio::signal::ctrl_c() => Err(CliError::silent(INTERRUPTED)),

@@ -1,8 +1,10 @@
 //! Removes unused containers, networks, volumes and images.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use scheduler::control_plane::command::{RunningContainers, Volumes};
+use scheduler::model::network::Network;
 use scheduler::model::task::DesiredState;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
@@ -20,7 +22,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::drivers::image::{ImageId, Prune};
+use crate::drivers::image::{ContainerUse, ImageId, Prune};
 use crate::system::clock::wall_time;
 use crate::system::time_format;
 
@@ -66,19 +68,64 @@ fn is_stopped(state: &State, container: &ContainerRef) -> bool {
     }
 }
 
-/// `POST /containers/prune`
-pub(in crate::api) async fn containers(context: &Context, request: &ApiRequest) -> ApiResult {
+/// `GET /x/unused/{kind}?filters=`: the names of the objects that `prune` would remove.
+pub(in crate::api) async fn preview(
+    context: &Context,
+    request: &ApiRequest,
+    kind: &str,
+) -> ApiResult {
+    let state = context.state();
+    let names: Vec<String> = match kind {
+        "containers" => (unused_containers(&state, request)?.iter())
+            .map(|container| container.task.name.clone())
+            .collect(),
+        "networks" => (unused_networks(&state, request)?.iter())
+            .map(|network| network.spec.name.clone())
+            .collect(),
+        "volumes" => unused_volumes(context, request).await?,
+        "images" => {
+            let (prune, candidates) = image_candidates(context, &state, request)?;
+            let images = context.images.list();
+            let unused = images.iter().filter(|image| {
+                candidates.contains(&image.id)
+                    && (image.tags.is_empty() || prune == Prune::Unused)
+                    && img::used_by(&state, &image.id) == ContainerUse::Unused
+            });
+            unused
+                .map(|image| {
+                    image
+                        .tags
+                        .first()
+                        .map_or_else(|| image.id.to_string(), ToString::to_string)
+                })
+                .collect()
+        }
+        _ => return Err(EngineError::NoRoute),
+    };
+    response::json(&names)
+}
+
+fn unused_containers(
+    state: &State,
+    request: &ApiRequest,
+) -> Result<Vec<ContainerRef>, EngineError> {
     let filters = Filters::read(&request.params, &["label", "label!", "until"])?;
     let until = created_before(&filters)?;
-    let state = context.state();
-    let mut unused = lookup::containers(&state);
+    let mut unused = lookup::containers(state);
     unused.retain(|container| {
         // A service would replace its removed containers at once.
         container.service.is_standalone()
-            && is_stopped(&state, container)
+            && is_stopped(state, container)
             && container.task.container_created_at < until
-            && filters.match_labels(&inspect::labels(&state, container, None))
+            && filters.match_labels(&inspect::labels(state, container, None))
     });
+    Ok(unused)
+}
+
+/// `POST /containers/prune`
+pub(in crate::api) async fn containers(context: &Context, request: &ApiRequest) -> ApiResult {
+    let state = context.state();
+    let unused = unused_containers(&state, request)?;
     let details = container_details::of_all(context, &state, &unused, Sizes::Counted).await;
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
     for container in unused {
@@ -101,46 +148,61 @@ pub(in crate::api) async fn containers(context: &Context, request: &ApiRequest) 
     }))
 }
 
-/// `POST /networks/prune`
-pub(in crate::api) async fn networks(context: &Context, request: &ApiRequest) -> ApiResult {
+fn unused_networks(state: &State, request: &ApiRequest) -> Result<Vec<Arc<Network>>, EngineError> {
     let filters = Filters::read(&request.params, &["label", "label!", "until"])?;
     let until = created_before(&filters)?;
-    let state = context.state();
-    let mut deleted = Vec::new();
-    for network in state.networks.values() {
-        if !net::is_used(&state, network.id.as_str())
+    let unused = state.networks.values().filter(|network| {
+        !net::is_used(state, network.id.as_str())
             && network.stack.is_none()
             && network.spec.name != DEFAULT_NETWORK
             && network.created_at < until
             && filters.match_labels(&network.spec.labels)
-        {
-            net::remove(context, network).await?;
-            deleted.push(network.spec.name.clone());
-        }
+    });
+    Ok(unused.cloned().collect())
+}
+
+/// `POST /networks/prune`
+pub(in crate::api) async fn networks(context: &Context, request: &ApiRequest) -> ApiResult {
+    let mut deleted = Vec::new();
+    for network in unused_networks(&context.state(), request)? {
+        net::remove(context, &network).await?;
+        deleted.push(network.spec.name.clone());
     }
     publish(context, EventType::Network, 0).await;
     response::json(&json!({ "NetworksDeleted": null_if_empty(deleted) }))
 }
 
-/// `POST /volumes/prune`: anonymous volumes, and with `all` also named ones, including those of removed
-/// stacks.
-pub(in crate::api) async fn volumes(context: &Context, request: &ApiRequest) -> ApiResult {
+/// Unused anonymous volumes, and with `all` also named ones, including those of removed stacks.
+async fn unused_volumes(
+    context: &Context,
+    request: &ApiRequest,
+) -> Result<Vec<String>, EngineError> {
     let filters = Filters::read(&request.params, &["all", "label", "label!"])?;
     let include_named = filters
         .values("all")
         .iter()
         .any(|all| matches!(all.as_str(), "1" | "true"));
     let state = context.state();
-    let rows = vol::all(context, &state).await?;
-    let sizes = usage::volume_sizes(context, rows.keys()).await;
+    let mut rows = vol::all(context, &state).await?;
+    rows.retain(|name, row| {
+        (row.is_anonymous() || include_named)
+            && !vol::is_used(&state, name)
+            && filters.match_labels(&row.spec.labels)
+    });
+    // An anonymous volume belongs to its container.
+    let ref_counts = vol::count_refs(&state, &rows);
+    Ok(rows
+        .into_keys()
+        .filter(|name| !ref_counts.contains_key(name))
+        .collect())
+}
+
+/// `POST /volumes/prune`
+pub(in crate::api) async fn volumes(context: &Context, request: &ApiRequest) -> ApiResult {
+    let unused = unused_volumes(context, request).await?;
+    let sizes = usage::volume_sizes(context, unused.iter()).await;
     let (mut deleted, mut reclaimed) = (Vec::new(), 0);
-    for (name, row) in rows {
-        if !(row.is_anonymous() || include_named)
-            || vol::is_used(&state, &name)
-            || !filters.match_labels(&row.spec.labels)
-        {
-            continue;
-        }
+    for name in unused {
         match vol::remove(context, &name).await {
             Ok(()) => {
                 reclaimed += sizes.get(&name).copied().unwrap_or_default();
@@ -155,8 +217,12 @@ pub(in crate::api) async fn volumes(context: &Context, request: &ApiRequest) -> 
     response::json(&json!({ "VolumesDeleted": deleted, "SpaceReclaimed": reclaimed }))
 }
 
-/// `POST /images/prune`
-pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> ApiResult {
+/// The images that match the filters, and that no service needs later.
+fn image_candidates(
+    context: &Context,
+    state: &State,
+    request: &ApiRequest,
+) -> Result<(Prune, BTreeSet<ImageId>), EngineError> {
     let filters = Filters::read(&request.params, &["dangling", "label", "label!", "until"])?;
     let until = time_format::unix_seconds(created_before(&filters)?);
     let include_tagged = filters
@@ -168,7 +234,6 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
     } else {
         Prune::Dangling
     };
-    let state = context.state();
     // A service with a schedule may have no container at the moment.
     let scheduled: BTreeSet<&str> = (state.services.values())
         .filter(|service| service.is_scheduled())
@@ -194,6 +259,13 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
         })
         .map(|image| image.id)
         .collect();
+    Ok((prune, candidates))
+}
+
+/// `POST /images/prune`
+pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> ApiResult {
+    let state = context.state();
+    let (prune, candidates) = image_candidates(context, &state, request)?;
     let used_by = |id: &ImageId| img::used_by(&state, id);
     let pruned = context.images.prune(prune, &candidates, used_by).await?;
     img::publish_removal(context, &pruned.removed);
@@ -206,8 +278,6 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::api::docker::testing::draw;
 

@@ -1,5 +1,6 @@
 //! `agent stop`: ends the daemon, as a service or not, and on request the containers as well.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -9,8 +10,10 @@ use tokio::time::timeout;
 use super::install;
 use super::pre_stop::stop_containers_in_order;
 use crate::commands::CommandResult;
+use crate::connect::Endpoint;
 use crate::error::CliError;
 use crate::output;
+use crate::project::Context;
 
 /// The grace period of containers that no daemon has stopped: Docker's default.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -27,13 +30,19 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    pub(super) async fn run(&self, config: &DaemonConfig) -> CommandResult {
+    pub(super) async fn run(&self, context: &Context, config: &DaemonConfig) -> CommandResult {
+        let sockets = self.sockets(context, config).await?;
+        context.unless_dry_run(if self.containers {
+            "stop the daemon and all containers"
+        } else {
+            "stop the daemon"
+        })?;
         let grace = if self.containers {
             self.stop_in_order(config).await
         } else {
             DEFAULT_GRACE
         };
-        for socket in &config.listen {
+        for socket in &sockets {
             install::stop_daemon(socket)?;
         }
         if !self.containers {
@@ -63,5 +72,34 @@ impl Stop {
         limit.map_or(DEFAULT_GRACE, |limit| {
             limit.saturating_sub(started.elapsed())
         })
+    }
+
+    /// The sockets of the daemon to stop: the one that `--host` or `WHARFIE_HOST` names, or those of the configuration.
+    async fn sockets(
+        &self,
+        context: &Context,
+        config: &DaemonConfig,
+    ) -> Result<Vec<PathBuf>, CliError> {
+        let endpoint = match &context.global.host {
+            None => return Ok(config.listen.clone()),
+            Some(Endpoint::Unix(socket)) if config.listen.contains(socket) => {
+                return Ok(config.listen.clone());
+            }
+            Some(endpoint) => endpoint,
+        };
+        let Endpoint::Unix(socket) = endpoint else {
+            return Err(
+                CliError::new(format!("cannot stop the daemon at {endpoint} from here"))
+                    .hint("Run `wharfie agent stop` on its host, without --host and WHARFIE_HOST."),
+            );
+        };
+        if self.containers {
+            return Err(CliError::new(format!(
+                "cannot stop the containers of the daemon at {endpoint}: its directories are unknown"
+            ))
+            .hint("Set WHARFIE_DATA_ROOT and WHARFIE_EXEC_ROOT to its directories, and unset WHARFIE_HOST."));
+        }
+        context.connect(endpoint.clone()).probe().await?;
+        Ok(vec![socket.clone()])
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn list(context: &Context, kind: NameKind) -> Vec<String> {
     if matches!(context.endpoint(), Endpoint::Ssh(_)) {
         return Vec::new();
     }
-    let client = Client::new(context.endpoint());
+    let client = context.connect(context.endpoint());
     let asked = async {
         match kind {
             NameKind::Service => services_of_project(&client, context).await,

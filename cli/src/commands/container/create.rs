@@ -113,6 +113,10 @@ impl CreateOptions {
         client: &Client,
         body: &CreateBody,
     ) -> Result<String, CliError> {
+        if context.global.dry_run {
+            // Describes the request, without a pull and without the ID file.
+            self.send(client, body).await?;
+        }
         let id_file = self.cidfile.as_deref().map(IdFile::create).transpose()?;
         if self.pull == PullChoice::Always {
             self.pull(context, client).await?;

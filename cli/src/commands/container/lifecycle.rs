@@ -244,7 +244,7 @@ pub(super) async fn for_each(
         match outcomes.next().await {
             Some(Ok(Outcome::Changed)) => output::line(container),
             Some(Ok(Outcome::Unchanged)) | None => {}
-            Some(Err(error)) => errors.push(error.to_string()),
+            Some(Err(error)) => errors.extend(error.failure()),
         }
     }
     success_unless(&errors)

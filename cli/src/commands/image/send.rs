@@ -30,12 +30,18 @@ impl Args {
         } else {
             format!("ssh://{}", self.host)
         };
-        let other = Client::new(context.secure(address.parse::<Endpoint>()?));
+        let other = context.connect(context.secure(address.parse::<Endpoint>()?));
         let client = context.client().await?;
         let mut query = vec![("image", self.image.as_str())];
         let path = url("/x/images/transfer/layers", &query);
         let layers: Vec<String> = client.get(&path).await?;
         let known = known_layers(&other, &layers).await?;
+        let sent = layers.len().saturating_sub(known.len());
+        context.unless_dry_run(format!(
+            "send {sent} of {} layers to {}",
+            layers.len(),
+            self.host
+        ))?;
         query.extend(known.iter().map(|layer| ("known", layer.as_str())));
         let path = url("/x/images/transfer", &query);
         let archive = client.fetch(Method::GET, &path).await?.into_body();
@@ -54,7 +60,6 @@ impl Args {
             Ok(())
         };
         deploy::cancellable(sending).await?;
-        let sent = layers.len().saturating_sub(known.len());
         output::note(format!("sent {sent} of {} layers", layers.len()));
         Ok(ExitCode::SUCCESS)
     }

@@ -87,14 +87,15 @@ struct Plan {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let docker = Client::new(context.secure(self.docker_host));
+        let docker = context.connect(context.secure(self.docker_host));
         let listed = docker::list_containers(&docker, &self.project).await;
         let containers = listed.map_err(docker_error)?;
         if containers.is_empty() {
             let text = format!("Docker has no containers of a project {}", self.project);
             return Err(CliError::new(text).hint("`docker compose ls --all` lists the projects."));
         }
-        let client = context.node().await?;
+        // Also in a dry run: the plan depends on what the node has.
+        let client = context.started_node().await?;
         let plan = Plan::make(&docker, &client, &containers).await?;
         plan.print();
         let question = "Docker keeps its own copy of everything.";

@@ -8,6 +8,7 @@ use crate::commands::CommandResult;
 use crate::project::Context;
 
 pub(super) async fn run(context: &Context) -> CommandResult {
+    context.unless_dry_run("connect standard input and output to the node")?;
     let connection = context.node().await?.open().await?;
     let (mut from_node, mut to_node) = split(connection);
     let upload = async {

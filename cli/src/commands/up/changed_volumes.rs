@@ -73,14 +73,12 @@ pub(super) async fn preview(client: &Client, stack: &mut Stack) -> Result<(), Cl
     for spec in stack.volumes.values_mut() {
         if let Some(options) = changed.get(&spec.name) {
             let name = &spec.name;
-            output::line(format!("would recreate volume {name}, and delete its data"));
+            output::would(format!("recreate volume {name}, and delete its data"));
             spec.driver_opts.clone_from(options);
         }
     }
     for service in services {
-        output::line(format!(
-            "would recreate the containers of service {service}"
-        ));
+        output::would(format!("recreate the containers of service {service}"));
     }
     Ok(())
 }
