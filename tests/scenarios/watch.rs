@@ -110,6 +110,38 @@ fn files_that_change_here_change_in_the_containers() {
 }
 
 #[test]
+fn watch_starts_with_the_code_on_disk_and_the_app_can_write_to_synced_files() {
+    let host = Host::new();
+    let text = "services:
+  web:
+    build: {context: ., dockerfile_inline: \"FROM busybox:1.35\\nCOPY version /\\nUSER 1000:7\\n\"}
+    command: sleep 1000000
+    init: true
+    develop: {watch: [{path: ./src, action: sync, target: /tmp/app, initial_sync: true}]}
+";
+    let file = host.project("app", text);
+    fs::create_dir_all(file.with_file_name("src/new")).unwrap();
+    fs::write(file.with_file_name("src/new/file"), "").unwrap();
+    fs::write(file.with_file_name("version"), "old").unwrap();
+    host.compose("app", text, "build").succeeds();
+    fs::write(file.with_file_name("version"), "edited").unwrap();
+    let mut command = host.command(binary());
+    command.args(["-f", file.to_str().unwrap(), "watch"]);
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let watching = Watching(command.spawn().unwrap());
+    inside(&host, "the image was rebuilt", "cat /version", "edited");
+    inside(
+        &host,
+        "the user owns the files and their new directories",
+        "cd /tmp && echo $(stat -c %u:%g . app app/new app/new/file)",
+        "0:0 1000:7 1000:7 1000:7",
+    );
+    drop(watching);
+    host.compose("app", text, "down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn what_cannot_be_watched_is_said() {
     let host = Host::new();
     host.compose("app", "services: {web: {image: x}}", "up --watch")

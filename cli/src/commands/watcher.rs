@@ -17,12 +17,15 @@ mod copy;
 mod pattern;
 mod tree;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent::api::x::ServicesRequest;
 use scheduler::compose::{WatchAction, WatchTrigger};
 
 use futures::future::LocalBoxFuture;
+use hyper::Method;
 
 use self::pattern::Patterns;
 use self::tree::{Changes, FileTree};
@@ -31,7 +34,7 @@ use crate::connect::Client;
 use crate::converge;
 use crate::converge::Goal;
 use crate::deploy::ServiceAction;
-use crate::docker::{self, Container};
+use crate::docker::{self, Container, Image};
 use crate::error::CliError;
 use crate::output;
 use crate::progress::Intent;
@@ -47,6 +50,10 @@ pub(super) struct Watcher {
     watches: Vec<PathWatch>,
     /// Prints nothing about the files that it copies.
     pub(super) quiet: bool,
+    /// Removes the images that rebuilds leave dangling.
+    pub(super) prunes: bool,
+    /// The image that each service had before its last rebuild. It stays until the next one, for `rollback`.
+    previous_images: RefCell<BTreeMap<String, String>>,
 }
 
 /// One entry of `develop.watch` of one service.
@@ -87,6 +94,8 @@ impl Watcher {
             client: context.client().await?,
             watches,
             quiet: false,
+            prunes: true,
+            previous_images: RefCell::default(),
         })
     }
 
@@ -184,7 +193,33 @@ impl Watcher {
         };
         // `up --watch` contains a watcher itself: the box ends the circle.
         let running: LocalBoxFuture<'_, _> = Box::pin(up.run(context));
-        running.await.map(drop)
+        let replaced = self.containers(service).await?.pop();
+        running.await?;
+        let Some(replaced) = replaced.filter(|_| self.prunes) else {
+            return Ok(());
+        };
+        let image = replaced.image_id;
+        let older = (self.previous_images.borrow_mut()).insert(service.to_owned(), image.clone());
+        match older.filter(|older| *older != image) {
+            Some(older) => self.remove_if_dangling(&older).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn remove_if_dangling(&self, id: &str) -> Result<(), CliError> {
+        let images: Vec<Image> = self.client.get("/images/json").await?;
+        if !(images.iter()).any(|image| image.id == id && image.repo_tags.is_empty()) {
+            return Ok(());
+        }
+        match self
+            .client
+            .call(Method::DELETE, &format!("/images/{id}"))
+            .await
+        {
+            // A container uses it.
+            Err(error) if error.status() == Some(409) => Ok(()),
+            removed => Ok(removed?),
+        }
     }
 
     async fn restart(&self, context: &Context, service: &str) -> Result<(), CliError> {

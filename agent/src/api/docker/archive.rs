@@ -80,13 +80,18 @@ pub(in crate::api) fn export(context: &Context, id: &str) -> ApiResult {
 pub(in crate::api) async fn put(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
     let path = path_param(&request)?;
+    let is_for_user = request.params.flag("copyUIDGID");
     let body = SyncIoBridge::new(Upload::new(request.take_body()));
     let original_path = path.original.clone();
     context
         .containers
         .with_root(&container.id, move |root| {
             let content = decompress(body).map_err(UnpackError::Read)?;
-            unpack::unpack(root, &path, content)
+            if is_for_user {
+                unpack::unpack_as_user(root, &path, content)
+            } else {
+                unpack::unpack(root, &path, content)
+            }
         })
         .await?
         .map_err(|error| unpack_error(error, &original_path, &container.id))?;

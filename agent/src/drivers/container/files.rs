@@ -54,6 +54,8 @@ pub(crate) struct Root {
     read_only: bool,
     /// Set if the files show the owners that the host has for the container's, as in a running container with `userns-remap`.
     ids: Option<IdMap>,
+    /// The uid and gid of the container's process, unless it runs as root.
+    user: Option<(u32, u32)>,
 }
 
 impl Root {
@@ -63,6 +65,7 @@ impl Root {
             directory: RootDir::open_host(directory)?,
             read_only: false,
             ids: None,
+            user: None,
         })
     }
 
@@ -148,6 +151,8 @@ impl Containers {
             directory: RootDir::new(root),
             read_only: spec.root.readonly,
             ids,
+            user: Some((spec.process.user.uid, spec.process.user.gid))
+                .filter(|user| *user != (0, 0)),
         })
     }
 
@@ -200,6 +205,7 @@ pub(crate) async fn with_layers<T: Send + 'static>(
             directory,
             read_only: true,
             ids: None,
+            user: None,
         }))
     })
     .await

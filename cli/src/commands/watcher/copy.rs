@@ -79,7 +79,7 @@ fn topmost_missing(source: &Path, name: &str) -> String {
     topmost.unwrap_or_else(|| name.to_owned())
 }
 
-/// Sends each file to its path in the container, as `(source, target)` pairs.
+/// Sends each file to its path in the container, as `(source, target)` pairs. The container's user owns the copies.
 async fn upload(
     client: &Client,
     container: &Container,
@@ -92,7 +92,10 @@ async fn upload(
     });
     let path = format!("/containers/{}/archive", container.id);
     let sent = client
-        .upload(&url(&path, &[("path", "/")]), body_of(reader))
+        .upload(
+            &url(&path, &[("path", "/"), ("copyUIDGID", "1")]),
+            body_of(reader),
+        )
         .await;
     let packed = packing.await?;
     sent?;

@@ -93,6 +93,58 @@ pub(crate) fn unpack(
     unpack_with(root, path, Tarball::new(content), UnpackOptions::default())
 }
 
+/// Like [`unpack`], but the files and the directories that are created for them belong to the container's user. If that
+/// is root, they keep the owners in the archive, as in Docker.
+pub(crate) fn unpack_as_user(
+    root: &Root,
+    path: &ContainerPath,
+    content: impl Read,
+) -> Result<(), UnpackError> {
+    let Some(user) = root.user else {
+        return unpack(root, path, content);
+    };
+    let archive = OwnedByUser {
+        archive: Tarball::new(content),
+        root,
+        destination: path.cleaned.as_path(),
+        user,
+    };
+    unpack_with(root, path, archive, UnpackOptions::default())
+}
+
+/// An archive whose entries belong to one user. Reading an entry creates its missing parents for that user.
+struct OwnedByUser<'a, A> {
+    archive: A,
+    root: &'a Root,
+    destination: &'a Path,
+    user: (u32, u32),
+}
+
+impl<A: Archive> Archive for OwnedByUser<'_, A> {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        let Some(mut entry) = self.archive.next()? else {
+            return Ok(None);
+        };
+        (entry.uid, entry.gid) = (self.user.0.into(), self.user.1.into());
+        let (uid, gid) = owner(self.root, &entry)?;
+        let path = entry_path(self.destination, &entry.name, &entry)?;
+        let is_missing =
+            |path: &&Path| matches!(self.root.open(path, OFlag::O_PATH), Err(Errno::ENOENT));
+        let missing: Vec<&Path> = path.ancestors().skip(1).take_while(is_missing).collect();
+        for parent in missing.into_iter().rev() {
+            let made = self.root.make_directory(parent).and_then(|directory| {
+                fchownat(&directory, "", Some(uid), Some(gid), AtFlags::AT_EMPTY_PATH)
+            });
+            made.map_err(|errno| write_error(&entry, errno))?;
+        }
+        Ok(Some(entry))
+    }
+
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
+        self.archive.copy_content(file)
+    }
+}
+
 /// Options for unpacking an archive. The default is that of `cp`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UnpackOptions {
