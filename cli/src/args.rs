@@ -68,6 +68,15 @@ pub(crate) struct Global {
         hide_env = true
     )]
     pub(crate) ansi: Ansi,
+    /// The same as `--ansi never`
+    #[arg(long, hide = true)]
+    pub(crate) no_ansi: bool,
+    /// Print each request to the node
+    #[arg(long, hide = true)]
+    pub(crate) verbose: bool,
+    /// Registry that `-f oci://…` and `publish` may reach without TLS; may be repeated
+    #[arg(long = "insecure-registry", hide = true, value_name = "REGISTRY")]
+    pub(crate) insecure_registries: Vec<String>,
     /// Daemon socket to connect to [default: unix:///run/wharfie/wharfie.sock, started when needed]
     #[arg(
         short = 'H',

@@ -115,6 +115,9 @@ fn with_defaults(command: clap::Command, variables: &BTreeMap<String, String>) -
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
     use super::*;
 
     #[track_caller]
@@ -123,6 +126,69 @@ mod tests {
         let command = with_docker_notation(Cli::command());
         let parsed = command.try_get_matches_from(words);
         assert_eq!(parsed.is_ok(), is_valid, "{line}: {parsed:?}");
+    }
+
+    /// The options in the table of docs/commands.md, as `COMMAND OPTION`. A missing command has the option `all`.
+    fn documented_as_missing(docs: &str) -> BTreeSet<String> {
+        let (_, section) = docs
+            .split_once("## Docker options that wharfie lacks")
+            .unwrap();
+        let rows = section.lines().take_while(|line| !line.starts_with("## "));
+        let mut missing = BTreeSet::new();
+        for row in rows.filter(|line| line.starts_with("| `")) {
+            let cells: Vec<&str> = row.split('|').collect();
+            let quoted = |index: usize| cells[index].split('`').skip(1).step_by(2);
+            for command in quoted(1) {
+                let options = quoted(2).chain((cells[2].trim() == "all").then_some("all"));
+                missing.extend(options.map(|option| format!("{command} {option}")));
+            }
+        }
+        missing
+    }
+
+    fn has_option(command: &clap::Command, option: &str) -> bool {
+        command.get_arguments().any(|arg| {
+            let longs = arg
+                .get_long()
+                .into_iter()
+                .chain(arg.get_all_aliases().unwrap_or_default());
+            let shorts = arg
+                .get_short()
+                .into_iter()
+                .chain(arg.get_all_short_aliases().unwrap_or_default());
+            let mut names = longs
+                .map(|long| format!("--{long}"))
+                .chain(shorts.map(|short| format!("-{short}")));
+            names.any(|name| name == option)
+        })
+    }
+
+    #[test]
+    fn every_option_of_docker_and_docker_compose_is_accepted_or_documented_as_missing() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
+        let mut own = Cli::command();
+        own.build();
+        let mut missing = BTreeSet::new();
+        let recorded = read("tests/cli/docker_options.txt");
+        for line in recorded.lines().filter(|line| !line.starts_with('#')) {
+            let (name, options) = line.split_once(':').unwrap();
+            let mut words = name.split_whitespace();
+            match words.try_fold(&own, |command, word| command.find_subcommand(word)) {
+                Some(command) => {
+                    let options = options.split_whitespace();
+                    let lacking = options.filter(|option| !has_option(command, option));
+                    missing.extend(lacking.map(|option| format!("{name} {option}")));
+                }
+                None => missing.extend([format!("{name} all")]),
+            }
+        }
+        let documented = documented_as_missing(&read("docs/commands.md"));
+        let differences: Vec<_> = missing.symmetric_difference(&documented).collect();
+        assert!(
+            differences.is_empty(),
+            "docs/commands.md is wrong about {differences:?}"
+        );
     }
 
     #[test]

@@ -28,6 +28,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use self::dry_run::{Change, JsonBody};
+use crate::args::Global;
 use crate::output;
 
 pub(crate) mod credentials;
@@ -200,14 +201,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
 pub(crate) struct Client {
     endpoint: Endpoint,
     is_dry_run: bool,
+    is_verbose: bool,
 }
 
 impl Client {
-    /// Commands get their clients from [`Context::connect`](crate::project::Context::connect).
-    pub(crate) fn new(endpoint: Endpoint, is_dry_run: bool) -> Self {
+    /// A client that ignores the global options. Commands use [`Context::connect`](crate::project::Context::connect).
+    pub(crate) fn new(endpoint: Endpoint) -> Self {
         Self {
             endpoint,
-            is_dry_run,
+            is_dry_run: false,
+            is_verbose: false,
+        }
+    }
+
+    /// Applies `--dry-run` and `--verbose`.
+    pub(crate) fn with_options(self, global: &Global) -> Self {
+        Self {
+            is_dry_run: global.dry_run,
+            is_verbose: global.verbose,
+            ..self
         }
     }
 
@@ -448,6 +460,13 @@ impl Client {
     }
 
     async fn transmit(&self, mut request: Request<Body>) -> Result<Response<Incoming>, ApiError> {
+        if self.is_verbose {
+            output::note(format!(
+                "debug: {} {}",
+                request.method(),
+                request.uri().path()
+            ));
+        }
         if let Some(token) = token() {
             request.headers_mut().insert(AUTHORIZATION, token);
         }

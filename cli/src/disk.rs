@@ -15,15 +15,20 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 pub(crate) struct Disk {
     environment: BTreeMap<String, String>,
+    insecure_registries: Vec<String>,
     /// The results of this command's fetches, so that a branch does not change in between.
     fetched: Mutex<Vec<(Remote, Fetched)>>,
 }
 
 impl Disk {
     /// The environment configures the cache directory, and which remotes are allowed.
-    pub(crate) fn new(environment: BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(
+        environment: BTreeMap<String, String>,
+        insecure_registries: Vec<String>,
+    ) -> Self {
         Self {
             environment,
+            insecure_registries,
             fetched: Mutex::default(),
         }
     }
@@ -58,7 +63,7 @@ impl Files for Disk {
         if let Some((_, fetched)) = all_fetched.iter().find(|(other, _)| other == remote) {
             return Ok(fetched.clone());
         }
-        let fetched = remote::fetch(remote, &self.environment)?;
+        let fetched = remote::fetch(remote, &self.environment, &self.insecure_registries)?;
         all_fetched.push((remote.clone(), fetched.clone()));
         Ok(fetched)
     }

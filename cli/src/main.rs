@@ -61,7 +61,13 @@ fn main() -> ExitCode {
     if let Some(code) = agent::daemon::rootless::run_helper() {
         return code;
     }
-    let Cli { global, command } = Cli::parse_with_dotenv(without_compose(std::env::args_os()));
+    let Cli {
+        mut global,
+        command,
+    } = Cli::parse_with_dotenv(without_compose(std::env::args_os()));
+    if global.no_ansi {
+        global.ansi = args::Ansi::Never;
+    }
     let color = project::color(global.ansi, output::stderr_is_terminal());
     let outcome = run(global, command);
     terminal::restore();

@@ -192,14 +192,14 @@ impl Context {
         }
         let mut context = Self {
             global,
-            disk: Disk::new(BTreeMap::new()),
+            disk: Disk::new(BTreeMap::new(), Vec::new()),
             environment,
             directory,
             stdin: OnceLock::new(),
         };
         let mut variables = context.environment.clone();
         variables.extend(context.options_of_dotenv());
-        context.disk = Disk::new(variables);
+        context.disk = Disk::new(variables, context.global.insecure_registries.clone());
         Ok(context)
     }
 
@@ -267,7 +267,7 @@ impl Context {
 
     /// A client for a node. In a dry run it sends no request that changes something.
     pub(crate) fn connect(&self, endpoint: Endpoint) -> Client {
-        Client::new(endpoint, self.global.dry_run)
+        Client::new(endpoint).with_options(&self.global)
     }
 
     /// Ends a dry run before a change on this host, such as writing a file.

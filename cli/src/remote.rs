@@ -26,6 +26,7 @@ const OCI_SWITCH: &str = "COMPOSE_EXPERIMENTAL_OCI_REMOTE";
 pub(crate) fn fetch(
     remote: &Remote,
     environment: &BTreeMap<String, String>,
+    insecure_registries: &[String],
 ) -> Result<Fetched, FetchError> {
     let switch = match remote {
         Remote::Git(_) => GIT_SWITCH,
@@ -37,7 +38,11 @@ pub(crate) fn fetch(
     };
     match remote {
         Remote::Git(repository) => block_on(git::fetch(repository, &cache.join("git"))),
-        Remote::Artifact(reference) => block_on(artifact::fetch(reference, &cache.join("oci"))),
+        Remote::Artifact(reference) => block_on(artifact::fetch(
+            reference,
+            &cache.join("oci"),
+            insecure_registries,
+        )),
     }
 }
 

@@ -31,6 +31,33 @@ fn a_dry_run_says_what_others_get_and_what_they_lack() {
 }
 
 #[test]
+fn ordinary_variables_need_no_flag_and_env_files_stay_here_without_one() {
+    let publish = |attribute: &str, flags: &str| {
+        TestProject::with(&format!("services: {{web: {{image: a, {attribute}}}}}"))
+            .file("app.env", "DB=postgres://app:example@db/app\n")
+            .run(&format!("publish {flags} localhost:5000/app:1"))
+    };
+    let only_the_file = "would publish localhost:5000/app:1: compose.yaml\n";
+    assert_eq!(
+        publish("environment: {LEVEL: info}", "--dry-run"),
+        only_the_file
+    );
+    assert!(publish("env_file: app.env", "--dry-run -y").starts_with(only_the_file));
+    let output = publish("environment: {DB_PASSWORD: example}", "");
+    assert!(
+        output.contains("service web: the value of DB_PASSWORD"),
+        "{output}"
+    );
+    assert!(output.contains("nothing was published"), "{output}");
+    let output = publish("env_file: app.env", "--with-env");
+    assert!(
+        output.contains("app.env, line 1: a URL with a password"),
+        "{output}"
+    );
+    assert!(output.contains("nothing was published"), "{output}");
+}
+
+#[test]
 fn bind_mounts_are_published_only_after_a_yes() {
     let output = project().run("publish --with-env localhost:5000/app:1");
     assert!(output.contains("[y/N]"), "{output}");

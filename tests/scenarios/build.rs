@@ -701,7 +701,7 @@ fn an_output_leaves_the_stored_images_as_they_are() {
     let script =
         format!("mkdir {context} && printf 'FROM busybox:1.35\nLABEL a=1' > {context}/Dockerfile");
     host.shell(&script).succeeds();
-    let images = || host.wharfie("image ls -q").succeeds().stdout.clone();
+    let images = || host.wharfie("image ls -aq").succeeds().stdout.clone();
     // None with the same result, then one without a name, then one with a name.
     for stored in ["-o type=cacheonly", "", "-o type=image,name=app:1"] {
         host.wharfie(&format!("image build {stored} {context}"))

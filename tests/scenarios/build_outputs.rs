@@ -47,7 +47,7 @@ fn an_image_for_several_platforms_goes_to_the_registry_as_a_whole() {
     build(&host, &options)
         .succeeds()
         .says("[linux/arm64 1/1] COPY file /arm64");
-    let listed = host.wharfie("image ls").succeeds().stdout;
+    let listed = host.wharfie("image ls -a").succeeds().stdout;
     assert_eq!(listed.matches("shop/app").count(), 1, "{listed}");
     assert!(!listed.contains("<none>"), "{listed}");
 
@@ -93,7 +93,7 @@ fn an_image_for_several_platforms_goes_to_the_registry_as_a_whole() {
     host.wharfie(&format!("image rm {NAME}")).succeeds();
     assert!(
         !host
-            .wharfie("image ls")
+            .wharfie("image ls -a")
             .succeeds()
             .stdout
             .contains("<none>")
@@ -164,7 +164,7 @@ fn results_go_to_a_directory_or_a_file() {
     let archive =
         format!("-t app:2 --platform linux/amd64,linux/arm64 -o type=oci,dest={out}/image.tar");
     build(&host, &archive).succeeds();
-    host.wharfie("image ls")
+    host.wharfie("image ls -a")
         .succeeds()
         .never_says("app")
         .never_says("<none>");
@@ -233,7 +233,7 @@ fn a_named_context_may_be_an_oci_layout() {
     build(&host, &context(":7")).succeeds().says("from base");
     build(&host, &context("")).succeeds();
     (build(&host, &context(":8")).fails_with(1)).says("has no image 8");
-    host.wharfie("image ls").succeeds().never_says("base");
+    host.wharfie("image ls -a").succeeds().never_says("base");
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_step_gets_no_more_memory_than_its_limit() {
     (build(&host, "--resource cpuset-cpus=9999").fails_with(1)).says("not available");
     let file = "services: {web: {build: .}}";
     (host.compose("app", file, "build --dry-run").succeeds()).says("would build app-web");
-    host.wharfie("image ls").succeeds().never_says("app-web");
+    host.wharfie("image ls -a").succeeds().never_says("app-web");
     host.compose("app", file, "build -m 16m")
         .fails_with(1)
         .says("137");

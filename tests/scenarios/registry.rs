@@ -332,7 +332,7 @@ networks: {p: }
     host.compose("app", file, "build").succeeds();
     host.compose("app", file, &format!("publish {name}"))
         .fails_with(1)
-        .says("--with-env");
+        .says("Add -y");
     let publish = format!("publish --with-env -y --resolve-image-digests {name}");
     host.compose("app", file, &publish)
         .succeeds()

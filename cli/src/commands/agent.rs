@@ -127,6 +127,7 @@ impl Args {
                 return stop.run(context, &self.config(settings)?).await;
             }
             Some(Action::PreStop) => {
+                context.unless_dry_run("stop the containers if the host is shutting down")?;
                 let settings = settings::load(self.config_file.as_deref())?;
                 let (sockets, _) = self.listen(&settings)?;
                 return pre_stop::run(&sockets).await;

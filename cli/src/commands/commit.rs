@@ -39,6 +39,9 @@ pub(super) struct CommitOptions {
     /// Pause container during commit
     #[arg(short, long, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pause: bool,
+    /// Disable pausing container during commit
+    #[arg(long, conflicts_with = "pause")]
+    no_pause: bool,
 }
 
 #[derive(Deserialize)]
@@ -71,7 +74,14 @@ impl CommitOptions {
             ("container", container),
             ("author", &self.author),
             ("comment", &self.message),
-            ("pause", if self.pause { "1" } else { "0" }),
+            (
+                "pause",
+                if self.pause && !self.no_pause {
+                    "1"
+                } else {
+                    "0"
+                },
+            ),
         ];
         if !repository.is_empty() {
             query.extend([("repo", repository.as_str()), ("tag", tag.as_str())]);

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::CommandResult;
+use super::resource::{Filter, filters_parameter};
 use crate::connect::url;
 use crate::deploy;
 use crate::docker::{PROJECT_LABEL, SERVICE_LABEL};
@@ -34,52 +35,60 @@ pub(crate) struct Args {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ContainerEvent {
+pub(super) struct Event {
+    #[serde(rename = "Type")]
+    pub(super) kind: String,
     #[serde(rename = "Action")]
-    action: String,
+    pub(super) action: String,
     #[serde(rename = "Actor")]
-    actor: Actor,
+    pub(super) actor: Actor,
     #[serde(rename = "timeNano")]
-    time_nano: i64,
+    pub(super) time_nano: i64,
     position: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Actor {
+pub(super) struct Actor {
     #[serde(rename = "ID")]
-    id: String,
-    attributes: BTreeMap<String, String>,
+    pub(super) id: String,
+    pub(super) attributes: BTreeMap<String, String>,
+}
+
+/// The path of the stream of events.
+pub(super) fn events_path(
+    filters: &[Filter],
+    since: Option<&str>,
+    until: Option<&str>,
+) -> Result<String, CliError> {
+    let now = Timestamp::now();
+    let exact_time = |text: Option<&str>| -> Result<Option<String>, CliError> {
+        let time = text.map(|text| parse_time(text, now)).transpose()?;
+        Ok(time.map(|time| format!("{}.{:09}", time.as_second(), time.subsec_nanosecond())))
+    };
+    let since = match since {
+        // The position of an event.
+        Some(text) if text.contains('@') => Some(text.to_owned()),
+        since => exact_time(since)?,
+    };
+    let until = exact_time(until)?;
+    let filters = filters_parameter(filters);
+    let mut query = vec![("filters", filters.as_str())];
+    query.extend(since.iter().map(|since| ("since", since.as_str())));
+    query.extend(until.iter().map(|until| ("until", until.as_str())));
+    Ok(url("/events", &query))
 }
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let project = context.project_name()?;
-        let now = Timestamp::now();
-        let exact_time = |text: &Option<String>| -> Result<Option<String>, CliError> {
-            let time = text
-                .as_deref()
-                .map(|text| parse_time(text, now))
-                .transpose()?;
-            Ok(time.map(|time| format!("{}.{:09}", time.as_second(), time.subsec_nanosecond())))
-        };
-        let since = match &self.since {
-            // The position of an event.
-            Some(text) if text.contains('@') => Some(text.clone()),
-            since => exact_time(since)?,
-        };
-        let until = exact_time(&self.until)?;
+        let label = format!("{PROJECT_LABEL}={}", context.project_name()?);
         let filters =
-            json!({"label": [format!("{PROJECT_LABEL}={project}")], "type": ["container"]})
-                .to_string();
-        let mut query = vec![("filters", filters.as_str())];
-        query.extend(since.iter().map(|since| ("since", since.as_str())));
-        query.extend(until.iter().map(|until| ("until", until.as_str())));
-        let mut events = context
-            .client()
-            .await?
-            .watch::<ContainerEvent>(&url("/events", &query))
-            .await?;
+            [("label", label), ("type", "container".to_owned())].map(|(key, value)| Filter {
+                key: key.to_owned(),
+                value,
+            });
+        let path = events_path(&filters, self.since.as_deref(), self.until.as_deref())?;
+        let mut events = context.client().await?.watch::<Event>(&path).await?;
         let print = async {
             while let Some(event) = events.next().await? {
                 self.print(&event);
@@ -89,7 +98,7 @@ impl Args {
         deploy::interruptible(print).await
     }
 
-    fn print(&self, event: &ContainerEvent) {
+    fn print(&self, event: &Event) {
         let Actor { id, attributes } = &event.actor;
         let service = attributes.get(SERVICE_LABEL).map_or("", String::as_str);
         if !self.services.is_empty() && !self.services.iter().any(|name| name == service) {

@@ -58,8 +58,15 @@ enum Command {
         /// Apply Dockerfile instruction to the created image, e.g. 'CMD ["sh"]'; may be repeated
         #[arg(short, long, value_name = "INSTRUCTION")]
         change: Vec<String>,
+        /// Set commit message for imported image
+        #[arg(short, long)]
+        message: Option<String>,
+        /// Set the platform of the image [default: that of the node]
+        #[arg(long, value_name = "OS/ARCH")]
+        platform: Option<String>,
     },
     /// List images
+    #[command(alias = "list")]
     Ls(ls::Args),
     /// Remove one or more images
     Rm {
@@ -79,6 +86,14 @@ enum Command {
     },
     /// Download an image from a registry
     Pull {
+        /// Set platform if server is multi-platform capable
+        #[arg(
+            long,
+            value_name = "OS/ARCH",
+            env = "DOCKER_DEFAULT_PLATFORM",
+            hide_env = true
+        )]
+        platform: Option<String>,
         /// Suppress verbose output
         #[arg(short, long)]
         quiet: bool,
@@ -114,6 +129,9 @@ enum Command {
     History(history::Args),
     /// Display detailed information on one or more images
     Inspect {
+        /// Only the image for this platform, of a name that stands for several
+        #[arg(long, value_name = "OS/ARCH", value_parser = parse_platform)]
+        platform: Option<String>,
         /// Format output with a template such as `{{.Os}}/{{.Architecture}}`, or as `json`
         #[arg(short, long, value_parser = parse_inspect_format)]
         format: Option<RowFormat>,
@@ -151,6 +169,8 @@ impl Args {
                 file,
                 reference,
                 change,
+                message,
+                platform,
             } => {
                 let client = context.node().await?;
                 let (repository, tag) = reference
@@ -166,6 +186,8 @@ impl Args {
                         .iter()
                         .map(|instruction| ("changes", instruction.as_str())),
                 );
+                query.extend(message.as_deref().map(|message| ("message", message)));
+                query.extend(platform.as_deref().map(|platform| ("platform", platform)));
                 let input = Some(file).filter(|path| path.as_os_str() != "-");
                 upload(&client, &url("/images/create", &query), input).await?;
             }
@@ -176,9 +198,13 @@ impl Args {
             Command::Prune { all, options } => {
                 return prune::prune(context, PruneTarget::Images { all }, &options).await;
             }
-            Command::Pull { quiet, image } => {
+            Command::Pull {
+                platform,
+                quiet,
+                image,
+            } => {
                 let client = context.node().await?;
-                pull::pull_one(context, &client, &image, None, quiet).await?;
+                pull::pull_one(context, &client, &image, platform.as_deref(), quiet).await?;
                 output::line(&image);
             }
             Command::Push {
@@ -210,8 +236,12 @@ impl Args {
                 download(&context.client().await?, &path, output.as_deref()).await?;
             }
             Command::History(args) => return args.run(context).await,
-            Command::Inspect { format, images } => {
-                let path = |name: &str| format!("/images/{}/json", escape_name(name));
+            Command::Inspect {
+                platform,
+                format,
+                images,
+            } => {
+                let path = |name: &str| image_path(name, "json", platform.as_deref());
                 let client = context.client().await?;
                 return inspect_all(&client, &images, format.as_ref(), path).await;
             }
@@ -323,6 +353,12 @@ fn print_removed(entry: &Value) {
             output::line(format!("{key}: {id}"));
         }
     }
+}
+
+/// The path of an endpoint below an image. `platform` is JSON for the Engine API.
+fn image_path(name: &str, endpoint: &str, platform: Option<&str>) -> String {
+    let query = Vec::from_iter(platform.map(|platform| ("platform", platform)));
+    url(&format!("/images/{}/{endpoint}", escape_name(name)), &query)
 }
 
 /// Escapes an image name for a path. Slashes stay: the API finds the end of the name by the path's suffix.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::prune::{self, PruneTarget};
-use super::resource::{inspect_all, label_list, remove_all, short_id};
+use super::resource::{Filter, filtered, inspect_all, label_list, remove_all, short_id};
 use crate::connect::escape;
 use crate::output::template::{RowFormat, parse_inspect_format};
 use crate::output::{self, timestamp};
@@ -31,7 +31,14 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List networks
+    #[command(alias = "list")]
     Ls {
+        /// Filter output based on conditions provided, such as driver=bridge; may be repeated
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        filter: Vec<Filter>,
+        /// Do not truncate the output
+        #[arg(long)]
+        no_trunc: bool,
         /// Only display network IDs
         #[arg(short, long)]
         quiet: bool,
@@ -61,6 +68,9 @@ enum Command {
     },
     /// Remove one or more networks
     Rm {
+        /// Do not fail if a network does not exist
+        #[arg(short, long)]
+        force: bool,
         #[arg(required = true)]
         networks: Vec<String>,
     },
@@ -96,12 +106,20 @@ const TITLES: [(&str, &str); 3] = [("ID", "NETWORK ID"), ("IPv4", "IPV4"), ("IPv
 const FIELDS: [&str; 4] = ["ID", "Name", "Driver", "Scope"];
 
 impl Network {
-    fn row(&self) -> Value {
+    fn id(&self, no_trunc: bool) -> &str {
+        if no_trunc {
+            &self.id
+        } else {
+            short_id(&self.id)
+        }
+    }
+
+    fn row(&self, no_trunc: bool) -> Value {
         let created: Option<Timestamp> = self.created.parse().ok();
         json!({
             "CreatedAt": created.map(|created| timestamp(created.as_second())),
             "Driver": self.driver,
-            "ID": short_id(&self.id),
+            "ID": self.id(no_trunc),
             "IPv4": self.enable_ipv4.to_string(),
             "IPv6": self.enable_ipv6.to_string(),
             "Internal": self.internal.to_string(),
@@ -115,17 +133,25 @@ impl Network {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match self.command {
-            Command::Ls { quiet, format } => {
+            Command::Ls {
+                filter,
+                no_trunc,
+                quiet,
+                format,
+            } => {
                 let networks: Vec<Network> = match context.existing_node().await? {
-                    Some(client) => client.get("/networks").await?,
+                    Some(client) => client.get(&filtered("/networks", &filter)).await?,
                     None => Vec::new(),
                 };
                 if quiet {
                     networks
                         .iter()
-                        .for_each(|network| output::line(short_id(&network.id)));
+                        .for_each(|network| output::line(network.id(no_trunc)));
                 } else {
-                    let rows = networks.iter().map(Network::row).collect();
+                    let rows = networks
+                        .iter()
+                        .map(|network| network.row(no_trunc))
+                        .collect();
                     output::result(format.list(&TITLES, &FIELDS, rows)?);
                 }
                 Ok(ExitCode::SUCCESS)
@@ -161,8 +187,16 @@ impl Args {
                 client.send(Method::POST, &path, &body).await?;
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Rm { networks } => {
-                remove_all(&context.client().await?, "/networks", &networks).await
+            Command::Rm { force, networks } => {
+                let client = context.client().await?;
+                let mut existing = Vec::new();
+                for name in networks {
+                    let path = format!("/networks/{}", escape(&name));
+                    if !force || client.get_optional::<Value>(&path).await?.is_some() {
+                        existing.push(name);
+                    }
+                }
+                remove_all(&client, "/networks", &existing).await
             }
             Command::Prune(options) => prune::prune(context, PruneTarget::Networks, &options).await,
             Command::Inspect { format, networks } => {

@@ -2,13 +2,14 @@
 //!
 //!     all files, merged ──► compose.yaml ─┐
 //!     digests of images ──► an override ──┼─► an OCI artifact;   images that are built are pushed before
-//!     env files ──────────────────────────┘
+//!     env files, with --with-env ─────────┘
 //!
 //! Variables stay as they are, for those who run it, and so do the services of all profiles.
 //!
 //! Source: Docker Compose 2.40, `pkg/compose/publish.go` and `internal/oci`.
 
 mod local_files;
+mod sensitive;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -41,7 +42,7 @@ pub(crate) struct Args {
     /// Pin image tags to digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// Include environment variables in the published OCI artifact
+    /// Include env files in the published OCI artifact, and do not ask about variables
     #[arg(long)]
     with_env: bool,
     /// OCI image/artifact specification version, 1.0 or 1.1 (automatically determined by default)
@@ -113,7 +114,7 @@ impl Args {
         let forms = Forms::load(context)?;
         let model = serde_json::to_value(forms.resolved.canonical().json())?;
         for (name, service) in model["services"].as_object().into_iter().flatten() {
-            check(name, service, self.with_env)?;
+            check(name, service)?;
         }
         let is_dry_run = context.global.dry_run;
         let directory = Path::new(&forms.complete.stack.working_dir);
@@ -121,11 +122,13 @@ impl Args {
         for warning in local.warnings {
             output::note(format!("warning: {warning}"));
         }
-        if !confirm(&local.mounts, self.yes || is_dry_run)? {
-            output::note("Nothing was published.");
-            return Ok(ExitCode::SUCCESS);
+        let mut parts = parts(&forms, &model, self.with_env)?;
+        for (subject, heading, findings) in self.questions(&forms, local.mounts, &model, &parts)? {
+            if !confirm(subject, heading, &findings, self.yes || is_dry_run)? {
+                output::note("Nothing was published.");
+                return Ok(ExitCode::SUCCESS);
+            }
         }
-        let mut parts = parts(&forms, &model)?;
         if is_dry_run {
             let images = pushed_images(&forms.complete);
             images.for_each(|image| output::line(format!("would push {image}")));
@@ -142,7 +145,7 @@ impl Args {
         }
         let credentials = Credentials::from_docker_config(reference.registry());
         let credentials = credentials.map_err(CliError::from)?;
-        let hosts = RegistryHosts::of_system([]);
+        let hosts = RegistryHosts::of_system(context.global.insecure_registries.clone());
         let kind = ArtifactType {
             artifact: PROJECT,
             config: EMPTY_CONFIG,
@@ -156,10 +159,54 @@ impl Args {
         output::line(format!("{reference}: digest: {digest}"));
         Ok(ExitCode::SUCCESS)
     }
+
+    /// The subject, heading and findings of each question to the author.
+    fn questions(
+        &self,
+        forms: &Forms,
+        mounts: Vec<String>,
+        model: &Value,
+        parts: &[Part],
+    ) -> Result<[(&'static str, &'static str, Vec<String>); 3], CliError> {
+        let mut declarations = Vec::new();
+        let mut credentials = Vec::new();
+        for part in parts.iter().take(1) {
+            let text = String::from_utf8_lossy(&part.content);
+            credentials.extend(sensitive::credentials("the merged Compose file", &text));
+        }
+        if self.with_env {
+            for (path, content) in read_env_files(model)? {
+                credentials.extend(sensitive::credentials(
+                    path,
+                    &String::from_utf8_lossy(&content),
+                ));
+            }
+        } else {
+            let written = serde_json::to_value(forms.written.canonical().json())?;
+            declarations = sensitive::declarations(&written);
+        }
+        Ok([
+            (
+                "bind mounts",
+                "Bind mounts are published without their files. Who runs the project needs them under these paths:",
+                mounts,
+            ),
+            (
+                "variables",
+                "These declarations may be sensitive:",
+                declarations,
+            ),
+            (
+                "credentials",
+                "The published files appear to contain credentials:",
+                credentials,
+            ),
+        ])
+    }
 }
 
-/// Refuses services that others could not run, and variables, which may be secret.
-fn check(name: &str, service: &Value, with_env: bool) -> Result<(), CliError> {
+/// Refuses services that others could not run.
+fn check(name: &str, service: &Value) -> Result<(), CliError> {
     if service.get("image").is_none() && service.get("build").is_some() {
         return Err(CliError::new(format!(
             "service {name} has no `image`, under which others could pull it"
@@ -168,45 +215,50 @@ fn check(name: &str, service: &Value, with_env: bool) -> Result<(), CliError> {
             "Add `image: REGISTRY/NAME` to {name}; `publish` pushes what `wharfie build` has built."
         )));
     }
-    let has_variables = service.get("env_file").is_some() || service.get("environment").is_some();
-    if has_variables && !with_env {
-        return Err(CliError::new(format!(
-            "service {name} has environment variables, which may be secret"
-        ))
-        .hint("Add --with-env to publish them, or remove them from the files."));
-    }
     Ok(())
 }
 
-/// Asks whether the bind mounts may be published: they tell about the author's host.
-fn confirm(mounts: &[String], is_accepted: bool) -> Result<bool, CliError> {
-    if mounts.is_empty() {
+/// Asks whether the findings may be published.
+fn confirm(
+    subject: &str,
+    heading: &str,
+    findings: &[String],
+    is_accepted: bool,
+) -> Result<bool, CliError> {
+    if findings.is_empty() {
         return Ok(true);
     }
-    let list = format!(
-        "Bind mounts are published without their files. Who runs the project needs them under these paths:\n  {}",
-        mounts.join("\n  ")
-    );
+    let list = format!("{heading}\n  {}", findings.join("\n  "));
     if is_accepted {
         output::note(list);
         return Ok(true);
     }
     prune::ask(&list).ok_or_else(|| {
-        CliError::new("nothing was published: the question about bind mounts has no answer")
-            .hint("Add -y to publish without questions.")
+        CliError::new(format!(
+            "nothing was published: the question about {subject} has no answer"
+        ))
+        .hint("Add -y to publish without questions.")
     })
 }
 
-/// The files of the artifact, `compose.yaml` first.
-fn parts(forms: &Forms, model: &Value) -> Result<Vec<Part>, CliError> {
-    let (mut names, mut contents) = (BTreeMap::new(), BTreeMap::new());
+/// The contents of the env files, by path.
+fn read_env_files(model: &Value) -> Result<BTreeMap<&str, Vec<u8>>, CliError> {
+    let mut files = BTreeMap::new();
     for path in env_files(model) {
-        let content = match std::fs::read(path) {
-            Ok(content) => content,
+        match std::fs::read(path) {
+            Ok(content) => drop(files.insert(path, content)),
             // It is optional: a required one has been read before.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => return Err(CliError::new(format!("cannot read {path}: {error}"))),
-        };
+        }
+    }
+    Ok(files)
+}
+
+/// The files of the artifact, `compose.yaml` first.
+fn parts(forms: &Forms, model: &Value, with_env: bool) -> Result<Vec<Part>, CliError> {
+    let (mut names, mut contents) = (BTreeMap::new(), BTreeMap::new());
+    for (path, content) in read_env_files(model)?.into_iter().filter(|_| with_env) {
         let name = format!("{}.env", Digest::of(&content).hex());
         names.insert(path, name.clone());
         contents.insert(name, content);

@@ -11,7 +11,7 @@ use serde::Serialize as _;
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use crate::connect::{Client, escape};
+use crate::connect::{Client, escape, url};
 use crate::error::CliError;
 use crate::output;
 use crate::output::template::RowFormat;
@@ -52,6 +52,22 @@ pub(super) fn filters_parameter(filters: &[Filter]) -> String {
         values.entry(key).or_default().push(value);
     }
     json!(values).to_string()
+}
+
+/// The path of a list with these filters.
+pub(super) fn filtered(path: &str, filters: &[Filter]) -> String {
+    if filters.is_empty() {
+        return path.to_owned();
+    }
+    url(path, &[("filters", &filters_parameter(filters))])
+}
+
+/// Parses `KEY=VALUE`; a key alone has an empty value.
+pub(super) fn parse_labels(labels: &[String]) -> BTreeMap<&str, &str> {
+    labels
+        .iter()
+        .map(|label| label.split_once('=').unwrap_or((label.as_str(), "")))
+        .collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

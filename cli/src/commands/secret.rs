@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use super::resource::{inspect_all, label_list, remove_all};
+use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels, remove_all};
 use crate::connect::escape;
 use crate::error::CliError;
 use crate::output;
@@ -44,7 +44,11 @@ enum Command {
         file: PathBuf,
     },
     /// List secrets, those of stacks included
+    #[command(alias = "list")]
     Ls {
+        /// Filter output based on conditions provided, such as label=KEY; may be repeated
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        filter: Vec<Filter>,
         /// Only display names
         #[arg(short, long)]
         quiet: bool,
@@ -112,9 +116,13 @@ impl Args {
                 output::line(&name);
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Ls { quiet, format } => {
+            Command::Ls {
+                filter,
+                quiet,
+                format,
+            } => {
                 let secrets: Vec<SecretView> = match context.existing_node().await? {
-                    Some(client) => client.get(path).await?,
+                    Some(client) => client.get(&filtered(path, &filter)).await?,
                     None => Vec::new(),
                 };
                 if quiet {
@@ -133,14 +141,6 @@ impl Args {
             }
         }
     }
-}
-
-/// Parses `KEY=VALUE`; a key alone has an empty value.
-fn parse_labels(labels: &[String]) -> BTreeMap<&str, &str> {
-    labels
-        .iter()
-        .map(|label| label.split_once('=').unwrap_or((label.as_str(), "")))
-        .collect()
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, CliError> {

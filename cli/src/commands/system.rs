@@ -1,7 +1,9 @@
-//! `system`: shows disk usage and removes unused data.
+//! `system`: shows information, events and disk usage, and removes unused data.
 
 mod df;
 mod dial_stdio;
+mod events;
+mod info;
 
 use clap::Subcommand;
 
@@ -20,6 +22,10 @@ pub(crate) struct Args {
 enum Command {
     /// Show disk usage
     Df(df::Args),
+    /// Get real time events from the node
+    Events(events::Args),
+    /// Display system-wide information
+    Info(info::Args),
     /// Proxy the stdio stream to the node's socket: `wharfie -H ssh://HOST` runs it on the other host
     #[command(hide = true)]
     DialStdio,
@@ -40,6 +46,8 @@ impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match self.command {
             Command::Df(args) => args.run(context).await,
+            Command::Events(args) => args.run(context).await,
+            Command::Info(args) => args.run(context).await,
             Command::DialStdio => dial_stdio::run(context).await,
             Command::Prune {
                 all,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::prune::{self, PruneTarget};
-use super::resource::{inspect_all, label_list};
+use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels};
 use crate::connect::{ApiError, Client, escape, url};
 use crate::error::CliError;
 use crate::output;
@@ -29,7 +29,11 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List volumes
+    #[command(alias = "list")]
     Ls {
+        /// Filter output based on conditions provided, such as dangling=true; may be repeated
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        filter: Vec<Filter>,
         /// Only display volume names
         #[arg(short, long)]
         quiet: bool,
@@ -39,7 +43,17 @@ enum Command {
     },
     /// Create a volume that stacks can refer to as external
     Create {
-        name: String,
+        /// Specify volume driver name
+        #[arg(short, long, value_name = "NAME", default_value = "local")]
+        driver: String,
+        /// Set metadata for a volume; may be repeated
+        #[arg(long = "label", value_name = "KEY=VALUE")]
+        labels: Vec<String>,
+        /// Set driver specific options: type, o and device, as for mount(8); may be repeated
+        #[arg(short, long = "opt", value_name = "KEY=VALUE")]
+        options: Vec<String>,
+        /// Name of the volume [default: a random one]
+        name: Option<String>,
     },
     /// Remove one or more volumes
     Rm {
@@ -113,20 +127,44 @@ impl Volume {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match self.command {
-            Command::Ls { quiet, format } => {
+            Command::Ls {
+                filter,
+                quiet,
+                format,
+            } => {
                 let volumes = match context.existing_node().await? {
-                    Some(client) => fetch(&client).await?,
+                    Some(client) => fetch(&client, &filter).await?,
                     None => Vec::new(),
                 };
                 print(&volumes, quiet, &format)?;
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Create { name } => {
-                let body = json!({ "Name": name });
+            Command::Create {
+                driver,
+                labels,
+                options,
+                name,
+            } => {
+                let options = parse_labels(&options);
+                let body = json!({
+                    "Name": name.unwrap_or_default(),
+                    "Driver": driver,
+                    "DriverOpts": options,
+                    "Labels": parse_labels(&labels),
+                });
                 let client = context.node().await?;
                 let path = "/volumes/create";
-                let _: Value = client.send_json(Method::POST, path, &body).await?;
-                output::line(&name);
+                let volume: Volume = client.send_json(Method::POST, path, &body).await?;
+                let stored = volume.options.iter().flatten();
+                let stored = stored.map(|(key, value)| (key.as_str(), value.as_str()));
+                // Docker returns the existing volume without a word.
+                if !options.is_empty() && !stored.eq(options) {
+                    let text = format!("volume {} already exists with other options", volume.name);
+                    return Err(
+                        CliError::new(text).hint("Remove it first, or choose another name.")
+                    );
+                }
+                output::line(&volume.name);
                 Ok(ExitCode::SUCCESS)
             }
             Command::Rm { force, volumes } => {
@@ -161,9 +199,9 @@ impl Args {
     }
 }
 
-/// All volumes of the node.
-pub(super) async fn fetch(client: &Client) -> Result<Vec<Volume>, ApiError> {
-    let list: VolumeList = client.get("/volumes").await?;
+/// The volumes of the node that match the filters.
+pub(super) async fn fetch(client: &Client, filters: &[Filter]) -> Result<Vec<Volume>, ApiError> {
+    let list: VolumeList = client.get(&filtered("/volumes", filters)).await?;
     Ok(list.volumes.unwrap_or_default())
 }
 

@@ -27,7 +27,7 @@ impl Args {
         let project = context.project_name()?;
         let mut volumes = Vec::new();
         if let Some(client) = context.existing_node().await? {
-            volumes = volume::fetch(&client).await?;
+            volumes = volume::fetch(&client, &[]).await?;
             let is_own = |volume: &Volume| volume.label(PROJECT_LABEL) == Some(&project);
             volumes.retain(is_own);
             if !self.services.is_empty() {

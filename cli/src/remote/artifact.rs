@@ -29,14 +29,18 @@ pub(crate) const ENV_FILE_KEY: &str = "com.docker.compose.envfile";
 
 pub(crate) const FILE_NAME: &str = "compose.yaml";
 
-pub(super) async fn fetch(text: &str, cache: &Path) -> Result<Fetched, FetchError> {
+pub(super) async fn fetch(
+    text: &str,
+    cache: &Path,
+    insecure_registries: &[String],
+) -> Result<Fetched, FetchError> {
     let reference: Reference = text
         .parse()
         .map_err(|cause: agent::drivers::image::ReferenceError| error(cause.to_string()))?;
     let credentials = Credentials::from_docker_config(reference.registry())
         .map_err(|cause| error(cause.to_string()))?;
     let supported = [PROJECT, EMPTY_CONFIG];
-    let registry_hosts = RegistryHosts::of_system([]);
+    let registry_hosts = RegistryHosts::of_system(insecure_registries.iter().cloned());
     let project = artifact::fetch(&reference, credentials, &registry_hosts, &supported)
         .await
         .map_err(|cause| error(cause.to_string()))?;

@@ -30,7 +30,10 @@ fn a_variable_disables_fetching() {
     let remote = Remote::Artifact("registry/app".to_owned());
     let check = |value: &str, expected: &str| {
         let environment = variables(&[(OCI_SWITCH, value), (GIT_SWITCH, "0")]);
-        assert_eq!(fetch(&remote, &environment).unwrap_err().message, expected);
+        assert_eq!(
+            fetch(&remote, &environment, &[]).unwrap_err().message,
+            expected
+        );
     };
     check("false", "COMPOSE_EXPERIMENTAL_OCI_REMOTE disables it");
     check(

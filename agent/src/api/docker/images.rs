@@ -55,12 +55,7 @@ pub(in crate::api) fn list(context: &Context, request: &ApiRequest) -> ApiResult
         Some(created_at(&image))
     };
     let matches = |image: &Image| {
-        let has_reference = |pattern: &str| {
-            image.tags.iter().any(|tag| {
-                matches_pattern(pattern, &tag.to_string())
-                    || matches_pattern(pattern, &tag.familiar_repository())
-            })
-        };
+        let has_reference = |pattern: &str| image.tags.iter().any(|tag| matches_tag(pattern, tag));
         filters.match_labels(&image.config.defaults.labels)
             && filters.any("dangling", |filter| {
                 matches!(filter, "1" | "true") == image.tags.is_empty()
@@ -82,9 +77,21 @@ pub(in crate::api) fn list(context: &Context, request: &ApiRequest) -> ApiResult
         .list()
         .iter()
         .filter(|image| matches(image))
-        .map(|image| request.version.select(version::IMAGE, row(&state, image)))
+        .map(|image| {
+            // `docker rmi $(docker images NAME --format …)` must not get the other names of the image.
+            let mut tags = image.tags.clone();
+            tags.retain(|tag| filters.any("reference", |pattern| matches_tag(pattern, tag)));
+            let mut row = row(&state, image);
+            row["RepoTags"] = names(&tags).into();
+            request.version.select(version::IMAGE, row)
+        })
         .collect();
     response::json(&rows)
+}
+
+fn matches_tag(pattern: &str, tag: &Reference) -> bool {
+    matches_pattern(pattern, &tag.to_string())
+        || matches_pattern(pattern, &tag.familiar_repository())
 }
 
 /// Matches a shell pattern, where `*` is any text without a slash.
@@ -363,7 +370,8 @@ async fn import(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
         reference,
         changes: request.params.all("changes").map(str::to_owned).collect(),
         message: request.params.get("message").unwrap_or_default().to_owned(),
-        platform: None,
+        platform: (request.params.get("platform").map(str::parse).transpose())
+            .map_err(|_| bad_request("invalid platform"))?,
     };
     let body = Upload::new(request.take_body());
     let import = move |progress: Progress| async move {

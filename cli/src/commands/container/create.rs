@@ -64,6 +64,9 @@ pub(super) struct CreateOptions {
     /// Accepted for compatibility with Docker: signatures of images are not verified
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true"])]
     disable_content_trust: Option<String>,
+    /// Bind mount the node's API socket as /var/run/docker.sock; registry logins are not copied
+    #[arg(long)]
+    use_api_socket: bool,
     #[command(flatten)]
     pub(super) container: ContainerOptions,
 }
@@ -103,7 +106,13 @@ impl CreateOptions {
             read: &|path| fs::read_to_string(path),
         };
         let body = self.container.request(&env);
-        body.map_err(|message| CliError::new(message).code(REFUSED))
+        let mut body = body.map_err(|message| CliError::new(message).code(REFUSED))?;
+        if self.use_api_socket {
+            // The node mounts its own socket in place of Docker's.
+            let binds = body.host_config.binds.get_or_insert_default();
+            binds.push("/var/run/docker.sock:/var/run/docker.sock".to_owned());
+        }
+        Ok(body)
     }
 
     /// Creates the container, and returns its id.

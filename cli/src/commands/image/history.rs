@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::escape_name;
+use super::{image_path, parse_platform};
 use crate::commands::CommandResult;
 use crate::commands::resource::short_id;
 use crate::output::template::RowFormat;
@@ -22,11 +22,14 @@ pub(crate) struct Args {
     #[arg(short, long)]
     quiet: bool,
     /// Print sizes and dates in human readable format
-    #[arg(long, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
+    #[arg(short = 'H', long, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "BOOL")]
     human: bool,
     /// Format output as `table`, `json`, or with a template such as `{{.CreatedBy}}`
     #[arg(long, default_value = "table")]
     format: RowFormat,
+    /// Only the image for this platform, of a name that stands for several
+    #[arg(long, value_name = "OS/ARCH", value_parser = parse_platform)]
+    platform: Option<String>,
     image: String,
 }
 
@@ -47,7 +50,7 @@ const STEP_WIDTH: usize = 45;
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let path = format!("/images/{}/history", escape_name(&self.image));
+        let path = image_path(&self.image, "history", self.platform.as_deref());
         let steps: Vec<Step> = context.client().await?.get(&path).await?;
         let now = Timestamp::now();
         let rows = steps.iter().map(|step| self.row(step, now));

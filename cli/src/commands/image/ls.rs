@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::commands::CommandResult;
-use crate::commands::resource::{repository_and_tag, short_id};
+use crate::commands::resource::{Filter, filtered, repository_and_tag, short_id};
 use crate::docker::Image;
 use crate::output::template::RowFormat;
 use crate::output::{self, age, decimal_size, timestamp};
@@ -14,37 +14,70 @@ use crate::project::Context;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    /// Show all images (default hides dangling images)
+    #[arg(short, long)]
+    all: bool,
+    /// Show digests
+    #[arg(long)]
+    digests: bool,
+    /// Filter output based on conditions provided, such as dangling=true; may be repeated
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<Filter>,
+    /// Don't truncate output
+    #[arg(long)]
+    no_trunc: bool,
     /// Only show image IDs
     #[arg(short, long)]
     quiet: bool,
     /// Format output as `table`, `json`, or with a template such as `{{.Repository}}:{{.Tag}}`
     #[arg(long, default_value = "table")]
     format: RowFormat,
+    /// Only images with this name, which may contain `*`
+    #[arg(value_name = "REPOSITORY[:TAG]")]
+    reference: Option<String>,
 }
 
 const TITLES: [(&str, &str); 2] = [("ID", "IMAGE ID"), ("CreatedSince", "CREATED")];
-const FIELDS: [&str; 5] = ["Repository", "Tag", "ID", "CreatedSince", "Size"];
+const FIELDS: [&str; 6] = ["Repository", "Tag", "Digest", "ID", "CreatedSince", "Size"];
 
 impl Args {
-    pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let images: Vec<Image> = match context.existing_node().await? {
-            Some(client) => client.get("/images/json").await?,
+    pub(super) async fn run(mut self, context: &Context) -> CommandResult {
+        self.filter
+            .extend(self.reference.take().map(|value| Filter {
+                key: "reference".to_owned(),
+                value,
+            }));
+        let mut images: Vec<Image> = match context.existing_node().await? {
+            Some(client) => client.get(&filtered("/images/json", &self.filter)).await?,
             None => Vec::new(),
         };
+        if !self.all && !self.filter.iter().any(|filter| filter.key == "dangling") {
+            images.retain(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty());
+        }
         if self.quiet {
-            images
-                .iter()
-                .for_each(|image| output::line(short_id(&image.id)));
+            images.iter().for_each(|image| output::line(self.id(image)));
             return Ok(ExitCode::SUCCESS);
         }
         let now = Timestamp::now();
-        let rows = images.iter().flat_map(|image| rows(image, now)).collect();
-        output::result(self.format.list(&TITLES, &FIELDS, rows)?);
+        let rows = images
+            .iter()
+            .flat_map(|image| rows(image, self.id(image), now));
+        let mut fields = FIELDS.to_vec();
+        fields.retain(|field| self.digests || *field != "Digest");
+        output::result(self.format.list(&TITLES, &fields, rows.collect())?);
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn id<'a>(&self, image: &'a Image) -> &'a str {
+        if self.no_trunc {
+            &image.id
+        } else {
+            short_id(&image.id)
+        }
     }
 }
 
-fn rows(image: &Image, now: Timestamp) -> Vec<Value> {
+fn rows(image: &Image, id: &str, now: Timestamp) -> Vec<Value> {
     let untagged = ["<none>:<none>".to_owned()];
     let names = if image.repo_tags.is_empty() {
         &untagged[..]
@@ -62,7 +95,7 @@ fn rows(image: &Image, now: Timestamp) -> Vec<Value> {
             "CreatedAt": timestamp(image.created),
             "CreatedSince": format!("{} ago", age(image.created, now)),
             "Digest": digest.map_or("<none>", |(_, digest)| digest),
-            "ID": short_id(&image.id),
+            "ID": id,
             "Repository": repository,
             "SharedSize": "N/A",
             "Size": size,

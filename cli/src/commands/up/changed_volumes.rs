@@ -86,7 +86,7 @@ pub(super) async fn preview(client: &Client, stack: &mut Stack) -> Result<(), Cl
 /// The project's own volumes whose options differ from those in the file.
 async fn find(client: &Client, stack: &Stack) -> Result<ChangedVolumes, CliError> {
     let mut changed = ChangedVolumes::new();
-    for known in volume::fetch(client).await? {
+    for known in volume::fetch(client, &[]).await? {
         let is_own = known.label(PROJECT_LABEL) == Some(&stack.name);
         let options = known.options.unwrap_or_default();
         let mut specs = stack.volumes.values().filter(|spec| !spec.external);
