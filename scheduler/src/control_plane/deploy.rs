@@ -88,9 +88,7 @@ pub(super) fn deploy_because(
                 replaced.insert(name.clone());
             }
         }
-        if options.dependencies == Dependencies::Ignore {
-            skip_dependencies(draft, &stack.name, name, &selected);
-        }
+        skip_dependencies(draft, &stack.name, name, &selected, options.dependencies);
     }
     if options.start == Start::Now {
         // A changed service may return to the version of containers that have ended.
@@ -275,16 +273,28 @@ pub(super) fn check_container_name_replicas(spec: &ServiceSpec) -> Result<(), Co
 }
 
 /// Records the dependencies that the deployment leaves out (`--no-deps`). The definition keeps them.
-fn skip_dependencies(draft: &mut Draft<'_>, stack: &str, name: &str, selected: &BTreeSet<String>) {
+fn skip_dependencies(
+    draft: &mut Draft<'_>,
+    stack: &str,
+    name: &str,
+    selected: &BTreeSet<String>,
+    treatment: Dependencies,
+) {
     let Some(service) = draft.state().service_named(stack, name).cloned() else {
         return;
     };
     let dependencies = service.spec.depends_on.keys();
-    let skipped = dependencies.filter(|name| !selected.contains(*name));
-    let skipped: BTreeSet<String> = skipped.cloned().collect();
-    services::update(draft, &service, |service| {
-        service.rollout.skipped_dependencies = skipped;
+    // `docker service update` sends one service without its dependencies: those that were skipped stay so.
+    let was_skipped = |name: &String| service.rollout.skipped_dependencies.contains(name);
+    let skipped = dependencies.filter(|name| {
+        !selected.contains(*name) && (treatment == Dependencies::Ignore || was_skipped(name))
     });
+    let skipped: BTreeSet<String> = skipped.cloned().collect();
+    if skipped != service.rollout.skipped_dependencies {
+        services::update(draft, &service, |service| {
+            service.rollout.skipped_dependencies = skipped;
+        });
+    }
 }
 
 fn record_stack(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) {
@@ -403,7 +413,6 @@ fn set_service(
     };
     let mut service = base;
     service.removal = None;
-    service.rollout.skipped_dependencies.clear();
     if returns {
         service.return_to_version(draft.phase_start());
     }
