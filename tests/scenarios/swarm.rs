@@ -305,6 +305,33 @@ fn docker_between_roles(host: &Host, words: &str) -> Ran {
 }
 
 #[test]
+fn leaving_the_swarm_removes_its_services_and_keeps_compose_projects() {
+    let host = Host::new();
+    docker(&host, "swarm init --advertise-addr 127.0.0.1").succeeds();
+    let pools = "info --format {{.Swarm.Cluster.DefaultAddrPool}}";
+    docker(&host, pools).says("10.64.0.0/10");
+    let file = "services: {web: {image: busybox:1.35, init: true, command: sleep 1000}}";
+    host.compose("app", file, "up -d").succeeds();
+    host.exec("app", "web", "cat /proc/1/comm").says("init");
+    docker(
+        &host,
+        "service create -d --init --name s1 busybox:1.35 sleep 1000",
+    )
+    .succeeds();
+    let of_service = "ps --format {{.Names}} -f label=com.docker.swarm.service.name=s1";
+    shows(&host, of_service, &["default-s1-1"]);
+    docker_between_roles(&host, "swarm leave --force");
+    shows(
+        &host,
+        "info --format {{.Swarm.LocalNodeState}}",
+        &["inactive"],
+    );
+    shows(&host, "ps -a --format {{.Names}}", &["app-web-1"]);
+    host.compose("app", file, "down").succeeds();
+    leaves_only_the_default_network(&host);
+}
+
+#[test]
 fn docker_node_and_service_work_on_a_cluster() {
     let mut cluster = Cluster::of(1, 1);
     let (manager, worker) = (cluster.host(0), cluster.host(1));

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use agent::api::x::StackSummary;
 use agent::api::x::cluster::LeaveRequest;
 use agent::cluster::info::ClusterInfo;
 use agent::cluster::{JoinRequest, JoinResponse};
@@ -77,6 +78,15 @@ impl LeaveArgs {
             .await?;
         wait_until(&client, |info| info.id.is_empty()).await?;
         output::line("This node left the cluster.");
+        // The message is only a courtesy: the node has left in any case.
+        let kept = client.get::<Vec<StackSummary>>("/x/stacks").await;
+        if let Some(kept) = kept.ok().filter(|kept| !kept.is_empty()) {
+            let names: Vec<String> = kept.into_iter().map(|stack| stack.name).collect();
+            output::note(format!(
+                "It was the last manager, and keeps running these projects: {}. `wharfie -p NAME down` removes one.",
+                names.join(", ")
+            ));
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -719,6 +719,9 @@ pub struct Security {
     pub read_only_paths: Option<Vec<String>>,
     /// AppArmor profile, or `unconfined`; the host's default if absent.
     pub apparmor: Option<String>,
+    /// A Swarm service has asked for no SELinux context. No container has one: this is only reported back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disables_selinux: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -176,6 +176,10 @@ pub(crate) fn labels(
         container.spec(),
         &container.task,
     ));
+    labels.extend(super::swarm::task_labels(
+        &container.service,
+        &container.task,
+    ));
     if let (Some(_), Some(image)) = (&container.service.stack, image)
         && !container.service.is_from_docker_compose()
     {

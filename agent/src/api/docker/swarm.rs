@@ -32,6 +32,7 @@ use std::time::Duration;
 use scheduler::control_plane::CommandError;
 use scheduler::model::node::Role;
 use scheduler::model::service::Service;
+use scheduler::model::task::Task;
 use scheduler::sha256::Sha256;
 use serde::Serialize;
 use serde_json::json;
@@ -118,6 +119,29 @@ fn with_hint(error: EngineError) -> EngineError {
         },
         None => error,
     }
+}
+
+/// Swarm's labels for the container of a task; none for a standalone container.
+pub(super) fn task_labels(service: &Service, task: &Task) -> Vec<(String, String)> {
+    let Some(name) = ServiceName::of(service).map(|name| name.full()) else {
+        return Vec::new();
+    };
+    // A worker does not know the ids of services: it uses `STACK/SERVICE` in their place.
+    let service_id = Some(service.id.to_string()).filter(|id| !id.contains('/'));
+    let labels = [
+        (
+            "task.name",
+            Some(format!("{name}.{}.{}", task.slot, task.id)),
+        ),
+        ("task.id", Some(task.id.to_string())),
+        ("service.name", Some(name)),
+        ("service.id", service_id),
+        ("node.id", task.node.as_ref().map(ToString::to_string)),
+    ];
+    labels
+        .into_iter()
+        .filter_map(|(key, value)| Some((format!("com.docker.swarm.{key}"), value?)))
+        .collect()
 }
 
 /// A number that changes with an object: clients send it back with their changes. 31 bits fit into the numbers of every

@@ -49,12 +49,15 @@ pub(super) fn run(confinement: &Confinement, program: &Program, path: &CString) 
             program.execute(path)
         }
         Ok(ForkResult::Parent { child }) => {
+            // A failure only leaves the shim's name.
+            let _ = nix::sys::prctl::set_name(c"wharfie-init");
             if confinement.change_apparmor_profile() {
                 // On failure, init only stays closed to the container's other processes.
                 let _ = open_to_container(confinement, &ready_tx);
             }
             // Also closes the progress connection; that tells the shim that the program runs.
             let _ = kernel::close_range(3, Close::Now);
+            kernel::show_arguments(b"wharfie-init\0");
             kernel::exit_now(serve(child, &all))
         }
     }

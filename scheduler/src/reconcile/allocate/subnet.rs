@@ -124,22 +124,25 @@ fn pools(state: &State) -> &[AddressPool] {
     pools.unwrap_or_default()
 }
 
-fn candidates(state: &State) -> Box<dyn Iterator<Item = Ipv4Net> + '_> {
-    let pools = pools(state);
-    if !pools.is_empty() {
-        let subnets = pools
-            .iter()
-            .filter_map(|pool| pool.base.subnets(pool.size).ok());
-        return Box::new(subnets.flatten());
-    }
-    Box::new(docker_subnets())
+fn candidates(state: &State) -> impl Iterator<Item = Ipv4Net> {
+    let pools = effective_pools(state).into_iter();
+    pools
+        .filter_map(|pool| pool.base.subnets(pool.size).ok())
+        .flatten()
 }
 
-fn docker_subnets() -> impl Iterator<Item = Ipv4Net> {
-    let large = (18..=31u8).map(|second| (Ipv4Addr::new(172, second, 0, 0), 16));
-    let small = (64..=127u8)
-        .flat_map(|second| (0..=255u8).map(move |third| (Ipv4Addr::new(10, second, third, 0), 24)));
+/// The pools that automatic subnets come from: the configured ones, or the defaults.
+pub fn effective_pools(state: &State) -> Vec<AddressPool> {
+    let configured = pools(state);
+    if !configured.is_empty() {
+        return configured.to_vec();
+    }
+    let large = (18..=31u8).map(|second| (Ipv4Addr::new(172, second, 0, 0), 16, 16));
     large
-        .chain(small)
-        .filter_map(|(address, prefix)| Ipv4Net::new(address, prefix).ok())
+        .chain([(Ipv4Addr::new(10, 64, 0, 0), 10, 24)])
+        .filter_map(|(address, prefix, size)| {
+            let base = Ipv4Net::new(address, prefix).ok()?;
+            Some(AddressPool { base, size })
+        })
+        .collect()
 }

@@ -12,6 +12,7 @@ use scheduler::model::cluster::Cluster;
 use scheduler::model::node::{Node, Role};
 use scheduler::model::task_history::FORMER_TASKS_PER_SLOT;
 use scheduler::raft::{ELECTION_TICKS, HEARTBEAT_TICKS};
+use scheduler::reconcile::allocate::subnet;
 use scheduler::state::State;
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ pub(in crate::api::docker) fn info(context: &Context) -> Value {
         info["Managers"] = json!(managers.count());
     }
     if let Some(cluster) = &state.cluster {
-        info["Cluster"] = view(context, &state, cluster);
+        info["Cluster"] = view(&state, cluster);
     }
     info
 }
@@ -79,7 +80,7 @@ pub(super) fn inspect(context: &Context) -> ApiResult {
     let Some(cluster) = &state.cluster else {
         return Err(EngineError::NotSwarmManager);
     };
-    let mut body = view(context, &state, cluster);
+    let mut body = view(&state, cluster);
     let tokens = cluster::tokens(cluster, Vec::new())?;
     body["JoinTokens"] = json!({ "Worker": tokens.worker, "Manager": tokens.manager });
     response::json(&body)
@@ -117,11 +118,8 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
     })
 }
 
-fn view(context: &Context, state: &State, cluster: &Cluster) -> Value {
-    let pools = match cluster.settings.address_pools.as_slice() {
-        [] => context.description.address_pools.as_slice(),
-        own => own,
-    };
+fn view(state: &State, cluster: &Cluster) -> Value {
+    let pools = subnet::effective_pools(state);
     let bases: Vec<String> = pools.iter().map(|pool| pool.base.to_string()).collect();
     let created_at = rfc3339(cluster.created);
     json!({

@@ -19,8 +19,9 @@ use scheduler::state::State;
 use super::spec::{
     ConfigReference, DiscreteResource, DnsConfig, Driver, Endpoint, EndpointPort, GenericResource,
     GrantedFile, Mode, NetworkTarget, PlacementPreference, Privileges, Replicated, ReplicatedJob,
-    Reservations, ResourceLimits, ResourceRequirements, SecretReference, Spread, SwarmService,
-    TaskContainer, TaskPlacement, TaskPlatform, TaskRestart, TaskTemplate, UpdatePolicy,
+    Reservations, ResourceLimits, ResourceRequirements, SecretReference, SelinuxContext, Spread,
+    SwarmService, TaskContainer, TaskPlacement, TaskPlatform, TaskRestart, TaskTemplate,
+    UpdatePolicy,
 };
 use crate::api::docker::config::{DriverConfig, Empty, MountPoint, Ulimit};
 use crate::api::docker::create::DEFAULT_NETWORK;
@@ -146,10 +147,12 @@ fn container(state: &State, stack: Option<&str>, service: &ServiceSpec) -> TaskC
         dir: spec.working_dir.clone().unwrap_or_default(),
         user: spec.user.clone().unwrap_or_default(),
         groups: spec.group_add.clone(),
-        privileges: (spec.security.no_new_privileges == Some(true)).then(|| Privileges {
-            no_new_privileges: true,
-            ..Privileges::default()
-        }),
+        privileges: Some(Privileges {
+            no_new_privileges: spec.security.no_new_privileges == Some(true),
+            selinux_context: (spec.security.disables_selinux)
+                .then_some(SelinuxContext { disable: true }),
+        })
+        .filter(|privileges| *privileges != Privileges::default()),
         init: spec.init.then_some(true),
         stop_signal: spec.stop_signal.clone().unwrap_or_default(),
         tty: spec.tty,

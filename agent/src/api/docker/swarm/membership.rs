@@ -3,14 +3,15 @@
 use http::{HeaderValue, StatusCode, header};
 use ipnet::Ipv4Net;
 use scheduler::control_plane::CommandError;
-use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate};
+use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Volumes};
 use scheduler::model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS};
 use scheduler::model::node::{AddressPool, Availability, Role};
+use scheduler::model::service::Service;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::cluster::{self, DATA_PATH_PORT, NANOS_PER_HOUR, NANOS_PER_MILLI};
-use super::{nodes, out_of_sequence, version_of};
+use super::{nodes, out_of_sequence, version_of, wait_for_removed_services};
 use crate::api::Context;
 use crate::api::docker::create::text;
 use crate::api::error::{EngineError, bad_request};
@@ -227,6 +228,9 @@ async fn leave(context: &Context, request: &ApiRequest) -> ApiResult {
     } else {
         Force::No
     };
+    if manager.is_some() && force == Force::Yes {
+        remove_swarm_services(context).await?;
+    }
     let left = membership.leave(manager, force).await;
     left.map_err(|error| match error.into() {
         error @ EngineError::Refused(CommandError::NodeBusy { .. }) => EngineError::Hinted {
@@ -237,6 +241,38 @@ async fn leave(context: &Context, request: &ApiRequest) -> ApiResult {
         other => other,
     })?;
     last_response()
+}
+
+/// The swarm ends with its last manager, and so do the services that Docker's commands have created. Projects that were
+/// deployed from Compose files keep running, as Docker Compose's do. Named volumes stay.
+async fn remove_swarm_services(context: &Context) -> Result<(), EngineError> {
+    let state = context.state();
+    let mut nodes = state.nodes.values();
+    if nodes.any(|node| node.role == Role::Manager && node.id != context.node) {
+        return Ok(());
+    }
+    let stacks = state.stacks.values();
+    for stack in stacks.filter(|stack| stack.config_files.is_empty()) {
+        let services = state.stack_services(&stack.name);
+        let services: Vec<String> = services.map(|service| service.spec.name.clone()).collect();
+        if services.is_empty() {
+            continue;
+        }
+        let command = Command::RemoveStack {
+            stack: stack.name.clone(),
+            services,
+            volumes: Volumes::Keep,
+            grace_seconds: None,
+        };
+        context.command(command).await?;
+    }
+    // Containers on unreachable workers would hold up the wait; those nodes are removed next.
+    let state = context.state();
+    let runs_here = |service: &Service| {
+        let mut tasks = state.service_tasks(&service.id);
+        tasks.any(|task| task.node.as_ref() == Some(&context.node))
+    };
+    wait_for_removed_services(context, runs_here).await
 }
 
 async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {

@@ -248,6 +248,8 @@ fn container(
     if privileges.no_new_privileges != (own.security.no_new_privileges == Some(true)) {
         own.security.no_new_privileges = Some(privileges.no_new_privileges);
     }
+    own.security.disables_selinux =
+        (privileges.selinux_context).is_some_and(|context| context.disable);
     own.init = wanted.init.unwrap_or_default();
     own.stop_signal = text(&wanted.stop_signal);
     own.tty = wanted.tty;

@@ -78,7 +78,7 @@ fn every_field_of_docker_comes_back_as_it_was() {
             "ContainerSpec": {
                 "Image": "nginx:1", "Labels": {"c": "d", "com.docker.stack.namespace": "shop"},
                 "Command": ["/run"], "Args": ["-v"], "Hostname": "h", "Env": ["A=1", "B"], "Dir": "/srv",
-                "User": "1:2", "Groups": ["3"], "Privileges": {"NoNewPrivileges": true}, "Init": true,
+                "User": "1:2", "Groups": ["3"], "Privileges": {"NoNewPrivileges": true, "SELinuxContext": {"Disable": true}}, "Init": true,
                 "StopSignal": "SIGINT", "TTY": true, "OpenStdin": true, "ReadOnly": true,
                 "Mounts": [
                     {"Type": "volume", "Source": "data", "Target": "/data", "VolumeOptions": {}},
