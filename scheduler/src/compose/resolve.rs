@@ -80,6 +80,13 @@ pub(super) fn stack(
 }
 
 impl<'a> Resolver<'a> {
+    /// True if the files have this service in an active profile, whether the command selects it or not.
+    fn is_active(&self, service: &str) -> bool {
+        let selected = self.model.get("services");
+        self.selection.not_selected.contains(service)
+            || selected.is_some_and(|selected| selected.get(service).is_some())
+    }
+
     /// The entries of a top-level section.
     fn section(&self, name: &str) -> impl Iterator<Item = (&'a str, &'a Node)> + use<'a> {
         let section = self.model.get(name).into_iter().flat_map(Node::entries);

@@ -15,8 +15,7 @@ impl Resolver<'_> {
             ("host", _) => NamespaceMode::Host,
             ("shareable", _) => NamespaceMode::Shareable,
             (_, Some(("service", name))) => {
-                let services = self.model.get("services");
-                if services.and_then(|services| services.get(name)).is_none() {
+                if !self.is_active(name) {
                     self.problems.error(
                         node.span,
                         format!("`{key}` names the service `{name}`, which does not exist"),

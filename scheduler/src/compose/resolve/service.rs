@@ -48,13 +48,6 @@ impl Resolver<'_> {
     ) -> ServiceSpec {
         self.runtime(node);
         self.check_templates(node);
-        let model = self.model;
-        let services = model.get("services");
-        let not_selected = &self.selection.not_selected;
-        let exists = |name: &str| {
-            not_selected.contains(name)
-                || services.is_some_and(|services| services.get(name).is_some())
-        };
         let container = self.container(name, node);
         let routes = self.routes(node, &container);
         let schedule = self.schedule(node);
@@ -64,7 +57,7 @@ impl Resolver<'_> {
             container: Arc::new(container),
             mode: deploy::mode_of(node, schedule.as_deref()),
             container_name: text(node, "container_name"),
-            depends_on: deploy::dependencies(node, &exists),
+            depends_on: deploy::dependencies(node, &|name| self.is_active(name)),
             restart: self.restart_policy(node, schedule.as_deref()),
             update: deploy::update_config(node, "update_config"),
             rollback: deploy::update_config(node, "rollback_config"),
