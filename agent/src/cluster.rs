@@ -224,7 +224,7 @@ impl Membership {
             .managers()
             .into_iter()
             .filter(|(node, _)| *node != self.node)
-            .map(|(node, address)| PeerAddress { node, address })
+            .map(|(node, address)| PeerAddress::manager(node, address))
             .collect()
     }
 
@@ -487,7 +487,7 @@ fn ensure_no_workloads(state: &State) -> Result<(), ClusterError> {
 pub fn known_managers(membership: &Membership, manager: &ManagerHandle) -> Vec<PeerAddress> {
     let mut managers: Vec<PeerAddress> = join::managers(&manager.state())
         .into_iter()
-        .map(|(node, address)| PeerAddress { node, address })
+        .map(|(node, address)| PeerAddress::manager(node, address))
         .chain(membership.managers())
         .filter(|manager| manager.node != membership.node)
         .collect();

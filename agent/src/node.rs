@@ -56,6 +56,8 @@ pub enum ManagerLink {
     Reconnecting,
     /// No manager has answered for so long that the leader may take this node for down.
     Lost,
+    /// Another host with the same identity has the session, and runs the same containers.
+    RefusedAsClone,
 }
 
 /// The last error of each operation that is being retried.
@@ -291,6 +293,10 @@ impl<H: Host> NodeLoop<H> {
             info!(
                 "no manager answers: the last assignment stays in force, and this node restarts ended containers itself"
             );
+        }
+        if link == ManagerLink::RefusedAsClone && self.manager_link != link {
+            self.wanted = self.wanted.as_ref().map(Wanted::all_stopped);
+            self.cancel_unwanted();
         }
         self.manager_link = link;
     }

@@ -18,6 +18,7 @@ pub mod error;
 pub mod force_new_cluster;
 pub mod history;
 mod network_replacement;
+pub mod node_claims;
 pub mod quorum;
 pub mod restore;
 
@@ -914,7 +915,14 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
             draft.push(Change::SetAcmeAccount(Arc::new(account)));
             Ok(Reply::Done)
         }
-        Command::SetNodeAddress { node, address } => cluster::set_address(draft, &node, address),
+        Command::SetNodeAddress {
+            node,
+            address,
+            displaces,
+        } => cluster::set_address(draft, &node, address, displaces.as_ref()),
+        Command::SetNodeConflict { node, conflict } => {
+            cluster::set_conflict(draft, &node, conflict)
+        }
     }
 }
 

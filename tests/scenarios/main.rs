@@ -46,6 +46,7 @@ mod log_drivers;
 mod monitoring;
 mod names;
 mod node;
+mod node_identity;
 mod options;
 mod order;
 mod partitions;

@@ -23,6 +23,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, header};
 use scheduler::compose::settings::UiSettings;
+use scheduler::model::node::Role;
 use scheduler::state::State;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::time::sleep;
@@ -99,7 +100,9 @@ fn set_policy(headers: &mut HeaderMap, state: &State) {
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; \
          connect-src 'self'"
         .to_owned();
-    let urls = state.nodes.values().map(|node| &node.description.ui_url);
+    // A worker must not add to the policy.
+    let managers = (state.nodes.values()).filter(|node| node.role == Role::Manager);
+    let urls = managers.map(|node| &node.description.ui_url);
     for url in urls.filter(|url| !url.is_empty()) {
         policy.push(' ');
         policy.push_str(url);

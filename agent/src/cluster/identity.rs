@@ -88,7 +88,7 @@ pub struct Identity {
     /// The time from which the node asks for another certificate.
     pub renew_at: SystemTime,
     pub(crate) server: Arc<ServerConfig>,
-    pub(crate) client: Arc<ClientConfig>,
+    client: tls::Client,
 }
 
 impl fmt::Debug for Identity {
@@ -120,10 +120,15 @@ impl Identity {
             ca: digest_of(signer),
             renew_at: renewal_time(&certificate, rand::random()),
             server: Arc::new(tls::server(&trusted, chain.clone(), key.clone_key())?),
-            client: Arc::new(tls::client(&trusted, chain, key)?),
+            client: tls::Client::new(trusted, chain, key)?,
             certificate,
             credentials,
         })
+    }
+
+    /// The TLS configuration of a connection to one node, whose certificate must have at least this role.
+    pub(crate) fn client_for(&self, node: &NodeId, role: Role) -> Arc<ClientConfig> {
+        Arc::new(self.client.config_for(node, role))
     }
 
     /// True if another CA signs certificates now.

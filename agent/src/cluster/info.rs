@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::RaftStatus;
 use scheduler::model::id::{ContainerId, NodeId};
-use scheduler::model::node::{Availability, Node, NodeDescription, NodeState, Role};
+use scheduler::model::node::{Availability, Node, NodeConflict, NodeDescription, NodeState, Role};
 use scheduler::model::task::{DesiredState, Task, TaskState};
 use scheduler::raft::raft_id;
 use scheduler::reconcile::node_conditions::NodeConditions;
@@ -34,6 +34,9 @@ pub struct NodeView {
     /// `None` for a worker.
     pub manager: Option<ManagerStatus>,
     pub address: Option<SocketAddr>,
+    /// A clone of the node, or an address that it shares with another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conflict: Option<NodeConflict>,
     pub labels: BTreeMap<String, String>,
     /// Constraints use them as `engine.labels.NAME`.
     #[serde(default)]
@@ -201,6 +204,8 @@ fn view(
         role: row.role,
         manager: manager_status(raft_status, own, row),
         address: row.address,
+        // Only the session of the node clears it.
+        conflict: (row.conflict.clone()).filter(|_| row.state() == NodeState::Ready),
         labels: row.labels.clone(),
         engine_labels: description.engine_labels.clone(),
         os: description.os.clone(),

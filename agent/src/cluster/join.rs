@@ -15,10 +15,10 @@ use hyper::body::Incoming;
 use hyper::{Request as HttpRequest, Response, StatusCode};
 use rcgen::KeyPair;
 use scheduler::control_plane::command::{Command, Force};
-use scheduler::control_plane::{CommandError, Reply};
+use scheduler::control_plane::{CommandError, Reply, node_claims};
 use scheduler::model::cluster::{Cluster, Secret};
 use scheduler::model::id::NodeId;
-use scheduler::model::node::{Availability, NodeDescription, Role};
+use scheduler::model::node::{Availability, NodeConflict, NodeDescription, Role};
 use scheduler::raft::raft_id;
 use scheduler::state::State;
 use serde::de::DeserializeOwned;
@@ -63,6 +63,9 @@ struct RenewRequest {
 #[derive(Serialize, Deserialize)]
 pub(super) struct LeaveRequest {
     pub(super) force: Force,
+    /// The advertised address, which tells a clone from the node.
+    #[serde(default)]
+    pub(super) address: Option<SocketAddr>,
 }
 
 /// The answer to `/peer/leave`.
@@ -321,6 +324,10 @@ async fn accept_node(
     let request = parse_certificate_request(&join.request)?;
     let public_key = request.public_key();
     let role = role_of(&state, cluster, &join, &public_key)?;
+    node_claims::check_id(&state, &join.node)
+        .and_then(|()| node_claims::check_address(&state, join.address))
+        .and_then(|()| node_claims::check_description(&join.description))
+        .map_err(|error| Rejection::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     if role == Role::Manager {
         check_reachable(join.address).await?;
     }
@@ -431,11 +438,22 @@ async fn handle_leave(
     caller: Caller,
     request: HttpRequest<Incoming>,
 ) -> Response<Body> {
-    let force = match read_json::<LeaveRequest>(request.into_body()).await {
-        Ok(LeaveRequest { force }) => force,
+    let LeaveRequest { force, address } = match read_json(request.into_body()).await {
+        Ok(request) => request,
         Err(message) => return refuse(StatusCode::BAD_REQUEST, message),
     };
     let node = caller.node;
+    if let Some(row) = manager.state().nodes.get(&node)
+        && let Some(NodeConflict::Clone { kept, refused }) = row.conflict
+        && address == Some(refused)
+    {
+        if kept == refused {
+            let message = "two hosts have this node's identity and address: stop one of them first";
+            return refuse(StatusCode::CONFLICT, message);
+        }
+        // The clone gives up its copy of the identity, and the node stays.
+        return answer(&LeaveProgress::Removed);
+    }
     match execute(&manager, Command::LeaveCluster { node, force }).await {
         Ok(reply) => answer(&LeaveProgress::from(reply)),
         Err(rejection) => rejection.into_response(),

@@ -93,7 +93,10 @@ impl Membership {
     /// The managers close the connections of a removed node, and the answer may be lost with them: then the second
     /// request shows that the node was removed.
     async fn call_leave(&self, force: Force) -> Result<LeaveProgress, ClusterError> {
-        let request = LeaveRequest { force };
+        let request = LeaveRequest {
+            force,
+            address: self.address(),
+        };
         let mut left = call_managers(self, "/peer/leave", &request).await;
         if matches!(left, Err(ClusterError::NoManagerAnswered { .. })) {
             left = call_managers(self, "/peer/leave", &request).await;

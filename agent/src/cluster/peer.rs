@@ -70,11 +70,32 @@ impl From<Role> for CallerRole {
     }
 }
 
-/// A node and its address. The certificate at that address must name the node.
+/// A node and its address. The certificate at that address must name the node, and have the role.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerAddress {
     pub node: NodeId,
     pub address: SocketAddr,
+    minimum_role: Role,
+}
+
+impl PeerAddress {
+    /// A node that is trusted as a manager: it sends assignments, certificates or state, or receives state.
+    pub fn manager(node: NodeId, address: SocketAddr) -> Self {
+        Self {
+            node,
+            address,
+            minimum_role: Role::Manager,
+        }
+    }
+
+    /// A node of any role.
+    pub fn member(node: NodeId, address: SocketAddr) -> Self {
+        Self {
+            node,
+            address,
+            minimum_role: Role::Worker,
+        }
+    }
 }
 
 /// A connection after an HTTP upgrade.

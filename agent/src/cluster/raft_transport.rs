@@ -74,10 +74,7 @@ impl PeerTransport {
             let mut nodes = state.nodes.values();
             let row = nodes.find(|row| raft_id(&row.id) == member)?;
             let address = self.membership.address_book().address_of(row)?;
-            Some(PeerAddress {
-                node: row.id.clone(),
-                address,
-            })
+            Some(PeerAddress::manager(row.id.clone(), address))
         });
         from_state.or_else(|| {
             let mut managers = self.membership.managers().into_iter();

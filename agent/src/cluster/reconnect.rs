@@ -57,12 +57,7 @@ fn down_nodes(state: &State, own: &NodeId) -> Vec<PeerAddress> {
         .nodes
         .values()
         .filter(|node| node.status == NodeStatus::Down && node.id != *own)
-        .filter_map(|node| {
-            Some(PeerAddress {
-                node: node.id.clone(),
-                address: node.address?,
-            })
-        })
+        .filter_map(|node| Some(PeerAddress::member(node.id.clone(), node.address?)))
         .collect()
 }
 

@@ -13,11 +13,14 @@
 //! | [`leader_discovery`] | which manager the node asks next, and when | yes |
 //! | [`agent`] | the node's end | |
 //! | [`admission`] | the leader's answer to a Hello | yes |
+//! | `ownership` | which process gets the session, if several claim to be the node | yes |
+//! | `address_change` | the leader's check of a node's new address | |
 //! | [`dispatcher`] | the leader's end | |
 //!
 //! The leader's own node has a session as well, with the same frames, but without a connection. A node has one
-//! session: a new one closes the one before.
+//! session: a new one of the same process closes the one before.
 
+mod address_change;
 pub mod admission;
 pub mod agent;
 pub mod connection;
@@ -25,6 +28,7 @@ pub mod dispatcher;
 pub mod framing;
 pub mod leader_discovery;
 pub mod message;
+mod ownership;
 
 pub use agent::SessionConfig;
 pub use dispatcher::Dispatcher;

@@ -98,7 +98,11 @@ impl NodeRole {
                 membership.address_book().clone(),
             );
         register(config.config, membership, &manager).await?;
-        let dispatcher = Dispatcher::new(manager.clone(), membership.address_book().clone());
+        let dispatcher = Dispatcher::new(
+            manager.clone(),
+            membership.address_book().clone(),
+            membership.peers().clone(),
+        );
         tasks::spawn(cluster::contact_down_nodes(
             membership.clone(),
             manager.clone(),
@@ -141,6 +145,7 @@ fn describe_worker(config: &DaemonConfig, membership: &Membership) -> Node {
         public_key: identity
             .map(|identity| identity.certificate.public_key.clone())
             .unwrap_or_default(),
+        conflict: None,
         down_after_millis: None,
         unreachable_peers: Default::default(),
         health: Default::default(),

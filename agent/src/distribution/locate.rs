@@ -146,7 +146,7 @@ impl PeerImages {
         };
         Ok(providers
             .into_iter()
-            .map(|(node, address)| PeerAddress { node, address })
+            .map(|(node, address)| PeerAddress::member(node, address))
             .collect())
     }
 
@@ -246,9 +246,10 @@ impl PeerImages {
         (state.nodes.values())
             .filter(|node| node.role == role && node.status == NodeStatus::Ready && node.id != *own)
             .filter_map(|node| {
-                Some(PeerAddress {
-                    node: node.id.clone(),
-                    address: node.address?,
+                let (id, address) = (node.id.clone(), node.address?);
+                Some(match role {
+                    Role::Manager => PeerAddress::manager(id, address),
+                    Role::Worker => PeerAddress::member(id, address),
                 })
             })
             .collect()

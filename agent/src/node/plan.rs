@@ -114,6 +114,16 @@ impl Wanted {
         }
     }
 
+    /// The same with all containers stopped. No manager has confirmed it, so nothing is removed.
+    pub(super) fn all_stopped(&self) -> Self {
+        let mut assignment = Assignment::clone(&self.assignment);
+        for task in assignment.tasks.iter_mut().map(Arc::make_mut) {
+            task.desired = DesiredState::Shutdown;
+            task.stop = None;
+        }
+        Self::new(Arc::new(assignment), AssignmentSource::Disk)
+    }
+
     pub fn task(&self, container: &ContainerId) -> Option<&Arc<AssignedTask>> {
         self.tasks
             .get(container)

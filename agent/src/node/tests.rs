@@ -189,6 +189,27 @@ async fn a_container_goes_up_and_down() {
 }
 
 #[tokio::test]
+async fn a_clone_stops_its_containers() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench
+        .manager_link_tx
+        .send_replace(ManagerLink::RefusedAsClone);
+    // Only a session gets reports.
+    let running = bench.host.log();
+    let acts = async {
+        while bench.host.log() == running {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, acts).await.unwrap();
+    bench.connect(2);
+    bench.reports(TaskState::Shutdown).await;
+}
+
+#[tokio::test]
 async fn a_failed_signal_is_sent_again() {
     let mut bench = Bench::new(Observed::default());
     bench.wants(DesiredState::Running, "nginx");

@@ -11,11 +11,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::command::{ClusterUpdate, Force, NodeUpdate, Reply};
+use super::node_claims::{address_holder, key_holder};
 use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::model::cluster::{CertificateAuthority, Cluster, Secret};
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, Node, NodeDescription, NodeState, NodeStatus, Role};
+use crate::model::node::{Availability, Node, NodeConflict, NodeDescription, NodeState, NodeStatus, Role};
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
 use crate::state::draft::Voters;
@@ -44,6 +45,10 @@ pub(super) fn register_node(
     if is_unknown && draft.state().cluster.is_some() {
         let node = id.to_string();
         return Err(CommandError::UnknownNode { node });
+    }
+    // Most registrations repeat the key.
+    if known.is_none_or(|known| known.description.wireguard_key != description.wireguard_key) {
+        check_key(draft.state(), &id, &description)?;
     }
     let mut node = match known {
         Some(known) => (**known).clone(),
@@ -78,6 +83,7 @@ fn new_node(id: NodeId, draft: &Draft<'_>) -> Node {
         created_at: draft.now,
         address: None,
         public_key: String::new(),
+        conflict: None,
         down_after_millis: None,
         unreachable_peers: Default::default(),
         health: Default::default(),
@@ -105,7 +111,8 @@ pub(super) fn init(
 }
 
 /// Adds a node. A known node with the same key may join again, as the reply to its first attempt may
-/// have been lost; a node with another key cannot take its name.
+/// have been lost; a node with another key cannot take its name. Joining again changes nothing: the request
+/// may be a replay, or come from a clone. The node's session updates its address and description.
 pub(super) fn join(
     draft: &mut Draft<'_>,
     id: NodeId,
@@ -118,26 +125,25 @@ pub(super) fn join(
         let node = id.to_string();
         return Err(CommandError::NodeRemoved { node });
     }
-    let node = match draft.state().nodes.get(&id) {
-        Some(known) if known.public_key == joining.public_key => Node {
-            address: Some(joining.address),
-            description: joining.description,
-            ..(**known).clone()
-        },
+    match draft.state().nodes.get(&id) {
+        Some(known) if known.public_key == joining.public_key => return Ok(Reply::Done),
         Some(known) => {
             let node = known.name().to_owned();
             return Err(CommandError::NodeExists { node });
         }
-        None => Node {
-            role: joining.role,
-            availability: joining.availability,
-            address: Some(joining.address),
-            public_key: joining.public_key,
-            description: joining.description,
-            status: NodeStatus::Down,
-            status_reason: NOT_CONNECTED.to_owned(),
-            ..new_node(id, draft)
-        },
+        None => {}
+    }
+    check_key(draft.state(), &id, &joining.description)?;
+    release_address(draft, &id, joining.address, None)?;
+    let node = Node {
+        role: joining.role,
+        availability: joining.availability,
+        address: Some(joining.address),
+        public_key: joining.public_key,
+        description: joining.description,
+        status: NodeStatus::Down,
+        status_reason: NOT_CONNECTED.to_owned(),
+        ..new_node(id, draft)
     };
     set(draft, node);
     Ok(Reply::Done)
@@ -334,14 +340,64 @@ pub(super) fn set_address(
     draft: &mut Draft<'_>,
     node: &NodeId,
     address: SocketAddr,
+    displaces: Option<&NodeId>,
 ) -> Result<Reply, CommandError> {
     let mut node = (**find_node(draft.state(), node.as_str())?).clone();
+    release_address(draft, &node.id, address, displaces)?;
     node.address = Some(address);
     set(draft, node);
     Ok(Reply::Done)
 }
 
-/// Finds a node by its id, its hostname, or the beginning of its id.
+pub(super) fn set_conflict(
+    draft: &mut Draft<'_>,
+    node: &NodeId,
+    conflict: Option<NodeConflict>,
+) -> Result<Reply, CommandError> {
+    let mut node = (**find_node(draft.state(), node.as_str())?).clone();
+    node.conflict = conflict;
+    set(draft, node);
+    Ok(Reply::Done)
+}
+
+/// Frees an address for a node. Its holder loses it only if it is down or displaced, and then has no address until it
+/// announces one.
+fn release_address(
+    draft: &mut Draft<'_>,
+    claimant: &NodeId,
+    address: SocketAddr,
+    displaces: Option<&NodeId>,
+) -> Result<(), CommandError> {
+    let Some(holder) = address_holder(draft.state(), claimant, address) else {
+        return Ok(());
+    };
+    if holder.status != NodeStatus::Down && Some(&holder.id) != displaces {
+        return Err(CommandError::NodeAddressTaken {
+            address: address.ip(),
+            holder: holder.name().to_owned(),
+        });
+    }
+    let mut holder = (**holder).clone();
+    holder.address = None;
+    set(draft, holder);
+    Ok(())
+}
+
+fn check_key(
+    state: &State,
+    claimant: &NodeId,
+    description: &NodeDescription,
+) -> Result<(), CommandError> {
+    match key_holder(state, claimant, &description.wireguard_key) {
+        Some(holder) => Err(CommandError::NodeKeyTaken {
+            holder: holder.name().to_owned(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Finds a node by its id, its hostname, or the beginning of its id. Nodes choose their hostnames, so a hostname does not
+/// win over the beginning of another node's id.
 ///
 /// # Errors
 ///
@@ -350,17 +406,11 @@ pub fn find_node<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Node>, Comm
     if let Some(node) = state.nodes.get(&NodeId::new(name)) {
         return Ok(node);
     }
-    let named: Vec<_> = state
-        .nodes
-        .values()
-        .filter(|node| node.description.hostname == name)
-        .collect();
-    let matches = if named.is_empty() && !name.is_empty() {
-        let begins = |node: &&Arc<Node>| node.id.as_str().starts_with(name);
-        state.nodes.values().filter(begins).collect()
-    } else {
-        named
+    let is_meant = |node: &&Arc<Node>| {
+        !name.is_empty()
+            && (node.description.hostname == name || node.id.as_str().starts_with(name))
     };
+    let matches: Vec<_> = state.nodes.values().filter(is_meant).collect();
     match matches.as_slice() {
         [one] => Ok(one),
         [] => Err(CommandError::UnknownNode { node: name.into() }),

@@ -14,7 +14,7 @@ use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId};
 use crate::model::image::ImagePin;
 use crate::model::network::NetworkSpec;
-use crate::model::node::{AddressPool, Availability, NodeDescription, Role};
+use crate::model::node::{AddressPool, Availability, NodeConflict, NodeDescription, Role};
 use crate::model::service::{AnonymousVolumes, ServiceSpec};
 use crate::model::stack::{ContentSpec, Stack};
 use crate::model::task::StopRequest;
@@ -216,7 +216,7 @@ pub enum Command {
         /// See [`Node::public_key`](crate::model::node::Node::public_key).
         public_key: String,
     },
-    /// Sent for a node with a valid join token. A repetition by the same node changes only what differs.
+    /// Sent for a node with a valid join token. A repetition by the same node changes nothing.
     JoinNode {
         node: NodeId,
         description: NodeDescription,
@@ -295,6 +295,14 @@ pub enum Command {
     SetNodeAddress {
         node: NodeId,
         address: SocketAddr,
+        /// The former holder of the address, after the leader has found the node there instead.
+        #[serde(default)]
+        displaces: Option<NodeId>,
+    },
+    /// The leader refuses a claim about a node, or no longer has to.
+    SetNodeConflict {
+        node: NodeId,
+        conflict: Option<NodeConflict>,
     },
 }
 

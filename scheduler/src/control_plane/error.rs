@@ -114,6 +114,13 @@ pub enum CommandError {
     NodeRemoved { node: String },
     #[error("node `{node}` is already part of the cluster, with another key")]
     NodeExists { node: String },
+    #[error("address {address} belongs to node `{holder}`")]
+    NodeAddressTaken {
+        address: std::net::IpAddr,
+        holder: String,
+    },
+    #[error("the WireGuard key belongs to node `{holder}`")]
+    NodeKeyTaken { holder: String },
     #[error("label name `{label}` is invalid: it must not be empty or start with a space")]
     InvalidLabel { label: String },
 
@@ -337,7 +344,10 @@ impl CommandError {
                 Some(format!("Run this command on a manager: {}.", join(managers)))
             }
             Self::NoCluster => Some("Create a cluster with `wharfie cluster init`.".into()),
-            Self::AmbiguousNode { .. } => Some("Use more characters of its id.".into()),
+            Self::AmbiguousNode { .. } => Some("Use its full id.".into()),
+            Self::NodeAddressTaken { holder, .. } => Some(format!(
+                "Choose another `--advertise-addr`. If this host replaces `{holder}`, try again when `wharfie node ls` shows that node as down."
+            )),
             Self::NodeRemoved { .. } => {
                 Some("Run `wharfie leave --force` there, then let it join as a new node.".into())
             }
@@ -370,6 +380,7 @@ impl CommandError {
             | Self::UnknownNode { .. }
             | Self::ClusterExists
             | Self::NodeExists { .. }
+            | Self::NodeKeyTaken { .. }
             | Self::InvalidLabel { .. }
             | Self::Cycle(_)
             | Self::NameTaken { .. }

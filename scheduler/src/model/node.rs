@@ -90,6 +90,9 @@ pub struct Node {
     /// this node, even after its certificate has expired. Empty on a standalone host.
     #[serde(default)]
     pub public_key: String,
+    /// A claim that the leader has refused, for as long as it is repeated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conflict: Option<NodeConflict>,
     /// Heartbeat timeout of this node; the cluster's setting if absent.
     #[serde(default)]
     pub down_after_millis: Option<u64>,
@@ -98,6 +101,38 @@ pub struct Node {
     pub unreachable_peers: BTreeMap<NodeId, Timestamp>,
     #[serde(default, skip_serializing_if = "NodeHealth::is_good")]
     pub health: NodeHealth,
+}
+
+/// Two hosts claim what only one can have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeConflict {
+    /// A second host has this node's identity.
+    Clone {
+        kept: SocketAddr,
+        refused: SocketAddr,
+    },
+    /// The node advertises the address of another node.
+    Address { address: SocketAddr, holder: String },
+}
+
+impl fmt::Display for NodeConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Clone { kept, refused } => write!(
+                f,
+                "the host at {refused} has a copy of the identity of the node at {kept}, and is refused: \
+                 empty its data root and join it again, or stop the node at {kept} and restart the copy to replace it",
+                kept = kept.ip(),
+                refused = refused.ip()
+            ),
+            Self::Address { address, holder } => write!(
+                f,
+                "it advertises {}, which is the address of node `{holder}`: give it another `--advertise-addr`",
+                address.ip()
+            ),
+        }
+    }
 }
 
 impl Node {
@@ -138,6 +173,7 @@ impl Node {
             created_at: Timestamp::EPOCH,
             address: None,
             public_key: String::new(),
+            conflict: None,
             down_after_millis: None,
             unreachable_peers: BTreeMap::new(),
             health: NodeHealth::default(),

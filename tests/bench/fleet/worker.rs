@@ -189,7 +189,7 @@ async fn join(
 ) -> Arc<Membership> {
     std::fs::create_dir(&data_root).unwrap();
     let key = NodeKey::open(&data_root, |_| true).unwrap();
-    let id = NodeId::new(format!("{:x<25}", format!("w{number}")));
+    let id = NodeId::new(format!("{number:032x}"));
     let config = MembershipConfig {
         data_root,
         ..MembershipConfig::default()
@@ -207,6 +207,7 @@ async fn join(
         created_at: wall_time(),
         address: None,
         public_key: Default::default(),
+        conflict: None,
         down_after_millis: None,
         unreachable_peers: Default::default(),
         health: Default::default(),

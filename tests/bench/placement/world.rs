@@ -292,6 +292,7 @@ fn node(number: usize) -> Node {
         created_at: Timestamp::EPOCH,
         address: Some(([10, 77, high, low], 2377).into()),
         public_key: String::new(),
+        conflict: None,
         down_after_millis: None,
         unreachable_peers: Default::default(),
         health: Default::default(),

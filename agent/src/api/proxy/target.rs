@@ -164,10 +164,7 @@ fn target(node: &Arc<Node>, container: &str) -> Result<Target, ProxyError> {
     })?;
     Ok(Target {
         node: node.clone(),
-        peer: PeerAddress {
-            node: node.id.clone(),
-            address,
-        },
+        peer: PeerAddress::member(node.id.clone(), address),
         container: container.to_owned(),
     })
 }

@@ -1,5 +1,8 @@
 //! The TLS configuration of nodes: only TLS 1.3, on `ring`, with certificates on both sides. Sessions are not resumed, since
 //! a resumed one does not verify the certificate again.
+//!
+//! Every client uses [`NodeVerifier`], which compares the subject of the server's certificate. The DNS name alone proves
+//! too little: it ignores case, may be a wildcard, and has no role.
 
 use std::sync::Arc;
 
@@ -60,32 +63,59 @@ pub(super) fn server(
     Ok(config)
 }
 
-pub(super) fn client(
-    trusted: &[CertificateDer<'static>],
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<ClientConfig, IdentityError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots(trusted)?)
-        .with_client_auth_cert(chain, key)?;
-    config.resumption = Resumption::disabled();
-    Ok(config)
+/// The client side of a node with a certificate.
+pub(super) struct Client {
+    /// Presents the certificate. Each connection replaces the verifier.
+    config: ClientConfig,
+    trusted: Vec<CertificateDer<'static>>,
 }
 
-/// The CAs that a node without a valid certificate trusts.
+impl Client {
+    pub(super) fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Self, IdentityError> {
+        let mut config = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_root_certificates(roots(&trusted)?)
+            .with_client_auth_cert(chain, key)?;
+        config.resumption = Resumption::disabled();
+        Ok(Self { config, trusted })
+    }
+
+    /// The configuration of a connection to one node, which must have at least this role.
+    pub(super) fn config_for(&self, node: &NodeId, role: Role) -> ClientConfig {
+        let verifier = NodeVerifier {
+            pin: Pin::TrustedCas(self.trusted.clone()),
+            node: Some(node.clone()),
+            role,
+            provider: self.config.crypto_provider().clone(),
+        };
+        let mut config = self.config.clone();
+        config
+            .dangerous()
+            .set_certificate_verifier(Arc::new(verifier));
+        config
+    }
+}
+
+/// The CAs that a client trusts.
 #[derive(Clone, Debug)]
 pub(crate) enum Pin {
     /// The CA whose certificate has this digest.
     Digest(String),
-    /// These CAs, since the node's own certificate has expired.
+    /// These CAs, which a member of the cluster has stored.
     TrustedCas(Vec<CertificateDer<'static>>),
 }
 
 /// The configuration of a node without a valid certificate. It connects to managers of the pinned cluster only.
 pub(crate) fn joining_client(pin: Pin) -> Result<ClientConfig, IdentityError> {
-    let verifier = PinnedVerifier {
+    let verifier = NodeVerifier {
         pin,
+        node: None,
+        // A worker must not get the join tokens of other nodes.
+        role: Role::Manager,
         provider: provider(),
     };
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -97,15 +127,18 @@ pub(crate) fn joining_client(pin: Pin) -> Result<ClientConfig, IdentityError> {
     Ok(config)
 }
 
-/// Accepts the certificate of any manager that was signed by the pinned CA. The server sends the CA's
-/// certificate as well.
+/// Accepts the certificate of the expected node, signed by a pinned CA. The server sends the CA's certificate as well.
 #[derive(Debug)]
-struct PinnedVerifier {
+struct NodeVerifier {
     pin: Pin,
+    /// `None` accepts any node.
+    node: Option<NodeId>,
+    /// The minimum role.
+    role: Role,
     provider: Arc<CryptoProvider>,
 }
 
-impl PinnedVerifier {
+impl NodeVerifier {
     fn trusted(&self, sent: &[CertificateDer<'_>]) -> Vec<CertificateDer<'static>> {
         match &self.pin {
             Pin::TrustedCas(known) => known.clone(),
@@ -119,7 +152,7 @@ impl PinnedVerifier {
     }
 }
 
-impl ServerCertVerifier for PinnedVerifier {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -134,15 +167,19 @@ impl ServerCertVerifier for PinnedVerifier {
         }
         let certificate =
             NodeCertificate::parse(end_entity).map_err(|_| CertificateError::BadEncoding)?;
-        if certificate.role != Role::Manager {
-            // A worker must not get the join tokens of other nodes.
+        let name = server_name(&certificate.node).map_err(|_| CertificateError::BadEncoding)?;
+        let verified =
+            WebPkiServerVerifier::builder_with_provider(roots(&trusted)?, self.provider.clone())
+                .build()
+                .map_err(|error| Error::General(error.to_string()))?
+                .verify_server_cert(end_entity, intermediates, &name, ocsp_response, now)?;
+        if (self.node.as_ref()).is_some_and(|expected| *expected != certificate.node) {
+            return Err(CertificateError::NotValidForName.into());
+        }
+        if certificate.role < self.role {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
-        let name = server_name(&certificate.node).map_err(|_| CertificateError::BadEncoding)?;
-        WebPkiServerVerifier::builder_with_provider(roots(&trusted)?, self.provider.clone())
-            .build()
-            .map_err(|error| Error::General(error.to_string()))?
-            .verify_server_cert(end_entity, intermediates, &name, ocsp_response, now)
+        Ok(verified)
     }
 
     fn verify_tls12_signature(

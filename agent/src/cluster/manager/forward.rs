@@ -127,7 +127,7 @@ impl LeaderForwarder {
     fn address_of(&self, manager: &ManagerHandle, node: NodeId) -> Option<PeerAddress> {
         let state = manager.state();
         let address = self.address_book.address_of(state.nodes.get(&node)?)?;
-        Some(PeerAddress { node, address })
+        Some(PeerAddress::manager(node, address))
     }
 
     async fn send(&self, leader: &PeerAddress, id: &RequestId, command: &Command) -> Attempt {

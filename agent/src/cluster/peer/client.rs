@@ -183,6 +183,14 @@ impl Peers {
             .map_err(|error| self.report_refusal(error))
     }
 
+    /// True if the node completes a TLS handshake at this address.
+    pub async fn is_at(&self, to: &PeerAddress) -> bool {
+        match self.identity() {
+            Ok(identity) => self.connect(to, &identity).await.is_ok(),
+            Err(_) => false,
+        }
+    }
+
     fn identity(&self) -> Result<Arc<Identity>, PeerError> {
         let identity = self.identities.borrow().clone();
         identity.ok_or(PeerError::NotJoined)
@@ -224,7 +232,8 @@ impl Peers {
     ) -> Result<SendRequest<Body>, PeerError> {
         let name = server_name(to)?;
         let stream = open_tcp(to.address).await?;
-        open_http(to, stream, name, identity.client.clone()).await
+        let config = identity.client_for(&to.node, to.minimum_role);
+        open_http(to, stream, name, config).await
     }
 
     fn pool(&self) -> MutexGuard<'_, BTreeMap<PeerAddress, Vec<PooledConnection>>> {
@@ -284,10 +293,7 @@ impl JoinClient {
         body: impl FnOnce(SocketAddr) -> B,
     ) -> Result<T, PeerError> {
         // The pin identifies the cluster, and any of its managers may answer.
-        let to = PeerAddress {
-            node: NodeId::new("joining"),
-            address,
-        };
+        let to = PeerAddress::manager(NodeId::new("joining"), address);
         let name = server_name(&to)?;
         let exchange = async {
             let stream = open_tcp(address).await?;

@@ -59,10 +59,7 @@ async fn server(identity: Identity) -> Server {
         .route("/peer/echo", RequiredRole::Member, echo)
         .open("/peer/join", open);
     let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-    let address = PeerAddress {
-        node,
-        address: listener.local_addr().unwrap(),
-    };
+    let address = PeerAddress::member(node, listener.local_addr().unwrap());
     let service = PeerService {
         identities,
         admission: Admission::Manager {
@@ -191,6 +188,39 @@ async fn detects_another_node_at_the_address() {
 }
 
 #[tokio::test]
+async fn a_certificate_with_a_matching_dns_name_does_not_pass_for_another_node() {
+    let ca = ca();
+    for id in ["M1", "*"] {
+        let mut server = server(identity(&ca, id, Role::Manager)).await;
+        server.address.node = NodeId::new("m1");
+        let refused = call(&peers(worker(&ca)), &server, "/peer/who").await;
+        assert!(
+            matches!(
+                refused,
+                Err(PeerError::OtherNode { .. } | PeerError::OtherCluster { .. })
+            ),
+            "{id}: {refused:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_worker_is_not_accepted_where_a_manager_is_expected() {
+    let ca = ca();
+    let mut server = server(identity(&ca, "w2", Role::Worker)).await;
+    let peers = peers(worker(&ca));
+    // This also leaves a connection in the pool.
+    call(&peers, &server, "/peer/who").await.unwrap();
+    server.address = PeerAddress::manager(NodeId::new("w2"), server.address.address);
+    let refused = call(&peers, &server, "/peer/who").await;
+    assert!(
+        matches!(refused, Err(PeerError::NotManager { .. })),
+        "{refused:?}"
+    );
+    assert!(!peers.is_at(&server.address).await);
+}
+
+#[tokio::test]
 async fn a_removed_node_is_refused_and_loses_the_connections_it_has() {
     let ca = ca();
     let server = server(manager(&ca)).await;
@@ -276,10 +306,7 @@ async fn tells_an_absent_node_from_another_protocol() {
     let ca = ca();
     let peers = peers(worker(&ca));
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let to = PeerAddress {
-        node: NodeId::new("m1"),
-        address: listener.local_addr().unwrap(),
-    };
+    let to = PeerAddress::member(NodeId::new("m1"), listener.local_addr().unwrap());
     let plain = std::thread::spawn(move || {
         use std::io::Write as _;
         let (mut stream, _) = listener.accept().unwrap();

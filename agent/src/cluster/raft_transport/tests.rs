@@ -76,10 +76,7 @@ async fn a_stream_tells_the_receiver_where_its_sender_is_now() {
     let address_book = Arc::new(AddressBook::default());
     let own = Arc::new(identity(&ca, "n1", Role::Manager));
     let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-    let receiver = PeerAddress {
-        node: own.node().clone(),
-        address: listener.local_addr().unwrap(),
-    };
+    let receiver = PeerAddress::manager(own.node().clone(), listener.local_addr().unwrap());
     let service = PeerService {
         router: raft_routes(Router::new(), own.node(), &manager, &address_book),
         identities: watch::channel(Some(own)).1,

@@ -20,7 +20,7 @@ pub struct LeaderInfo {
 
 /// Returns `None` if the node gets a session, else the only frame that it gets.
 pub fn check_hello(hello: &Hello, caller: &NodeId, info: &LeaderInfo) -> Option<ToNode> {
-    let refused = |reason: String| Some(ToNode::Refused { reason });
+    let refused = |reason: String| Some(ToNode::refused(reason));
     if hello.node != *caller {
         return refused(format!(
             "the node calls itself {}, but its certificate names {caller}",

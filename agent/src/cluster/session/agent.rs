@@ -2,7 +2,8 @@
 //!
 //!     find_leader ──Welcome──► run_session ──NotLeader, silence, end──► find_leader …
 //!      │                          └─► assignments, [`ManagerLink::Connected`]
-//!      └── no manager answers for a while ─► [`ManagerLink::Lost`]
+//!      ├── no manager answers for a while ─► [`ManagerLink::Lost`]
+//!      └── another host has the node's session ─► [`ManagerLink::RefusedAsClone`], until the process ends
 //!
 //! If this node's own manager leads, the session stays within the process. Reports for an earlier session are dropped:
 //! a new session begins with a full report.
@@ -21,13 +22,13 @@ use scheduler::model::node::NodeDescription;
 use scheduler::task_report::Report;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::cluster::peer::{Identities, PeerAddress, PeerError, Peers};
 use crate::cluster::session::connection::{self, Connection};
 use crate::cluster::session::dispatcher::Dispatcher;
 use crate::cluster::session::leader_discovery::{LeaderSearch, SearchStep};
-use crate::cluster::session::message::{FromNode, Hello, ToNode, Welcome};
+use crate::cluster::session::message::{Duplicate, FromNode, Hello, ToNode, Welcome};
 use crate::node::{ManagerLink, SessionReport};
 use crate::system::tasks;
 
@@ -38,6 +39,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const SILENCE_GRACE: Duration = Duration::from_millis(250);
 /// Before the own manager is asked again that has just stopped to lead.
 const LOCAL_RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Between two requests of a clone.
+const CLONE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Longer than any session.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -77,6 +80,7 @@ enum HandshakeResult {
     Welcome(Box<OpenSession>),
     NotLeader(Option<PeerAddress>),
     Refused(String),
+    Duplicate(Duplicate, String),
     NoAnswer,
 }
 
@@ -85,6 +89,8 @@ struct AgentSession {
     search: LeaderSearch,
     /// The number of the current session.
     session: u64,
+    /// See [`Hello::process`].
+    process: u64,
     /// The time at which [`ManagerLink::Reconnecting`] becomes [`ManagerLink::Lost`].
     link_lost_at: Instant,
 }
@@ -96,6 +102,7 @@ pub async fn run(config: SessionConfig) {
     let mut agent = AgentSession {
         search: LeaderSearch::new(others.cloned().collect()),
         session: 0,
+        process: rand::random(),
         link_lost_at: Instant::now() + ClusterSettings::default().suspect_after(),
         config,
     };
@@ -127,6 +134,10 @@ impl AgentSession {
         self.config.manager_link_tx.send_replace(link);
     }
 
+    fn is_clone(&self) -> bool {
+        *self.config.manager_link_tx.borrow() == ManagerLink::RefusedAsClone
+    }
+
     /// Asks managers until one opens a session. `None` if the node loop has ended.
     async fn find_leader(&mut self) -> Option<OpenSession> {
         let mut asking = BTreeSet::new();
@@ -144,7 +155,8 @@ impl AgentSession {
             {
                 return Some(open);
             }
-            let is_lost = *self.config.manager_link_tx.borrow() == ManagerLink::Lost;
+            let is_reconnecting =
+                *self.config.manager_link_tx.borrow() == ManagerLink::Reconnecting;
             tokio::select! {
                 // A report for the session that has ended.
                 report = self.config.report_rx.recv() => { report?; }
@@ -165,6 +177,17 @@ impl AgentSession {
                             }
                         }
                         HandshakeResult::NotLeader(_) | HandshakeResult::NoAnswer => {}
+                        // Until it is known, the node must not start containers as it does without a manager.
+                        HandshakeResult::Duplicate(Duplicate::Suspected, _) => {
+                            self.link_lost_at = Instant::now() + ClusterSettings::default().suspect_after();
+                        }
+                        HandshakeResult::Duplicate(Duplicate::Confirmed, reason) => {
+                            if !self.is_clone() {
+                                error!(reason, "this node is a clone: stopping its containers");
+                                self.set_link(ManagerLink::RefusedAsClone);
+                            }
+                            next_step_at = Instant::now() + CLONE_RETRY_PAUSE;
+                        }
                         HandshakeResult::Refused(reason) => {
                             if refusals.insert(reason.clone()) {
                                 warn!(manager = %peer.node, reason, "manager refused the session");
@@ -181,7 +204,7 @@ impl AgentSession {
                     }
                     SearchStep::Pause(wait) => next_step_at = Instant::now() + wait,
                 },
-                () = sleep_until(self.link_lost_at), if !is_lost => self.set_link(ManagerLink::Lost),
+                () = sleep_until(self.link_lost_at), if is_reconnecting => self.set_link(ManagerLink::Lost),
             }
         }
     }
@@ -196,6 +219,8 @@ impl AgentSession {
             address: identity.map(|identity| identity.credentials.advertise),
             epoch,
             generation,
+            process: self.process,
+            is_clone: self.is_clone(),
         }
     }
 
@@ -206,6 +231,7 @@ impl AgentSession {
             HandshakeResult::Welcome(open) => Some(*open),
             HandshakeResult::NotLeader(_)
             | HandshakeResult::Refused(_)
+            | HandshakeResult::Duplicate(..)
             | HandshakeResult::NoAnswer => {
                 sleep(LOCAL_RETRY_PAUSE).await;
                 None
@@ -294,11 +320,11 @@ impl AgentSession {
                         }
                         Some(ToNode::NotLeader { leader }) => {
                             if let Some((node, address)) = leader {
-                                self.search.prefer(PeerAddress { node, address });
+                                self.search.prefer(PeerAddress::manager(node, address));
                             }
                             return;
                         }
-                        Some(ToNode::Refused { reason }) => {
+                        Some(ToNode::Refused { reason, .. }) => {
                             return warn!(reason, "manager ended the session");
                         }
                         None => return,
@@ -341,10 +367,7 @@ impl AgentSession {
             .managers
             .iter()
             .filter(|(node, _)| *node != self.config.node)
-            .map(|(node, address)| PeerAddress {
-                node: node.clone(),
-                address: *address,
-            })
+            .map(|(node, address)| PeerAddress::manager(node.clone(), *address))
             .collect();
         self.search.set_managers(managers);
         let current = self.config.assignment_tx.borrow().number();
@@ -371,10 +394,13 @@ async fn handshake(
             peer,
             description,
         })),
-        Some(ToNode::NotLeader { leader }) => {
-            HandshakeResult::NotLeader(leader.map(|(node, address)| PeerAddress { node, address }))
-        }
-        Some(ToNode::Refused { reason }) => HandshakeResult::Refused(reason),
+        Some(ToNode::NotLeader { leader }) => HandshakeResult::NotLeader(
+            leader.map(|(node, address)| PeerAddress::manager(node, address)),
+        ),
+        Some(ToNode::Refused { reason, duplicate }) => match duplicate {
+            Some(duplicate) => HandshakeResult::Duplicate(duplicate, reason),
+            None => HandshakeResult::Refused(reason),
+        },
         // No manager sends these before a Welcome.
         Some(ToNode::Heartbeat | ToNode::Assign(_) | ToNode::BalancersApplied { .. }) | None => {
             HandshakeResult::NoAnswer

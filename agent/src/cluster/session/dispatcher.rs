@@ -1,4 +1,4 @@
-//! The leader's end of the sessions: one for each node, the newest.
+//! The leader's end of the sessions: one for each node.
 //!
 //!     Hello ─► [`check_hello`] ─► Welcome ─► Heartbeat, Report ─► control plane
 //!                                    └─────◄ Assign, each time the assignment changes
@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use scheduler::control_plane::node_claims::{self, ClaimError};
 use scheduler::control_plane::{Command, RaftStatus};
 use scheduler::model::id::NodeId;
-use scheduler::model::node::{NodeDescription, Role};
+use scheduler::model::node::{NodeConflict, NodeDescription};
 use scheduler::raft;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
@@ -29,11 +29,13 @@ use tracing::{debug, info, warn};
 
 use crate::cluster::manager::ManagerHandle;
 use crate::cluster::peer;
-use crate::cluster::peer::Caller;
 use crate::cluster::peer::address_book::AddressBook;
+use crate::cluster::peer::{Caller, Peers};
+use crate::cluster::session::address_change;
 use crate::cluster::session::admission::{LeaderInfo, check_hello};
 use crate::cluster::session::connection::{self, Connection};
-use crate::cluster::session::message::{FromNode, Hello, ToNode, Welcome};
+use crate::cluster::session::message::{Duplicate, FromNode, Hello, ToNode, Welcome};
+use crate::cluster::session::ownership::{Claimant, Ownership, Verdict};
 use crate::system::body::Body;
 use crate::system::tasks;
 
@@ -46,12 +48,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader answers each heartbeat of a node: so it keeps to the cluster's interval, and wakes only once for both. After so
 /// long without one it sends its own, and checks the session. That is above the default interval, and below its timeout.
 const HEARTBEAT_FALLBACK: Duration = Duration::from_millis(1250);
-/// The leader connects to the new address of a manager before it accepts it: the other managers depend on it.
-const ADDRESS_CONNECT_ATTEMPTS: u32 = 5;
-const ADDRESS_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const ADDRESS_CONNECT_PAUSE: Duration = Duration::from_secs(1);
-/// After the last attempt has failed.
-const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Opens sessions for a manager. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -59,43 +55,122 @@ pub struct Dispatcher {
     manager: ManagerHandle,
     sessions: Arc<Sessions>,
     address_book: Arc<AddressBook>,
+    peers: Peers,
 }
 
-/// The newest session of each node.
+/// The open session of each node.
 #[derive(Debug, Default)]
 struct Sessions {
     last_number: AtomicU64,
-    newest: Mutex<BTreeMap<NodeId, (u64, CancellationToken)>>,
+    open: Mutex<BTreeMap<NodeId, SessionEntry>>,
+}
+
+#[derive(Debug)]
+struct SessionEntry {
+    number: u64,
+    replaced: CancellationToken,
+    ownership: Ownership,
+    /// `None` for the leader's own node.
+    last_received_rx: Option<watch::Receiver<Instant>>,
+}
+
+impl SessionEntry {
+    fn is_disconnected(&self) -> bool {
+        (self.last_received_rx.as_ref()).is_some_and(|at| at.has_changed().is_err())
+    }
 }
 
 impl Sessions {
-    /// Closes the node's session before, if there is one.
-    fn open(&self, node: &NodeId) -> (u64, CancellationToken) {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<NodeId, SessionEntry>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a session and closes the one before, or returns the refusal for a duplicate of the node. `known_address` is
+    /// the one in the replicated state.
+    fn open(
+        &self,
+        hello: &Hello,
+        last_received_rx: Option<watch::Receiver<Instant>>,
+        mut known_address: Option<SocketAddr>,
+        silence_timeout: Duration,
+    ) -> Result<(u64, CancellationToken), ToNode> {
+        let (mut entries, now) = (self.entries(), Instant::now());
+        // The leader's own node always gets its session.
+        let entry = (entries.get_mut(&hello.node)).filter(|entry| !entry.is_disconnected());
+        match entry.filter(|_| last_received_rx.is_some()) {
+            Some(entry) => {
+                let heard_at = (entry.last_received_rx.as_ref()).map_or(now, |at| *at.borrow());
+                match entry.ownership.judge(hello, heard_at, silence_timeout, now) {
+                    Verdict::Replace => {}
+                    // The clone must not take the session back in its turn.
+                    Verdict::TakeBack => known_address = None,
+                    Verdict::Refuse(duplicate) => {
+                        let owner = entry.ownership.owner();
+                        return Err(refuse_duplicate(duplicate, owner.address, hello.address));
+                    }
+                }
+            }
+            None if hello.is_clone => {
+                return Err(refuse_duplicate(
+                    Duplicate::Confirmed,
+                    known_address,
+                    hello.address,
+                ));
+            }
+            None => {}
+        }
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let replaced = CancellationToken::new();
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, older)) = newest.insert(node.clone(), (number, replaced.clone())) {
-            older.cancel();
+        let entry = SessionEntry {
+            number,
+            replaced: replaced.clone(),
+            ownership: Ownership::new(Claimant::of(hello), known_address, now),
+            last_received_rx,
+        };
+        if let Some(older) = entries.insert(hello.node.clone(), entry) {
+            older.replaced.cancel();
         }
-        (number, replaced)
+        Ok((number, replaced))
     }
 
     fn close(&self, node: &NodeId, number: u64) {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        if newest
-            .get(node)
-            .is_some_and(|(newest, _)| *newest == number)
-        {
-            newest.remove(node);
+        let mut entries = self.entries();
+        if (entries.get(node)).is_some_and(|entry| entry.number == number) {
+            entries.remove(node);
         }
+    }
+
+    /// The address of a clone that still asks for the node's session.
+    fn clone_of(&self, node: &NodeId) -> Option<SocketAddr> {
+        let entries = self.entries();
+        let clone = entries.get(node)?.ownership.active_clone(Instant::now())?;
+        clone.address
+    }
+}
+
+fn refuse_duplicate(
+    duplicate: Duplicate,
+    kept: Option<SocketAddr>,
+    refused: Option<SocketAddr>,
+) -> ToNode {
+    let reason = match (duplicate, kept.zip(refused)) {
+        (Duplicate::Confirmed, Some((kept, refused))) => {
+            NodeConflict::Clone { kept, refused }.to_string()
+        }
+        _ => "another process has the session of this node".to_owned(),
+    };
+    ToNode::Refused {
+        reason,
+        duplicate: Some(duplicate),
     }
 }
 
 impl Dispatcher {
-    pub fn new(manager: ManagerHandle, address_book: Arc<AddressBook>) -> Self {
+    pub fn new(manager: ManagerHandle, address_book: Arc<AddressBook>, peers: Peers) -> Self {
         Self {
             manager,
             address_book,
+            peers,
             sessions: Arc::default(),
         }
     }
@@ -135,13 +210,9 @@ impl Dispatcher {
             Ok(Some(FromNode::Hello(hello))) => hello,
             Ok(Some(FromNode::Heartbeat | FromNode::Report(_)) | None) | Err(_) => return,
         };
-        // A manager that does not lead records addresses as well: it may have to reach the other managers.
-        self.address_book
-            .record(&self.manager.state(), &node, hello.address);
-        let last_frame = match check_hello(&hello, &node, &self.leader_info(&node)) {
-            Some(refusal) => Some(refusal),
-            None => {
-                let (number, replaced) = self.sessions.open(&node);
+        let last_frame = match self.admit(&node, &hello, &connection) {
+            Err(refusal) => Some(refusal),
+            Ok((number, replaced)) => {
                 let mut session = Session {
                     dispatcher: &self,
                     node: &node,
@@ -151,6 +222,7 @@ impl Dispatcher {
                     last_heartbeat: Instant::now(),
                     description_update: None,
                     address_update: None,
+                    conflict_update: None,
                 };
                 let last_frame = session.run(&mut connection, replaced).await;
                 self.sessions.close(&node, number);
@@ -163,6 +235,41 @@ impl Dispatcher {
             let closed = async { while connection.frame_rx.recv().await.is_some() {} };
             let _ = timeout(CLOSE_TIMEOUT, closed).await;
         }
+    }
+
+    /// Opens the session, or returns the only frame that the node gets.
+    fn admit(
+        &self,
+        node: &NodeId,
+        hello: &Hello,
+        connection: &Connection<ToNode, FromNode>,
+    ) -> Result<(u64, CancellationToken), ToNode> {
+        let last_received_rx = connection.last_received_rx.clone();
+        if last_received_rx.is_some() {
+            (self.check_claims(hello)).map_err(|error| ToNode::refused(error.to_string()))?;
+        }
+        let state = self.manager.state();
+        if let Some(refusal) = check_hello(hello, node, &self.leader_info(node)) {
+            // A manager that does not lead records addresses as well: it may have to reach the other managers.
+            if !hello.is_clone {
+                self.address_book.record(&state, node, hello.address);
+            }
+            return Err(refusal);
+        }
+        let known_address = state.nodes.get(node).and_then(|row| row.address);
+        let timeout = Duration::from_millis(self.welcome(true).suspect_after_millis);
+        let session = (self.sessions).open(hello, last_received_rx, known_address, timeout)?;
+        self.address_book.record(&state, node, hello.address);
+        Ok(session)
+    }
+
+    fn check_claims(&self, hello: &Hello) -> Result<(), ClaimError> {
+        let state = self.manager.state();
+        let known = state.nodes.get(&hello.node).and_then(|row| row.address);
+        if let Some(address) = hello.address.filter(|address| Some(*address) != known) {
+            node_claims::check_address(&state, address)?;
+        }
+        node_claims::check_description(&hello.description)
     }
 
     fn leader_info(&self, node: &NodeId) -> LeaderInfo {
@@ -210,6 +317,7 @@ struct Session<'a> {
     /// Commands in flight that update the node in the replicated state.
     description_update: Option<JoinHandle<()>>,
     address_update: Option<JoinHandle<()>>,
+    conflict_update: Option<JoinHandle<()>>,
 }
 
 impl Session<'_> {
@@ -247,7 +355,10 @@ impl Session<'_> {
                             return last_frame;
                         }
                     }
-                    Some(FromNode::Report(report)) => {
+                    Some(FromNode::Report(mut report)) => {
+                        if connection.last_received_rx.is_some() {
+                            node_claims::bound_report(&mut report);
+                        }
                         self.heartbeat(Instant::now()).await;
                         manager.report(self.node.clone(), *report).await;
                     }
@@ -309,8 +420,8 @@ impl Session<'_> {
             return ControlFlow::Continue(());
         };
         if !self.dispatcher.leader_info(self.node).knows_node {
-            let reason = "the node was removed from the cluster".to_owned();
-            return ControlFlow::Break(Some(ToNode::Refused { reason }));
+            let refusal = ToNode::refused("the node was removed from the cluster");
+            return ControlFlow::Break(Some(refusal));
         }
         let welcome = self.dispatcher.welcome(true);
         let frame = if welcome == self.welcome {
@@ -332,7 +443,7 @@ impl Session<'_> {
         ControlFlow::Continue(())
     }
 
-    /// Writes the description and the address of the node to the replicated state, if they differ. A command that was
+    /// Writes the description, address and conflict of the node to the replicated state, if they differ. A command that was
     /// refused, or overtaken by one of an older session, is repeated at the next heartbeat.
     fn update_node(&mut self) {
         if is_finished(self.description_update.as_ref()) {
@@ -340,6 +451,9 @@ impl Session<'_> {
         }
         if is_finished(self.address_update.as_ref()) {
             self.address_update = self.update_address(self.hello.address);
+        }
+        if is_finished(self.conflict_update.as_ref()) {
+            self.conflict_update = self.update_conflict();
         }
     }
 
@@ -368,20 +482,40 @@ impl Session<'_> {
         if row.address == Some(address) || state.cluster.is_none() {
             return None;
         }
-        let manager = self.dispatcher.manager.clone();
-        let (node, role) = (self.node.clone(), row.role);
+        let Dispatcher { manager, peers, .. } = self.dispatcher;
+        let change = address_change::apply(manager.clone(), peers.clone(), row.clone(), address);
+        Some(tasks::spawn(change))
+    }
+
+    fn update_conflict(&self) -> Option<JoinHandle<()>> {
+        let state = self.dispatcher.manager.state();
+        let (row, address) = (state.nodes.get(self.node)?, self.hello.address?);
+        let clone = self.dispatcher.sessions.clone_of(self.node);
+        let conflict = match clone {
+            Some(refused) => Some(NodeConflict::Clone {
+                kept: address,
+                refused,
+            }),
+            None if row.address == Some(address) => None,
+            None => address_change::live_holder(&state, self.node, address).map(|holder| {
+                let holder = holder.name().to_owned();
+                NodeConflict::Address { address, holder }
+            }),
+        };
+        if row.conflict == conflict {
+            return None;
+        }
+        let (manager, node) = (self.dispatcher.manager.clone(), self.node.clone());
+        if let Some(conflict) = &conflict {
+            warn!(%node, %conflict, "conflict between two hosts");
+        }
         Some(tasks::spawn(async move {
-            if role == Role::Manager && !is_reachable(address).await {
-                warn!(%node, %address, "cannot reach a manager at its new address: keeping the old one");
-                return tokio::time::sleep(ADDRESS_RETRY_INTERVAL).await;
-            }
-            info!(%node, %address, "node has a new address");
-            let command = Command::SetNodeAddress {
+            let command = Command::SetNodeConflict {
                 node: node.clone(),
-                address,
+                conflict,
             };
             if let Err(error) = manager.command(command).await {
-                warn!(%node, %error, "cannot update the node's address");
+                debug!(%node, %error, "cannot update the node's conflict");
             }
         }))
     }
@@ -389,17 +523,6 @@ impl Session<'_> {
 
 fn is_finished(update: Option<&JoinHandle<()>>) -> bool {
     update.is_none_or(JoinHandle::is_finished)
-}
-
-async fn is_reachable(address: SocketAddr) -> bool {
-    for _ in 0..ADDRESS_CONNECT_ATTEMPTS {
-        let connecting = TcpStream::connect(address);
-        if let Ok(Ok(_)) = timeout(ADDRESS_CONNECT_TIMEOUT, connecting).await {
-            return true;
-        }
-        tokio::time::sleep(ADDRESS_CONNECT_PAUSE).await;
-    }
-    false
 }
 
 #[cfg(test)]
@@ -426,6 +549,8 @@ mod tests {
             address: None,
             epoch: 0,
             generation: 0,
+            process: 1,
+            is_clone: false,
         });
         let register = Command::RegisterNode {
             node: node.clone(),
@@ -440,7 +565,7 @@ mod tests {
         for frame in hello.clone().into_iter().chain(heartbeats).chain(hello) {
             worker.urgent_tx.send(frame).await.unwrap();
         }
-        Dispatcher::new(manager, Arc::default())
+        Dispatcher::new(manager, Arc::default(), Peers::new(watch::channel(None).1))
             .serve(node, leader)
             .await;
         let mut answers = 0;

@@ -31,6 +31,22 @@ pub struct Hello {
     /// Epoch and generation of the last assignment that the node has accepted.
     pub epoch: u64,
     pub generation: u64,
+    /// Random for each process: tells a node that reconnects from a clone of it.
+    #[serde(default)]
+    pub process: u64,
+    /// A leader has refused this process as a clone. It goes on asking only so that the conflict stays visible.
+    #[serde(default)]
+    pub is_clone: bool,
+}
+
+/// Another process has the node's session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Duplicate {
+    /// The other process may have just died: the node asks again.
+    Suspected,
+    /// Both processes are alive, and this one is the clone.
+    Confirmed,
 }
 
 /// From a manager to a node.
@@ -50,10 +66,22 @@ pub enum ToNode {
     NotLeader {
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// This node gets no session, now or later. Ends the session.
+    /// This node gets no session. Ends the session.
     Refused {
         reason: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        duplicate: Option<Duplicate>,
     },
+}
+
+impl ToNode {
+    /// A refusal that is not about a duplicate.
+    pub fn refused(reason: impl Into<String>) -> Self {
+        Self::Refused {
+            reason: reason.into(),
+            duplicate: None,
+        }
+    }
 }
 
 /// The times by which both sides notice that the other one is gone.

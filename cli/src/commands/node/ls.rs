@@ -181,6 +181,9 @@ fn print_notes(nodes: &[NodeView]) {
         for condition in &node.conditions {
             output::note(format!("{}: {}", node.hostname, condition.message));
         }
+        if let Some(conflict) = &node.conflict {
+            output::note(format!("{}: {conflict}", node.hostname));
+        }
         for (other, since) in &node.unreachable_peers {
             output::note(unreachable_peers(
                 &node.hostname,

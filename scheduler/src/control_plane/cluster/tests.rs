@@ -40,7 +40,7 @@ fn joining(name: &str, role: Role) -> JoiningNode {
             ..NodeDescription::default()
         },
         role,
-        address: address(9),
+        address: address(name.bytes().fold(0, u8::wrapping_add)),
         public_key: format!("key of {name}"),
         availability: Availability::Active,
     }
@@ -208,6 +208,108 @@ fn refuses_the_id_of_another_or_a_removed_node() {
         ghost,
         "node `b` was removed from the cluster",
     );
+}
+
+fn addresses(state: &State) -> String {
+    let address = |row: &Arc<Node>| match row.address {
+        Some(address) => format!("{}@{}", row.id, address.ip()),
+        None => row.id.to_string(),
+    };
+    let nodes: Vec<_> = state.nodes.values().map(address).collect();
+    nodes.join(" ")
+}
+
+#[test]
+fn a_node_cannot_take_the_address_of_a_node_that_is_up() {
+    let mut state = drawn("a:manager b:worker c:worker");
+    let taken = Err(CommandError::NodeAddressTaken {
+        address: address(b'b').ip(),
+        holder: "host-b".into(),
+    });
+    let other_port = JoiningNode {
+        address: SocketAddr::new(address(b'b').ip(), 2378),
+        ..joining("x", Role::Worker)
+    };
+    assert_eq!(
+        decide(&mut state, |draft| join(
+            draft,
+            NodeId::new("x"),
+            other_port
+        )),
+        taken
+    );
+    let (b, c) = (NodeId::new("b"), NodeId::new("c"));
+    assert_eq!(
+        decide(&mut state, |draft| set_address(
+            draft,
+            &c,
+            address(b'b'),
+            None
+        )),
+        taken
+    );
+    // The leader has found `c` at that address.
+    decide(&mut state, |draft| {
+        set_address(draft, &c, address(b'b'), Some(&b))
+    })
+    .unwrap();
+    assert_eq!(addresses(&state), "a@10.0.0.1 b c@10.0.0.98");
+}
+
+#[test]
+fn a_reinstalled_host_gets_the_address_of_its_former_node() {
+    let mut state = drawn("a:manager b:worker:down");
+    let reinstalled = JoiningNode {
+        address: address(b'b'),
+        ..joining("x", Role::Worker)
+    };
+    decide(&mut state, |draft| {
+        join(draft, NodeId::new("x"), reinstalled)
+    })
+    .unwrap();
+    assert_eq!(addresses(&state), "a@10.0.0.1 b x@10.0.0.98");
+}
+
+#[test]
+fn a_repeated_join_does_not_move_a_node() {
+    let mut state = drawn("a:manager b:worker");
+    let replay = JoiningNode {
+        address: address(200),
+        ..joining("b", Role::Worker)
+    };
+    decide(&mut state, |draft| join(draft, NodeId::new("b"), replay)).unwrap();
+    assert_eq!(addresses(&state), "a@10.0.0.1 b@10.0.0.98");
+}
+
+#[test]
+fn a_node_cannot_announce_the_wireguard_key_of_another() {
+    let mut state = drawn("a:manager b:worker c:worker");
+    let mut announce = |name: &str| {
+        let mut description = joining(name, Role::Worker).description;
+        description.wireguard_key = "ab".repeat(32);
+        decide(&mut state, |draft| {
+            register_node(draft, NodeId::new(name), description)
+        })
+    };
+    announce("b").unwrap();
+    announce("b").unwrap();
+    let holder = "host-b".to_owned();
+    assert_eq!(announce("c"), Err(CommandError::NodeKeyTaken { holder }));
+}
+
+#[test]
+fn a_hostname_does_not_capture_the_short_id_of_another_node() {
+    let mut state = drawn("abc1:manager x:worker");
+    let description = NodeDescription {
+        hostname: "abc".into(),
+        ..NodeDescription::default()
+    };
+    decide(&mut state, |draft| {
+        register_node(draft, NodeId::new("x"), description)
+    })
+    .unwrap();
+    let error = find_node(&state, "abc").unwrap_err();
+    assert_eq!(error.to_string(), "`abc` is ambiguous: it matches abc1, x");
 }
 
 #[test]

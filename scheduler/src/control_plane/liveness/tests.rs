@@ -30,6 +30,7 @@ fn state(nodes: &str) -> State {
             created_at: Timestamp::EPOCH,
             address: None,
             public_key: String::new(),
+            conflict: None,
             down_after_millis: word.starts_with("slow").then_some(20_000),
             unreachable_peers: Default::default(),
             health: Default::default(),

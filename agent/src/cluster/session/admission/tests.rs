@@ -9,6 +9,8 @@ fn hello() -> Hello {
         address: None,
         epoch: 3,
         generation: 7,
+        process: 1,
+        is_clone: false,
     }
 }
 
@@ -28,7 +30,7 @@ fn check(hello: &Hello, info: &LeaderInfo, expected: &str) {
         Some(ToNode::NotLeader { leader }) => {
             format!("not leader: {:?}", leader.map(|(node, _)| node))
         }
-        Some(ToNode::Refused { reason }) => reason,
+        Some(ToNode::Refused { reason, .. }) => reason,
         Some(other) => panic!("{other:?}"),
     };
     assert!(answer.contains(expected), "{answer}");

@@ -36,6 +36,10 @@ async fn manager(dir: &Path) -> ManagerHandle {
     manager
 }
 
+fn dispatcher_of(manager: ManagerHandle) -> Dispatcher {
+    Dispatcher::new(manager, Arc::default(), Peers::new(watch::channel(None).1))
+}
+
 fn hello(description: NodeDescription) -> Hello {
     Hello {
         node: node(),
@@ -43,6 +47,8 @@ fn hello(description: NodeDescription) -> Hello {
         address: None,
         epoch: 0,
         generation: 0,
+        process: 1,
+        is_clone: false,
     }
 }
 
@@ -92,6 +98,7 @@ fn connected_agent() -> (Ends, AgentSession) {
     let agent = AgentSession {
         search: LeaderSearch::default(),
         session: 1,
+        process: 1,
         link_lost_at: Instant::now(),
         config,
     };
@@ -124,7 +131,7 @@ impl Ends {
 async fn a_standalone_node_has_a_session_with_its_own_manager() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
-    let mut ends = start(Some(Dispatcher::new(manager.clone(), Arc::default())));
+    let mut ends = start(Some(dispatcher_of(manager.clone())));
     ends.wait_for_link(ManagerLink::Connected { session: 1 })
         .await;
     let assigned = (ends.assignment_rx).wait_for(|assignment| assignment.generation > 0);
@@ -150,7 +157,7 @@ async fn the_link_is_lost_after_a_while_without_any_manager() {
 #[tokio::test]
 async fn a_new_session_closes_the_one_before() {
     let dir = tempfile::tempdir().unwrap();
-    let dispatcher = Dispatcher::new(manager(dir.path()).await, Arc::default());
+    let dispatcher = dispatcher_of(manager(dir.path()).await);
     let connect = async |node: NodeId| {
         let (connection, other_end) = connection::in_process();
         tokio::spawn(dispatcher.clone().serve(node, other_end));
@@ -178,7 +185,7 @@ async fn a_session_restores_its_description_after_a_late_command_of_an_older_one
         ..NodeDescription::default()
     };
     let (connection, other_end) = connection::in_process();
-    let dispatcher = Dispatcher::new(manager.clone(), Arc::default());
+    let dispatcher = dispatcher_of(manager.clone());
     tokio::spawn(dispatcher.serve(node(), other_end));
     let HandshakeResult::Welcome(_open) = handshake(connection, hello(described(8)), None).await
     else {

@@ -22,6 +22,7 @@ fn node() -> Arc<Node> {
         created_at: Timestamp::EPOCH,
         address: None,
         public_key: String::new(),
+        conflict: None,
         down_after_millis: None,
         unreachable_peers: Default::default(),
         health: Default::default(),
