@@ -53,7 +53,7 @@ pub struct Assignment {
     /// Ports that this node publishes for services, wherever their containers are.
     #[serde(default)]
     pub published: Vec<IngressPort>,
-    /// The same on all nodes.
+    /// The same on all ingress nodes, and empty on others.
     #[serde(default)]
     pub http: HttpIngress,
     pub volumes: Vec<AssignedVolume>,
@@ -224,6 +224,10 @@ pub struct AssignedOverlay {
     /// The other nodes' own addresses on the network, from which they forward their clients' connections.
     #[serde(default)]
     pub ingress_addresses: Vec<IngressAddress>,
+    /// All that nodes without containers on the network may reach on this node. `None`, from an older manager, is no
+    /// restriction.
+    #[serde(default)]
+    pub ingress_targets: Option<Vec<IngressTarget>>,
     /// `None`: the tunnels carry plain packets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<WireGuardKeys>,
@@ -244,6 +248,14 @@ pub struct IngressAddress {
     pub address: IpAddr,
     #[serde(default)]
     pub ipv6: Option<Ipv6Addr>,
+}
+
+/// A port of a container that a published port or a host name leads to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct IngressTarget {
+    pub address: IpAddr,
+    pub protocol: Protocol,
+    pub port: u16,
 }
 
 impl AssignedOverlay {

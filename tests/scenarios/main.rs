@@ -45,6 +45,7 @@ mod lock;
 mod log_drivers;
 mod monitoring;
 mod names;
+mod network_isolation;
 mod node;
 mod node_identity;
 mod options;

@@ -50,6 +50,7 @@ use tokio::time::Instant;
 
 pub use address::Instance;
 pub use error::NetworkError;
+pub use firewall::HttpListener;
 pub use nftables::{NftError, is_installed as has_nft};
 pub use probe::{InterfaceKind, preserves_client_ip, supports_interface};
 pub use progress::NetworkChange;
@@ -202,6 +203,7 @@ struct DriverState {
     ingress: IngressPorts,
     source_address: SourceAddress,
     forwarding_guard: ForwardingGuard,
+    http_listener: HttpListener,
     conflicts: firewall_conflict::Conflicts,
     /// The warnings about other firewalls that the log has already.
     logged_warnings: Vec<String>,
@@ -256,7 +258,8 @@ impl Networks {
             published.iter(),
             state.source_address,
             &state.forwarding_guard,
-        );
+        )
+        .with_http_listener(state.http_listener);
         let nftables = Nftables::open(config.instance.table(), firewall).await?;
         let networks = Arc::new(Self {
             instance: config.instance,
@@ -781,6 +784,7 @@ impl DriverState {
             &self.forwarding_guard,
         )
         .with_virtual_addresses(&self.host_backends)
+        .with_http_listener(self.http_listener)
     }
 
     /// Replaces the record of a container, and releases the ports that it does not have any more.

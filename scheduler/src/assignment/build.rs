@@ -73,8 +73,11 @@ impl AssignmentInputs {
         let attachments = rows.iter().flat_map(|task| &task.attachments);
         let mut used: BTreeSet<&NetworkId> =
             attachments.map(|attachment| &attachment.network).collect();
-        let published = self.published(node);
-        let http = self.http();
+        let (published, http) = if overlay::is_ingress_node(state, node) {
+            (self.published(node), self.http())
+        } else {
+            (Vec::new(), HttpIngress::default())
+        };
         if shared.spans_nodes {
             used.extend(published.iter().map(|port| &port.network));
             used.extend(http.routes.iter().map(|route| &route.network));
@@ -135,7 +138,9 @@ impl AssignmentInputs {
         let option = |name: &str| network.spec.driver_opts.get(name).map(String::as_str);
         let known = self.shared.networks.get(&network.id);
         let endpoints = known.map_or(&[][..], |network| &network.endpoints);
-        let overlay = overlay::overlay(&self.state, node, network, endpoints);
+        let targets = known.and_then(|network| network.ingress_targets.get(node));
+        let targets = targets.map_or(&[][..], Vec::as_slice);
+        let overlay = overlay::overlay(&self.state, node, network, endpoints, targets);
         AssignedNetwork {
             id: network.id.clone(),
             name: network.spec.name.clone(),

@@ -10,13 +10,15 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::command::{ClusterUpdate, Force, NodeUpdate, Reply};
+use super::command::{ClusterUpdate, Force, IngressNodes, NodeUpdate, Reply};
 use super::node_claims::{address_holder, key_holder};
 use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::model::cluster::{CertificateAuthority, Cluster, Secret};
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, Node, NodeConflict, NodeDescription, NodeState, NodeStatus, Role};
+use crate::model::node::{
+    Availability, Node, NodeConflict, NodeDescription, NodeState, NodeStatus, Role,
+};
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
 use crate::state::draft::Voters;
@@ -318,6 +320,17 @@ pub(super) fn update_settings(
     }
     if let Some(encrypts) = update.encrypts_networks {
         settings.encrypts_networks = encrypts;
+    }
+    match &update.ingress_nodes {
+        None => {}
+        Some(IngressNodes::All) => settings.ingress_label = None,
+        Some(IngressNodes::Labelled(label)) => {
+            if !draft.state().nodes.values().any(|node| label.is_on(node)) {
+                let label = format!("{}={}", label.key, label.value);
+                return Err(CommandError::NoIngressNode { label });
+            }
+            settings.ingress_label = Some(label.clone());
+        }
     }
     if draft.state().cluster.as_deref() != Some(&cluster) {
         draft.push(Change::SetCluster(Arc::new(cluster)));

@@ -14,7 +14,9 @@ use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId};
 use crate::model::image::ImagePin;
 use crate::model::network::NetworkSpec;
-use crate::model::node::{AddressPool, Availability, NodeConflict, NodeDescription, Role};
+use crate::model::node::{
+    AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
+};
 use crate::model::service::{AnonymousVolumes, ServiceSpec};
 use crate::model::stack::{ContentSpec, Stack};
 use crate::model::task::StopRequest;
@@ -351,6 +353,15 @@ pub struct ClusterUpdate {
     pub address_pools: Option<Vec<AddressPool>>,
     pub ca_force_rotate: Option<u64>,
     pub encrypts_networks: Option<bool>,
+    pub ingress_nodes: Option<IngressNodes>,
+}
+
+/// The nodes that answer on published ports and host names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IngressNodes {
+    All,
+    Labelled(NodeLabel),
 }
 
 /// Confirmation of a command that may lose data or the quorum.

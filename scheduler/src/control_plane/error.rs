@@ -121,6 +121,8 @@ pub enum CommandError {
     },
     #[error("the WireGuard key belongs to node `{holder}`")]
     NodeKeyTaken { holder: String },
+    #[error("no node has the label `{label}`: none would answer on published ports and host names")]
+    NoIngressNode { label: String },
     #[error("label name `{label}` is invalid: it must not be empty or start with a space")]
     InvalidLabel { label: String },
 
@@ -347,6 +349,9 @@ impl CommandError {
             Self::AmbiguousNode { .. } => Some("Use its full id.".into()),
             Self::NodeAddressTaken { holder, .. } => Some(format!(
                 "Choose another `--advertise-addr`. If this host replaces `{holder}`, try again when `wharfie node ls` shows that node as down."
+            )),
+            Self::NoIngressNode { label } => Some(format!(
+                "Add it first with `wharfie node update --label-add {label} NODE`."
             )),
             Self::NodeRemoved { .. } => {
                 Some("Run `wharfie leave --force` there, then let it join as a new node.".into())

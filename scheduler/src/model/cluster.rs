@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::node::{AddressPool, Role};
+use super::node::{AddressPool, NodeLabel, Role};
 use super::time::Timestamp;
 use crate::sha256::Sha256;
 
@@ -112,6 +112,9 @@ pub struct ClusterSettings {
     /// All networks are encrypted between hosts, whatever their options say.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub encrypts_networks: bool,
+    /// Only nodes with this label answer on published ports and host names, and get TLS keys. `None` means all nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ingress_label: Option<NodeLabel>,
     /// Managers encrypt their own keys with it, and need it after a reboot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<Secret>,
@@ -133,6 +136,7 @@ impl Default for ClusterSettings {
             address_pools: Vec::new(),
             ca_force_rotate: 0,
             encrypts_networks: false,
+            ingress_label: None,
             unlock_key: None,
         }
     }

@@ -103,6 +103,19 @@ pub struct Node {
     pub health: NodeHealth,
 }
 
+/// A label that a manager gives to nodes. Unlike hostnames and engine labels, a node cannot claim it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLabel {
+    pub key: String,
+    pub value: String,
+}
+
+impl NodeLabel {
+    pub fn is_on(&self, node: &Node) -> bool {
+        node.labels.get(&self.key) == Some(&self.value)
+    }
+}
+
 /// Two hosts claim what only one can have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -122,7 +135,7 @@ impl fmt::Display for NodeConflict {
             Self::Clone { kept, refused } => write!(
                 f,
                 "the host at {refused} has a copy of the identity of the node at {kept}, and is refused: \
-                 empty its data root and join it again, or stop the node at {kept} and restart the copy to replace it",
+                 run `wharfie leave` there and join it again, or stop the node at {kept} and restart the copy to replace it",
                 kept = kept.ip(),
                 refused = refused.ip()
             ),

@@ -17,7 +17,8 @@
 //! a redirected packet is bridged instead of routed, also back to the port that it came from. On a network
 //! without inter-container traffic, containers then cannot reach published ports of their neighbours.
 //!
-//! Packets of clients that come through another node are treated by [`source_address`].
+//! Packets of clients that come through another node are treated by [`source_address`]. [`tunnel`] decides who may send
+//! into an overlay network.
 //!
 //! The second table (family `bridge`) prevents spoofing: it pins each container's bridge port to the
 //! container's own MAC and IP addresses. A container can neither send from the address of a neighbour or the
@@ -30,6 +31,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use scheduler::assignment::{AssignedOverlay, IngressPort};
 use scheduler::model::container::Protocol;
+use scheduler::model::http_route::INGRESS_PORTS;
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::network::mac_of;
 
@@ -37,8 +39,8 @@ use super::address::{Family, mac_text, parse_mac};
 use super::conntrack::Flow;
 use super::forwarding::ForwardingGuard;
 use super::host_balance::HostBackends;
+use super::ports;
 use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
-use super::{overlay, ports};
 use element::ElementChange;
 use set::Set;
 use skeleton::SKELETON;
@@ -48,6 +50,7 @@ mod element;
 mod set;
 mod skeleton;
 mod source_address;
+mod tunnel;
 
 /// The elements of all sets, and the chains that balance ingress ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +63,16 @@ pub(super) struct Firewall {
     udp_ports: BTreeMap<SocketAddr, BTreeSet<SocketAddr>>,
     /// The addresses of all containers that published ports could lead to.
     containers: BTreeSet<IpAddr>,
+}
+
+/// The program that may listen on the host's HTTP and HTTPS ports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HttpListener {
+    /// The HTTP ingress. It outlives the node's process, so this is assumed until an assignment says otherwise.
+    #[default]
+    Ingress,
+    /// A service of the host, or none.
+    Host,
 }
 
 /// Leaves out the rules that rewrite MAC addresses, which newer kernels refuse in a user namespace. Only tunnels to other nodes
@@ -99,6 +112,24 @@ impl Firewall {
             firewall.add_ingress_port(port);
         }
         firewall
+    }
+
+    /// Closes the ports of the HTTP ingress to internal networks, if it listens there.
+    pub(super) fn with_http_listener(mut self, listener: HttpListener) -> Self {
+        if listener == HttpListener::Ingress {
+            for port in INGRESS_PORTS {
+                self.close_to_internal(Ipv4Addr::UNSPECIFIED.into(), Protocol::Tcp, port);
+            }
+        }
+        self
+    }
+
+    /// Closes a port of the host to internal networks. Connections that the HTTP ingress or the userland proxy relays do not
+    /// pass the forward chain, and would be a way out. The networks must have been added.
+    fn close_to_internal(&mut self, host: IpAddr, protocol: Protocol, port: u16) {
+        if self.sets.contains_key(&Set::Internal) && !host.is_loopback() {
+            self.add(Set::RelayedPorts, format!("{} . {port}", protocol.as_str()));
+        }
     }
 
     /// An empty firewall that uses every kernel feature that any firewall needs.
@@ -174,15 +205,8 @@ impl Firewall {
     }
 
     fn add_overlay(&mut self, overlay: &AssignedOverlay) {
-        match overlay.encryption {
-            Some(_) => self.add(
-                Set::EncryptedPorts,
-                super::wireguard::INNER_PORT.to_string(),
-            ),
-            None => self.add(Set::TunnelPorts, overlay::VXLAN_PORT.to_string()),
-        }
+        self.add_tunnel_peers(overlay);
         for remote in &overlay.remote {
-            self.add(Set::Nodes(Family::of(remote.node)), remote.node.to_string());
             if let Some(own) = overlay.address_like(remote.address) {
                 let family = Family::of(own);
                 self.add(
@@ -198,6 +222,7 @@ impl Firewall {
 
     fn add_ingress_port(&mut self, port: &IngressPort) {
         for address in ports::host_addresses(port.host_ip) {
+            self.close_to_internal(address, port.protocol, port.port);
             let family = Family::of(address);
             let backends: Vec<IpAddr> = (port.backends.iter().copied())
                 .filter(|backend| Family::of(*backend) == family)
@@ -269,6 +294,7 @@ impl Firewall {
             }
         }
         for port in &container.ports {
+            self.close_to_internal(port.host_ip, port.protocol, port.port);
             let Some(target) = container.target(port.host_ip) else {
                 continue;
             };

@@ -15,7 +15,7 @@ use scheduler::model::container::{Protocol, PublishMode, PublishedPort};
 use scheduler::model::node_health::UnpublishedPort;
 
 use super::ports::{HeldPort, host_addresses_towards};
-use super::{BoundPort, NetworkError, Networks, PortOwner, kernel};
+use super::{BoundPort, HttpListener, NetworkError, Networks, PortOwner, kernel};
 
 /// Identifies a published port of the host.
 type PortKey = (Option<IpAddr>, u16, Protocol);
@@ -123,6 +123,19 @@ impl Networks {
     pub async fn retry_unpublished_ports(&self) -> Result<(), NetworkError> {
         self.bind_ingress(&self.ingress_ports());
         self.update_and_commit(|_| ()).await
+    }
+
+    /// Tells the firewall who listens on the host's HTTP ports.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rules cannot be loaded.
+    pub async fn set_http_listener(&self, listener: HttpListener) -> Result<(), NetworkError> {
+        if self.state().http_listener == listener {
+            return Ok(());
+        }
+        self.update_and_commit(|state| state.http_listener = listener)
+            .await
     }
 
     /// Binds these ports where they are free, and releases all others.

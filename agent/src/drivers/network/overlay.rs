@@ -59,7 +59,7 @@ pub(super) async fn outer_mtu(netlink: &Netlink, address: IpAddr) -> Result<u32,
 }
 
 /// The address at which a network's tunnel ends on the node with this tunnel address.
-fn tunnel_end(overlay: &AssignedOverlay, node: IpAddr) -> IpAddr {
+pub(super) fn tunnel_end(overlay: &AssignedOverlay, node: IpAddr) -> IpAddr {
     match overlay.encryption {
         Some(_) => wireguard::inner_address(node).into(),
         None => node,

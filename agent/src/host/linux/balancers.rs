@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::{LinuxHost, has_namespaces};
-use crate::drivers::network::NetworkError;
+use crate::drivers::network::{HttpListener, NetworkError};
 use crate::host::HostEvent;
 use crate::system::error_chain::ErrorChain;
 
@@ -93,6 +93,15 @@ impl LinuxHost {
 
     /// Applies the host names. Returns false after an error.
     async fn route(&self, http: &HttpIngress) -> bool {
+        let listener = if http.routes.is_empty() {
+            HttpListener::Host
+        } else {
+            HttpListener::Ingress
+        };
+        if let Err(error) = self.drivers.networks.set_http_listener(listener).await {
+            warn!(%error, "cannot update the firewall for the HTTP ingress; trying again");
+            return false;
+        }
         match self.drivers.http_ingress.apply(http).await {
             Ok(()) => true,
             Err(error) => {

@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use hyper::Method;
 use scheduler::compose::parse_duration;
-use scheduler::control_plane::command::ClusterUpdate;
+use scheduler::control_plane::command::{ClusterUpdate, IngressNodes};
 use scheduler::model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS};
+use scheduler::model::node::NodeLabel;
 
 use crate::commands::CommandResult;
 use crate::connect::Client;
@@ -31,6 +32,9 @@ pub(super) struct Args {
     /// Encrypt the traffic of all networks between hosts, not only of those with the option `encrypted`
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     encrypt_networks: Option<bool>,
+    /// Nodes that answer on published ports and host names, and get their TLS keys: those with a node label, or all
+    #[arg(long, value_name = "KEY=VALUE|all", value_parser = ingress_nodes)]
+    ingress_nodes: Option<IngressNodes>,
     #[arg(long, hide = true)]
     task_history_limit: Option<String>,
     #[arg(long, hide = true)]
@@ -49,6 +53,7 @@ impl Args {
             heartbeat_millis: self.dispatcher_heartbeat,
             snapshot_interval: self.snapshot_interval,
             encrypts_networks: self.encrypt_networks,
+            ingress_nodes: self.ingress_nodes,
             ..ClusterUpdate::default()
         };
         if update == ClusterUpdate::default() && self.autolock.is_none() {
@@ -96,6 +101,18 @@ pub(super) fn whole_hours(text: &str) -> Result<u64, String> {
         return Err("must be whole hours, at least 1h".to_owned());
     }
     Ok(seconds / 3600)
+}
+
+fn ingress_nodes(text: &str) -> Result<IngressNodes, &'static str> {
+    if text == "all" {
+        return Ok(IngressNodes::All);
+    }
+    let (key, value) =
+        (text.split_once('=')).ok_or("expected a node label such as `edge=true`, or `all`")?;
+    Ok(IngressNodes::Labelled(NodeLabel {
+        key: key.to_owned(),
+        value: value.to_owned(),
+    }))
 }
 
 fn heartbeat(text: &str) -> Result<u64, String> {

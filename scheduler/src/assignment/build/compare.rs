@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::overlay::is_ingress_node;
 use super::{AssignmentInputs, contents, epoch, is_handed_over, login, spec_of};
 use crate::assignment::build::ingress::ServiceParts;
 use crate::model::id::{NetworkId, NodeId, ServiceId, TaskId};
@@ -68,6 +69,7 @@ impl<'a> Comparison<'a> {
         let (before, after) = (self.before, self.after);
         self.mark_changed(ids, |id| {
             role(before, id) != role(after, id)
+                || is_ingress_node(&before.state, id) != is_ingress_node(&after.state, id)
                 || is_handed_over(&before.state, id) != is_handed_over(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)
         });

@@ -138,8 +138,8 @@ impl DirtyNodes {
         self.rows.extend(services.map(|service| service.id.clone()));
     }
 
-    /// Other nodes know a manager's address and role, the endpoints on a node while it is up, and its key for encrypted
-    /// networks.
+    /// Other nodes know a manager's address and role, the endpoints on a node while it is up, its key for encrypted
+    /// networks, and whether it is an ingress node.
     fn node(&mut self, id: &NodeId, [before, after]: [&State; 2]) {
         let known = |state: &State| state.nodes.get(id).cloned();
         let (old, new) = (known(before), known(after));
@@ -147,6 +147,10 @@ impl DirtyNodes {
         let is_worker = new.as_ref().is_some_and(|node| node.role == Role::Worker);
         let joins = old.is_none() && is_worker && before.nodes.len() > 1;
         if !joins && old.as_deref().map(shared) != new.as_deref().map(shared) {
+            self.common = true;
+        }
+        let is_ingress = |state: &State| super::overlay::is_ingress_node(state, id);
+        if old.is_some() && is_ingress(before) != is_ingress(after) {
             self.common = true;
         }
         let key = |node: &Node| node.description.wireguard_key.clone();

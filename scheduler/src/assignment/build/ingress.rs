@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::names::{self, DnsRecords};
-use super::overlay::{self, EndpointOnNode, IngressService};
+use super::overlay::{self, EndpointOnNode, IngressService, TargetsByNode};
 use crate::assignment::AssignedVolume;
 use crate::model::http_route::HostCertificate;
 use crate::model::id::{NetworkId, NodeId, ServiceId};
@@ -37,6 +37,7 @@ pub(super) struct SharedInputs {
 pub(super) struct NetworkInputs {
     pub(super) dns: DnsRecords,
     pub(super) endpoints: Vec<EndpointOnNode>,
+    pub(super) ingress_targets: TargetsByNode,
 }
 
 /// The parts of [`SharedInputs`] by service.
@@ -55,6 +56,7 @@ struct ServicePart {
     networks: BTreeSet<NetworkId>,
     names: BTreeMap<NetworkId, names::ServiceNames>,
     endpoints: BTreeMap<NetworkId, Vec<EndpointOnNode>>,
+    ingress_targets: BTreeMap<NetworkId, TargetsByNode>,
 }
 
 /// The shared data that differs from before.
@@ -176,7 +178,21 @@ impl ServiceParts {
             endpoints.sort();
             endpoints.dedup();
         }
-        let next = NetworkInputs { dns, endpoints };
+        let mut ingress_targets = TargetsByNode::new();
+        for (node, targets) in parts()
+            .filter_map(|part| part.ingress_targets.get(id))
+            .flatten()
+        {
+            ingress_targets
+                .entry(node.clone())
+                .or_default()
+                .extend(targets);
+        }
+        let next = NetworkInputs {
+            dns,
+            endpoints,
+            ingress_targets,
+        };
         if shared.networks.get(id).is_some_and(|known| **known == next) {
             return false;
         }
@@ -219,6 +235,7 @@ impl ServicePart {
                 .collect(),
             names: names::of(state, service),
             endpoints: overlay::endpoints(state, &service.id),
+            ingress_targets: overlay::ingress_targets(state, service),
         }
     }
 

@@ -1,15 +1,15 @@
 //! The overlay networks and ingress ports of a node: endpoints and containers on other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{gateway_order, http, spec_of};
 use crate::assignment::{
     AssignedCertificate, AssignedOverlay, AssignedRoute, IngressAddress, IngressPort,
-    RemoteEndpoint, WireGuardKeys,
+    IngressTarget, RemoteEndpoint, WireGuardKeys,
 };
-use crate::model::container::{NetworkMode, PublishedPort};
+use crate::model::container::{NetworkMode, Protocol, PublishedPort};
 use crate::model::id::{NetworkId, NodeId, ServiceId};
 use crate::model::network::{Network, mac_of};
 use crate::model::node::{Node, NodeStatus};
@@ -45,12 +45,59 @@ pub(super) fn endpoints(
     endpoints
 }
 
-/// The nodes' own endpoints on a network.
+/// The ingress targets of a network, by the node of their containers.
+pub(super) type TargetsByNode = BTreeMap<NodeId, Vec<IngressTarget>>;
+
+/// The ports of a service's containers that other nodes forward to, by network. Containers that are not serving and ports of
+/// earlier versions count as well, since open connections outlast an update.
+pub(super) fn ingress_targets(
+    state: &State,
+    service: &Service,
+) -> BTreeMap<NetworkId, TargetsByNode> {
+    let mut ports: BTreeSet<(Protocol, u16)> = BTreeSet::new();
+    for spec in service.versions.values().chain([&service.spec]) {
+        let published = spec.container.ports.iter().filter(|port| port.is_ingress());
+        ports.extend(published.map(|port| (port.protocol, port.target)));
+        let routed = spec.routes.iter().filter_map(|route| route.port);
+        ports.extend(routed.map(|port| (Protocol::Tcp, port)));
+    }
+    let mut targets: BTreeMap<NetworkId, TargetsByNode> = BTreeMap::new();
+    if ports.is_empty() || service.is_standalone() || !spans_nodes(state) {
+        return targets;
+    }
+    for task in state
+        .service_tasks(&service.id)
+        .filter(|task| is_present(task))
+    {
+        let Some(node) = &task.node else { continue };
+        for attachment in &task.attachments {
+            let of_network = targets.entry(attachment.network.clone()).or_default();
+            let of_node = of_network.entry(node.clone()).or_default();
+            for address in attachment.addresses() {
+                of_node.extend(ports.iter().map(|&(protocol, port)| IngressTarget {
+                    address,
+                    protocol,
+                    port,
+                }));
+            }
+        }
+    }
+    targets
+}
+
+/// True if a node answers on published ports and host names: every node, unless the cluster names a label for that.
+pub(super) fn is_ingress_node(state: &State, node: &NodeId) -> bool {
+    let cluster = state.cluster.as_ref();
+    let label = cluster.and_then(|cluster| cluster.settings.ingress_label.as_ref());
+    label.is_none_or(|label| (state.nodes.get(node)).is_some_and(|node| label.is_on(node)))
+}
+
+/// The ingress nodes' own endpoints on a network.
 pub(super) fn node_endpoints<'a>(
     state: &'a State,
     network: &'a Network,
 ) -> impl Iterator<Item = EndpointOnNode> + 'a {
-    let nodes = network.node_addresses.iter();
+    let nodes = (network.node_addresses.iter()).filter(|(node, _)| is_ingress_node(state, node));
     nodes.flat_map(|(node, address)| {
         let ipv6 = network.node_addresses_ipv6.get(node);
         let addresses = std::iter::once(*address).chain(ipv6.map(|ipv6| IpAddr::V6(*ipv6)));
@@ -74,6 +121,7 @@ pub(super) fn overlay(
     node: &NodeId,
     network: &Network,
     endpoints: &[EndpointOnNode],
+    ingress_targets: &[IngressTarget],
 ) -> Option<AssignedOverlay> {
     if network.vni == 0 {
         return None;
@@ -101,6 +149,7 @@ pub(super) fn overlay(
         ipv6: network.node_addresses_ipv6.get(node).copied(),
         remote,
         ingress_addresses: ingress_addresses.collect(),
+        ingress_targets: Some(ingress_targets.to_vec()),
         encryption: is_encrypted(state, network).then(|| wireguard_keys(state, node, endpoints)),
     })
 }

@@ -116,7 +116,8 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         Set::OnTwoNetworks(_) => (&[Interface, Address], &[]),
         Set::InHostNetwork(_) => (&[Address], &[]),
         Set::Hairpin(_) => (&[Address, Address], &[]),
-        Set::Published(_) => (&[Address, Protocol, Port], &[]),
+        Set::Published(_) | Set::IngressTargets(_) => (&[Address, Protocol, Port], &[]),
+        Set::RelayedPorts => (&[Protocol, Port], &[]),
         Set::VirtualAddress(_) => (&[Address], &[Address]),
         Set::PortOfAnyAddress(..) => (&[Port], &[Address, Port]),
         Set::PortOfAddress(..) => (&[Address, Port], &[Address, Port]),
@@ -139,7 +140,8 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         | Set::Marks
         | Set::TunnelPorts
         | Set::EncryptedPorts
-        | Set::Nodes(_)
+        | Set::TunnelPeers(_)
+        | Set::IngressPeers(_)
         | Set::NodeMacs
         | Set::TunnelMac
         | Set::TunnelGatewayMac

@@ -59,12 +59,18 @@ pub(super) enum Set {
     EntryZone,
     /// All values of `EntryMark`.
     Marks,
-    /// UDP ports of tunnels, which accept packets of `Nodes` only.
+    /// UDP ports of tunnels, which accept packets of `TunnelPeers` and `IngressPeers` only.
     TunnelPorts,
     /// UDP ports of tunnels whose packets may pass only the WireGuard interface.
     EncryptedPorts,
-    /// Addresses of the other nodes.
-    Nodes(Family),
+    /// Tunnel address and VNI of each other node with containers on a network.
+    TunnelPeers(Family),
+    /// The same for nodes without containers on the network, which may reach `IngressTargets` only.
+    IngressPeers(Family),
+    /// Protocol and port on which a process of the node relays connections to containers; closed to `Internal`.
+    RelayedPorts,
+    /// Table `bridge`: container address, protocol and port that published ports and host names lead to.
+    IngressTargets(Family),
     /// Table `bridge`: the host's ends of containers' interfaces.
     Veths,
     /// Table `bridge`: interface, MAC address and IP address that a container may send from.
@@ -94,7 +100,7 @@ impl Set {
         match self {
             Self::Veths | Self::Pinned(_) | Self::Advertisable | Self::NodeMacs => "bridge",
             Self::TunnelMac | Self::TunnelGatewayMac | Self::EntryNodes => "bridge",
-            Self::SubnetsOfBridgeTable(_) => "bridge",
+            Self::SubnetsOfBridgeTable(_) | Self::IngressTargets(_) => "bridge",
             Self::MarksOfFamily(family) | Self::EntryAddress(family) => family.keyword(),
             _ => "inet",
         }
@@ -139,7 +145,10 @@ impl Set {
             Self::Marks | Self::MarksOfFamily(_) => ("entry_marks", Family::V4),
             Self::TunnelPorts => ("tunnel_ports", Family::V4),
             Self::EncryptedPorts => ("encrypted_ports", Family::V4),
-            Self::Nodes(family) => ("nodes", family),
+            Self::TunnelPeers(family) => ("tunnel_peers", family),
+            Self::IngressPeers(family) => ("ingress_peers", family),
+            Self::RelayedPorts => ("relayed_ports", Family::V4),
+            Self::IngressTargets(family) => ("ingress_targets", family),
             Self::Veths => ("veths", Family::V4),
             Self::Pinned(family) => ("pinned", family),
             Self::Advertisable => ("advertisable", Family::V4),

@@ -1,6 +1,7 @@
 //! The chains that never change, and the declarations of their sets and maps.
 
 // `priority filter - 5` runs our chains before the host's own ones, which can still drop.
+// The packet priorities 7768:10 and 7768:20 are explained in `tunnel`.
 pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set bridges { type ifname; }
 	set bridges6 { type ifname; }
@@ -50,8 +51,11 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set entry_marks { type mark; }
 	set tunnel_ports { type inet_service; }
 	set encrypted_ports { type inet_service; }
-	set nodes { type ipv4_addr; }
-	set nodes6 { type ipv6_addr; }
+	set tunnel_peers { typeof ip saddr . @th,96,24; }
+	set tunnel_peers6 { typeof ip6 saddr . @th,96,24; }
+	set ingress_peers { typeof ip saddr . @th,96,24; }
+	set ingress_peers6 { typeof ip6 saddr . @th,96,24; }
+	set relayed_ports { type inet_proto . inet_service; }
 
 	chain raw {
 		type filter hook prerouting priority raw; policy accept;
@@ -103,19 +107,35 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	}
 	chain input {
 		type filter hook input priority filter - 5; policy accept;
-		udp dport @tunnel_ports ip saddr != @nodes drop
-		udp dport @tunnel_ports ip6 saddr != @nodes6 drop
-		udp dport @encrypted_ports iifname != "whxg*" drop
-		udp dport @encrypted_ports accept
+		iifname @internal meta l4proto . th dport @relayed_ports drop
+		udp dport @tunnel_ports iifname != "whxg*" iifname != @bridges goto from_peer
+		udp dport @encrypted_ports iifname "whxg*" goto from_peer
+		udp dport @tunnel_ports drop
+		udp dport @encrypted_ports drop
 		iifname "whxg*" drop
+	}
+	chain from_peer {
+		ip saddr . @th,96,24 @tunnel_peers accept
+		ip6 saddr . @th,96,24 @tunnel_peers6 accept
+		ip saddr . @th,96,24 @ingress_peers meta priority set 7768:20 accept
+		ip6 saddr . @th,96,24 @ingress_peers6 meta priority set 7768:20 accept
+		drop
 	}
 	chain leaving {
 		type filter hook output priority filter - 5; policy accept;
 		ip6 daddr fd77:6861:7266::/64 oifname != "whxg*" drop
+		meta priority 7768:10 accept
+		udp dport @tunnel_ports oifname != @bridges drop
+		udp dport @encrypted_ports oifname "whxg*" drop
+	}
+	chain translated {
+		type filter hook postrouting priority srcnat + 5; policy accept;
+		udp dport @tunnel_ports meta priority != 7768:10 oifname != @bridges ct status snat,dnat drop
 	}
 	chain forward {
 		type filter hook forward priority filter - 5; policy accept;
 		iifname "whxg*" drop
+		oifname "whxg*" drop
 		iifname . oifname @same_host_interface accept
 		meta nfproto ipv4 iifname @forward_blocked oifname @host_interfaces drop
 		meta nfproto ipv6 iifname @forward_blocked6 oifname @host_interfaces drop
@@ -163,17 +183,30 @@ table bridge TABLE {
 	map tunnel_mac { type ifname : ether_addr; }
 	map tunnel_gateway_mac { type ifname : ether_addr; }
 	set entry_nodes { type ifname . ether_addr; }
+	set ingress_targets { type ipv4_addr . inet_proto . inet_service; }
+	set ingress_targets6 { type ipv6_addr . inet_proto . inet_service; }
 	set container_subnets { type ipv4_addr; flags interval; }
 	set container_subnets6 { type ipv6_addr; flags interval; elements = { ::/128, fe80::/10 } }
 
 	chain prerouting {
 		type filter hook prerouting priority filter; policy accept;
+		meta priority 7768:20 iifname "whx*" jump from_ingress_peer
 		ether daddr @node_macs meta pkttype set host
 		ether type { ip, ip6 } iifname . ether saddr @entry_nodes ether daddr set iifname map @tunnel_gateway_mac meta pkttype set host
 		iifname != @veths accept
 		ether type ip iifname . ether saddr . ip saddr @pinned accept
 		ether type arp iifname . ether saddr . arp saddr ip @pinned accept
 		ether type ip6 iifname . ether saddr . ip6 saddr @pinned6 jump pinned6
+		drop
+	}
+	chain from_ingress_peer {
+		ip daddr . meta l4proto . th dport @ingress_targets return
+		ip6 daddr . meta l4proto . th dport @ingress_targets6 return
+		ip frag-off & 0x1fff != 0 return
+		ether type ip6 frag frag-off != 0 return
+		icmp type destination-unreachable return
+		icmpv6 type destination-unreachable return
+		icmpv6 type packet-too-big return
 		drop
 	}
 	chain pinned6 {
@@ -183,6 +216,7 @@ table bridge TABLE {
 	}
 	chain postrouting {
 		type filter hook postrouting priority filter; policy accept;
+		oifname "whx*" meta priority set 7768:10
 		ether type ip ip saddr != @container_subnets ether saddr set oifname map @tunnel_mac
 		ether type ip6 ip6 saddr != @container_subnets6 ether saddr set oifname map @tunnel_mac
 	}

@@ -164,6 +164,7 @@ fn tunnels_accept_only_nodes_and_packets_to_other_nodes_have_the_nodes_address()
             node: "192.0.2.2".parse().unwrap(),
             preserves_client_ip: false,
         }],
+        ingress_targets: None,
         ingress_addresses: Vec::new(),
     });
     check(
@@ -172,7 +173,7 @@ fn tunnels_accept_only_nodes_and_packets_to_other_nodes_have_the_nodes_address()
         "
 add element inet wharfie overlay_source { 10.1.0.3 : 10.1.0.9 }
 add element inet wharfie tunnel_ports { 4789 }
-add element inet wharfie nodes { 192.0.2.2 }
+add element inet wharfie tunnel_peers { 192.0.2.2 . 4097 }
 add element bridge wharfie node_macs { 02:42:0a:01:00:09 }
 ",
     );
@@ -376,6 +377,7 @@ fn overlay_network() -> NetworkRecord {
             node: "2001:db8::2".parse().unwrap(),
             preserves_client_ip: true,
         }],
+        ingress_targets: None,
         ingress_addresses: vec![scheduler::assignment::IngressAddress {
             address: "10.1.0.8".parse().unwrap(),
             ipv6: "fd00:1::8".parse().ok(),
@@ -397,7 +399,7 @@ add element inet wharfie entry_mark { "wh-front" . 02:42:0a:01:00:08 : 0xe771ff8
 add element inet wharfie entry_zone { "wh-front" . 02:42:0a:01:00:08 : 26464 }
 add element inet wharfie entry_marks { 0xe771ff8f }
 add element inet wharfie tunnel_ports { 4789 }
-add element inet wharfie nodes6 { 2001:db8::2 }
+add element inet wharfie tunnel_peers6 { 2001:db8::2 . 4097 }
 add element bridge wharfie node_macs { 02:42:0a:01:00:09 }
 add element bridge wharfie tunnel_mac { "whx-front" : 02:42:0a:01:00:09 }
 add element bridge wharfie tunnel_gateway_mac { "whx-front" : 02:42:0a:01:00:01 }

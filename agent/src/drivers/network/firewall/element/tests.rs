@@ -68,7 +68,9 @@ fn nft(arguments: &[&str]) -> String {
 
 #[test]
 fn the_kernel_gets_the_same_elements_as_from_nft() {
-    const ELEMENTS: [(Set, &str); 12] = [
+    const ELEMENTS: [(Set, &str); 14] = [
+        (Set::RelayedPorts, "tcp . 80"),
+        (Set::IngressTargets(Family::V4), "10.1.0.2 . tcp . 80"),
         (Set::Veths, "\"whv0\""),
         (
             Set::Pinned(Family::V4),
