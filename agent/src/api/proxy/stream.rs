@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use hyper::body::Incoming;
+use http_body_util::BodyStream;
+use hyper::body::{Bytes, Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use scheduler::model::node::NodeStatus;
@@ -13,6 +14,7 @@ use tokio::io::{AsyncWriteExt as _, copy, split};
 use super::ProxyError;
 use crate::api::Context;
 use crate::api::proxy::target::{Target, node_down};
+use crate::api::response::ERROR_TRAILER;
 use crate::api::socket::Socket;
 use crate::system::body::Body;
 
@@ -37,9 +39,9 @@ pub(super) async fn node_lost(context: &Context, target: &Target) -> ProxyError 
     }
 }
 
-/// The body of a forwarded response; it breaks off when the node goes down.
+/// The body of a forwarded response; it breaks off when the node goes down, or reports an error in a trailer.
 pub(super) fn body(context: Arc<Context>, target: Target, body: Incoming) -> Body {
-    let chunks = Body::new(body).into_data_stream();
+    let chunks = BodyStream::new(body).map(|frame| data_of(frame.map_err(io::Error::other)?));
     let node_lost = Box::pin(async move { node_lost(&context, &target).await });
     Body::from_stream(futures::stream::unfold(
         Some((chunks, node_lost)),
@@ -54,6 +56,14 @@ pub(super) fn body(context: Arc<Context>, target: Target, body: Incoming) -> Bod
             }
         },
     ))
+}
+
+fn data_of(frame: Frame<Bytes>) -> io::Result<Bytes> {
+    let trailers = frame.trailers_ref();
+    match trailers.and_then(|trailers| trailers.get(ERROR_TRAILER)) {
+        Some(reason) => Err(io::Error::other(String::from_utf8_lossy(reason.as_bytes()))),
+        None => Ok(frame.into_data().unwrap_or_default()),
+    }
 }
 
 /// The client's end of an upgraded connection.

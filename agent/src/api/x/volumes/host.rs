@@ -29,7 +29,7 @@ use crate::api::docker::archive::ChannelWriter;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::upload::Upload;
 use crate::backup::format;
-use crate::drivers::container::files::pack::pack_exactly;
+use crate::drivers::container::files::pack::{pack_exactly, pack_while_in_use};
 use crate::drivers::container::files::with_host_directory;
 use crate::drivers::container::{ContainerError, Containers};
 use crate::host::OpError;
@@ -72,13 +72,19 @@ pub(super) async fn read(
 ) -> Result<Chunks, EngineError> {
     let directory = context.volumes.attach(name, None).await?;
     let root = request.root.clone();
+    let is_in_use = !request.hooks.is_empty();
     let mut quiet = Quiet::begin(context.clone(), request).await?;
     let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
     let name = name.to_owned();
     tasks::spawn(async move {
         let output = ChannelWriter(chunk_tx.clone());
-        let packed =
-            with_host_directory(directory, move |files| pack_exactly(files, &root, output));
+        let packed = with_host_directory(directory, move |files| {
+            if is_in_use {
+                pack_while_in_use(files, &root, output)
+            } else {
+                pack_exactly(files, &root, output)
+            }
+        });
         let error = match packed.await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error),

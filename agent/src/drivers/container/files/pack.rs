@@ -4,9 +4,12 @@
 //! replaces files meanwhile can only change which of its own files are packed, and never reaches files
 //! of the host. Devices and FIFOs are described, never opened.
 
+mod journal;
+
 use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr};
 use std::fs::File;
-use std::io::{self, Read, Seek as _, SeekFrom, Write};
+use std::io::{self, Read, Seek as _, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
@@ -18,6 +21,7 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, minor};
 use nix::sys::statfs::fstatfs;
 use tar::{EntryType, Header};
 
+use self::journal::Journal;
 use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
@@ -68,6 +72,8 @@ struct Packer<W: Write> {
     ids: Option<IdMap>,
     /// Files with several names: device and inode, and the name under which the file was packed.
     hard_links: BTreeMap<(u64, u64), Vec<u8>>,
+    /// Present if programs may change the files meanwhile.
+    journal: Option<Journal>,
 }
 
 pub(crate) fn pack(
@@ -91,6 +97,7 @@ pub(crate) fn pack(
         root_device: fstat(root.open("/".as_ref(), OFlag::O_PATH)?)?.st_dev,
         ids: root.ids,
         hard_links: BTreeMap::new(),
+        journal: None,
     };
     packer.pack_entry(&file, &name, 0)?;
     // Two blocks of zeros end an archive.
@@ -101,6 +108,20 @@ pub(crate) fn pack(
 /// Packs a whole root with everything that [`unpack_exactly`](super::unpack::unpack_exactly) restores, below `name`. The
 /// caller may add other entries, and ends the archive.
 pub(crate) fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
+    pack_root(root, name, None, output)
+}
+
+/// As [`pack_exactly`], while programs keep running. Fails if they change anything but the end of a file.
+pub(crate) fn pack_while_in_use(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
+    pack_root(root, name, Some(Journal::new(name)?), output)
+}
+
+fn pack_root(
+    root: &Root,
+    name: &str,
+    journal: Option<Journal>,
+    output: impl Write,
+) -> io::Result<()> {
     let directory = root.open(Path::new("/"), OFlag::O_PATH)?;
     let mut packer = Packer {
         out: io::BufWriter::with_capacity(BUFFER_BYTES, output),
@@ -110,8 +131,12 @@ pub(crate) fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::R
         root_device: fstat(&directory)?.st_dev,
         ids: root.ids,
         hard_links: BTreeMap::new(),
+        journal,
     };
     packer.pack_entry(&directory, name.as_bytes(), 0)?;
+    if let Some(journal) = &packer.journal {
+        journal.verify(root)?;
+    }
     packer.out.flush()
 }
 
@@ -127,6 +152,7 @@ impl<W: Write> Packer<W> {
             SFlag::S_IFREG => self.file(file, &stat, name),
             SFlag::S_IFLNK => {
                 let target = readlinkat(file.as_fd(), "")?.into_vec();
+                self.note(name, &stat, None);
                 self.header(&stat, name, EntryType::Symlink, 0, &target)
             }
             SFlag::S_IFCHR => self.header(&stat, name, EntryType::Char, 0, b""),
@@ -157,19 +183,15 @@ impl<W: Write> Packer<W> {
                 "{display_name} is nested too deeply"
             )));
         }
-        let readable = reopen(file, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
-        let mut children = Vec::new();
-        for child in Dir::from_fd(readable)?.iter() {
-            let child = child?.file_name().to_owned();
-            if !matches!(child.to_bytes(), b"." | b"..") {
-                children.push(child);
-            }
-        }
-        children.sort();
+        let children = children(file)?;
+        self.note(name, stat, Some(journal::names_checksum(&children)));
         for child in children {
             let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
             let child_file = match openat(file, child.as_c_str(), flags, Mode::empty()) {
-                // It was removed in the meantime.
+                // It was removed in the meantime. `cp` does without it, but a backup would be incomplete.
+                Err(Errno::ENOENT) if self.attributes == Attributes::All => {
+                    return Err(changed(&[&directory_name, child.to_bytes()].concat()));
+                }
                 Err(Errno::ENOENT) => continue,
                 opened => opened?,
             };
@@ -186,6 +208,7 @@ impl<W: Write> Packer<W> {
         let key = (stat.st_dev, stat.st_ino);
         if stat.st_nlink > 1 {
             if let Some(first) = self.hard_links.get(&key).cloned() {
+                self.note(name, stat, None);
                 return self.header(stat, name, EntryType::Link, 0, &first);
             }
             self.hard_links.insert(key, name.to_vec());
@@ -208,7 +231,7 @@ impl<W: Write> Packer<W> {
         self.pad(size)
     }
 
-    /// Packs a file without its holes. One that changes meanwhile keeps the length that its header says.
+    /// Packs a file without its holes. One that grows meanwhile keeps the length that its header says.
     fn file_with_holes(&mut self, file: &OwnedFd, stat: &FileStat, name: &[u8]) -> io::Result<()> {
         let mut content = File::from(reopen(file, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
         let size = u64::try_from(stat.st_size).unwrap_or(0);
@@ -229,13 +252,15 @@ impl<W: Write> Packer<W> {
         }
         self.header(stat, name, EntryType::Regular, stored, b"")?;
         self.out.write_all(&map)?;
-        for part in parts {
-            content.seek(SeekFrom::Start(part.offset))?;
-            let copied = io::copy(&mut (&mut content).take(part.length), &mut self.out)?;
-            let missing = part.length - copied;
-            io::copy(&mut io::repeat(0).take(missing), &mut self.out)?;
-        }
+        let checksum = journal::copy_parts(&mut content, &parts, &mut self.out)?;
+        self.note(name, stat, Some(checksum.ok_or_else(|| changed(name))?));
         self.pad(stored)
+    }
+
+    fn note(&mut self, name: &[u8], stat: &FileStat, checksum: Option<u32>) {
+        if let Some(journal) = &mut self.journal {
+            journal.note(name, stat, checksum);
+        }
     }
 
     /// Fills the last block of a content.
@@ -332,6 +357,24 @@ impl<W: Write> Packer<W> {
         self.out.write_all(content)?;
         self.pad(size)
     }
+}
+
+/// The names in a directory, sorted.
+fn children(directory: &OwnedFd) -> io::Result<Vec<CString>> {
+    let readable = reopen(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+    let mut children = Vec::new();
+    for child in Dir::from_fd(readable)?.iter() {
+        let child = child?.file_name().to_owned();
+        if !matches!(child.to_bytes(), b"." | b"..") {
+            children.push(child);
+        }
+    }
+    children.sort();
+    Ok(children)
+}
+
+fn changed(name: &[u8]) -> io::Error {
+    journal::changed(Path::new(OsStr::from_bytes(name)))
 }
 
 /// The extended attributes of a file or directory, as PAX records.

@@ -1,0 +1,219 @@
+//! Checks that a directory did not change while it was packed, although its programs kept running.
+//!
+//!     each entry is noted as it is packed ─► at the end, all are compared with the directory
+//!
+//! Only appending to a file is accepted: the archive then has a shorter log, as after a power cut. Any other change may have
+//! mixed files from before and after it.
+
+use std::ffi::{CString, OsStr};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crc32fast::Hasher;
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::sys::stat::{FileStat, SFlag, fstat};
+
+use super::super::path::file_type;
+use super::super::{Root, sparse};
+use super::{children, reopen};
+
+/// File times are coarse: a write this shortly after another one may leave the same time.
+const CLOCK_MARGIN_SECONDS: i64 = 2;
+
+/// The packed entries.
+pub(super) struct Journal {
+    /// The length of the root's name in the archive.
+    prefix_len: usize,
+    /// A file that was last changed before this time has not changed since it was packed.
+    unchanged_before: i64,
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    path: PathBuf,
+    inode: u64,
+    size: u64,
+    /// Of a file's content, or of the names in a directory.
+    checksum: Option<u32>,
+}
+
+impl Journal {
+    pub(super) fn new(root_name: &str) -> io::Result<Self> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
+        let now = i64::try_from(now.as_secs()).map_err(io::Error::other)?;
+        Ok(Self {
+            prefix_len: root_name.len(),
+            unchanged_before: now - CLOCK_MARGIN_SECONDS,
+            entries: Vec::new(),
+        })
+    }
+
+    /// Notes an entry under its name in the archive.
+    pub(super) fn note(&mut self, name: &[u8], stat: &FileStat, checksum: Option<u32>) {
+        let below_root = name.get(self.prefix_len..).unwrap_or_default();
+        self.entries.push(Entry {
+            path: Path::new("/").join(OsStr::from_bytes(below_root)),
+            inode: stat.st_ino,
+            size: u64::try_from(stat.st_size).unwrap_or(0),
+            checksum,
+        });
+    }
+
+    /// # Errors
+    ///
+    /// Names the first entry that has changed.
+    pub(super) fn verify(&self, root: &Root) -> io::Result<()> {
+        for entry in &self.entries {
+            let file = match root.open(&entry.path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
+                Err(Errno::ENOENT | Errno::ENOTDIR) => return Err(changed(&entry.path)),
+                file => file?,
+            };
+            if !self.is_unchanged(entry, &file)? {
+                return Err(changed(&entry.path));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_unchanged(&self, entry: &Entry, file: &OwnedFd) -> io::Result<bool> {
+        let stat = fstat(file)?;
+        let is_shorter = file_type(&stat) == SFlag::S_IFREG
+            && u64::try_from(stat.st_size).is_ok_and(|size| size < entry.size);
+        if stat.st_ino != entry.inode || is_shorter {
+            return Ok(false);
+        }
+        let is_recent = stat.st_ctime >= self.unchanged_before;
+        let Some(packed) = entry.checksum.filter(|_| is_recent) else {
+            return Ok(true);
+        };
+        Ok(match file_type(&stat) {
+            SFlag::S_IFDIR => names_checksum(&children(file)?) == packed,
+            SFlag::S_IFREG => {
+                let mut content = File::from(reopen(file, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
+                let parts = sparse::data(&content, entry.size)?;
+                copy_parts(&mut content, &parts, &mut io::sink())? == Some(packed)
+            }
+            _ => false,
+        })
+    }
+}
+
+pub(super) fn names_checksum(names: &[CString]) -> u32 {
+    let mut hasher = Hasher::new();
+    for name in names {
+        hasher.update(name.as_bytes_with_nul());
+    }
+    hasher.finalize()
+}
+
+/// Copies the parts of a file that are not holes. Returns their checksum, or `None` if the file has become shorter.
+pub(super) fn copy_parts(
+    content: &mut File,
+    parts: &[sparse::Part],
+    output: &mut impl Write,
+) -> io::Result<Option<u32>> {
+    let mut output = ChecksumWriter {
+        output,
+        hasher: Hasher::new(),
+    };
+    for part in parts {
+        output.hasher.update(&part.offset.to_le_bytes());
+        content.seek(SeekFrom::Start(part.offset))?;
+        if io::copy(&mut (&*content).take(part.length), &mut output)? < part.length {
+            return Ok(None);
+        }
+    }
+    Ok(Some(output.hasher.finalize()))
+}
+
+/// The error for an entry that changed under the reader.
+pub(super) fn changed(path: &Path) -> io::Error {
+    io::Error::other(format!(
+        "{} changed while the volume was read, so the copy may be inconsistent: pause or stop the containers that write to it (`volume backup --pause`, or no `x-wharfie.backup`)",
+        path.display()
+    ))
+}
+
+struct ChecksumWriter<'a, W> {
+    output: &'a mut W,
+    hasher: Hasher,
+}
+
+impl<W: Write> Write for ChecksumWriter<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.output.write(bytes)?;
+        self.hasher.update(bytes.get(..written).unwrap_or_default());
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::process::Command;
+
+    use super::super::pack_while_in_use;
+    use super::*;
+
+    /// Runs a shell line when the archive has its first bytes: `a` is packed by then, `big` in part, and `z` not yet.
+    struct Interfering<'a>(Option<(&'a Path, &'a str)>);
+
+    impl Write for Interfering<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            if let Some((directory, line)) = self.0.take() {
+                let mut shell = Command::new("sh");
+                shell.args(["-c", line]).current_dir(directory);
+                assert!(shell.status()?.success());
+            }
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[track_caller]
+    fn check(line: &str, expected: &str) {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        for (name, size) in [("a", 10), ("big", 1 << 20), ("z", 10)] {
+            fs::write(path.join(name), vec![b'x'; size]).unwrap();
+        }
+        let root = Root::of_host(path).unwrap();
+        let packed = pack_while_in_use(&root, ".", Interfering(Some((path, line))));
+        let error = packed.err().map(|error| error.to_string());
+        let named = error
+            .as_deref()
+            .and_then(|error| error.split_once(" changed"));
+        assert_eq!(named.map_or("", |(path, _)| path), expected, "{error:?}");
+        assert_eq!(error.is_none(), expected.is_empty(), "{error:?}");
+    }
+
+    #[test]
+    fn a_backup_fails_if_files_change_while_it_is_made() {
+        check("rm z", "./z");
+        check("rm a", "/");
+        check("echo >new", "/");
+        check("echo other >new && mv new a", "/a");
+        check("echo y | dd of=a conv=notrunc 2>/dev/null", "/a");
+        check("echo y | dd of=a conv=notrunc 2>/dev/null; echo >>a", "/a");
+        check(": >a", "/a");
+        check(": >big", "./big");
+    }
+
+    #[test]
+    fn a_backup_succeeds_while_a_log_grows() {
+        check("true", "");
+        check("echo more >>a; echo more >>big; echo more >>z", "");
+    }
+}
