@@ -1,7 +1,7 @@
-//! Lets the leader announce the managers to nodes that are down.
+//! Lets the leader announce the managers to nodes that do not respond.
 //!
 //! A node that was off while all managers got new addresses knows only the old ones, and would never find a manager. The
-//! leader knows the address of the node.
+//! leader knows the address of the node. The same holds for all workers after `cluster restore` at a new address.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use scheduler::model::id::NodeId;
-use scheduler::model::node::NodeStatus;
+use scheduler::model::node::NodeState;
 use scheduler::state::State;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -27,7 +27,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_PARALLEL_CALLS: usize = 32;
 
-/// Announces the managers to all nodes that are down, while this manager leads. Runs as long as the node.
+/// Announces the managers to all nodes that are down or silent, while this manager leads. Runs as long as the node.
 pub async fn contact_down_nodes(membership: Arc<Membership>, manager: ManagerHandle) {
     let mut rounds = interval(ANNOUNCE_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -56,7 +56,7 @@ fn down_nodes(state: &State, own: &NodeId) -> Vec<PeerAddress> {
     state
         .nodes
         .values()
-        .filter(|node| node.status == NodeStatus::Down && node.id != *own)
+        .filter(|node| node.state() != NodeState::Ready && node.id != *own)
         .filter_map(|node| Some(PeerAddress::member(node.id.clone(), node.address?)))
         .collect()
 }
