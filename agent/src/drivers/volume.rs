@@ -75,6 +75,16 @@ pub struct AnonymousOwner {
     /// The container that had it before. It takes it back if it runs again, as after a failed update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<ContainerId>,
+    /// The containers that had it before that one, the latest first. A cluster that is restored from a backup runs one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<ContainerId>,
+}
+
+impl AnonymousOwner {
+    /// The containers that had the volume, the latest first.
+    fn former(&self) -> impl Iterator<Item = &ContainerId> {
+        self.before.iter().chain(&self.earlier)
+    }
 }
 
 /// The volumes below one root directory.
@@ -153,6 +163,7 @@ impl Volumes {
             container: container.clone(),
             target: target.to_owned(),
             before: None,
+            earlier: Vec::new(),
         };
         let inherit = inherit.cloned();
         self.change(move |volumes| volumes.create_anonymous(owner, inherit, now))
@@ -173,6 +184,7 @@ impl Volumes {
             container: container.clone(),
             target: target.to_owned(),
             before: None,
+            earlier: Vec::new(),
         };
         self.change(move |volumes| match volumes.read_or_restore(&name) {
             Ok(stored) if stored.anonymous.is_none() => volumes.write(&StoredVolume {
@@ -371,8 +383,13 @@ impl Volumes {
         if let Some((stored, holder)) = known {
             if holder.container != owner.container {
                 let before = Some(holder.container.clone());
+                let earlier = holder.former().take(MAX_EARLIER_OWNERS).cloned().collect();
                 self.write(&StoredVolume {
-                    anonymous: Some(AnonymousOwner { before, ..owner }),
+                    anonymous: Some(AnonymousOwner {
+                        before,
+                        earlier,
+                        ..owner
+                    }),
                     ..stored.clone()
                 })?;
             }
@@ -459,11 +476,13 @@ fn anonymous_of<'a>(
         .find(|(_, owner)| owner.container == *container);
     let taken_over = || {
         let mut volumes = at_target.iter();
-        volumes.find(|(_, owner)| owner.before.as_ref() == Some(container))
+        volumes.find(|(_, owner)| owner.former().any(|former| former == container))
     };
     own.or_else(taken_over).copied()
 }
 
+/// More updates than a service has between two backups.
+const MAX_EARLIER_OWNERS: usize = 256;
 const RECORD: &str = "volume.json";
 const REMOVING: &str = ".removing-";
 

@@ -179,6 +179,21 @@ fn an_anonymous_volume_is_reused_and_inherited() {
 }
 
 #[test]
+fn a_container_from_a_backup_finds_its_anonymous_volume_after_several_updates() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root).unwrap();
+        let ids = ["v1", "v2", "v3", "v4"].map(ContainerId::new);
+        let name = volumes.anonymous(&ids[0], "/data", None, NOW).await;
+        for pair in ids.windows(2) {
+            let taken = volumes.anonymous(&pair[1], "/data", Some(&pair[0]), NOW);
+            taken.await.unwrap();
+        }
+        let found = volumes.anonymous(&ids[0], "/data", None, NOW).await;
+        assert_eq!(found.unwrap(), name.unwrap());
+    });
+}
+
+#[test]
 fn an_anonymous_volume_that_was_mounted_by_its_name_is_inherited() {
     in_namespace(|root| async move {
         let volumes = Volumes::open(&root).unwrap();
