@@ -111,6 +111,7 @@ pub async fn run<H: Host>(
         in_flight: BTreeMap::new(),
         last_operation: 0,
         reported_removals: BTreeSet::new(),
+        reported_volumes: None,
         backoffs: BTreeMap::new(),
         reported: BTreeMap::new(),
         own_balancers: OwnBalancers::default(),
@@ -193,6 +194,8 @@ struct NodeLoop<H> {
     last_operation: u64,
     /// Containers and volumes whose removal was reported since the last assignment.
     reported_removals: BTreeSet<String>,
+    /// The named volumes in the last report; `None` if the leader needs them again.
+    reported_volumes: Option<Vec<String>>,
     backoffs: BTreeMap<ObjectRef, OperationBackoff>,
     /// The last reported status of each task.
     reported: BTreeMap<TaskId, TaskStatus>,
@@ -251,6 +254,13 @@ impl<H: Host> NodeLoop<H> {
             });
         }
         self.host.announce(&wanted.assignment).await;
+        let before = self
+            .wanted
+            .as_ref()
+            .map(|before| &before.assignment.volumes);
+        if before != Some(&wanted.assignment.volumes) {
+            self.reported_volumes = None;
+        }
         self.wanted = Some(wanted);
         self.reported_removals.clear();
         self.cancel_unwanted();
@@ -286,6 +296,7 @@ impl<H: Host> NodeLoop<H> {
         if matches!(link, ManagerLink::Connected { .. }) && link != self.manager_link {
             self.report_scope = ReportScope::Full;
             self.reported_removals.clear();
+            self.reported_volumes = None;
             self.own_balancers.reported = (0, 0);
             self.offline_restarter.report_all_again();
         }

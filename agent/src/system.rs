@@ -9,6 +9,7 @@ pub mod encryption;
 pub(crate) mod error_chain;
 pub(crate) mod formats;
 pub mod host_network;
+pub(crate) mod host_paths;
 pub(crate) mod http_client;
 pub(crate) mod interface_counters;
 pub(crate) mod listener;

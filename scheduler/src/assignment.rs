@@ -364,4 +364,7 @@ pub struct AssignedVolume {
     pub spec: VolumeSpec,
     /// Delete the volume with its data.
     pub remove: bool,
+    /// The node has had it before: if it is missing, the node must not replace it with an empty one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_exist: bool,
 }

@@ -26,6 +26,7 @@ mod balancers;
 mod clock;
 mod cluster;
 mod container;
+mod data;
 mod deploy;
 mod former_content;
 mod liveness;
@@ -839,6 +840,8 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         Command::CopyVolume { volume, copy, step } => {
             volume_copy::execute(draft, &volume, &copy, step)
         }
+        Command::DiscardData { name } => data::discard(draft, &name),
+        Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
         Command::CreateSecret { spec } => {
             resource::create_content(draft, ContentKind::Secret, spec)
         }

@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod container;
+pub mod data;
 pub mod deployment;
 pub mod device_request;
 pub mod http_route;

@@ -23,7 +23,7 @@ use crate::model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder}
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
 use crate::model::time::Timestamp;
-use crate::reconcile::{own_volumes, rollout, slot};
+use crate::reconcile::{data, rollout, slot};
 use crate::sha256::Sha256;
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
@@ -386,15 +386,11 @@ fn subtract_stranded(after: &State, stack: &str, lost: &Node, plan: &mut Service
     let mut containers = running(after, service);
     let is_stranded = |task: &Task| task.node.as_ref() == Some(&lost.id);
     for task in containers.values().filter(|task| is_stranded(task)) {
-        let spec = own_volumes::with_names(after, &service.spec, task);
-        plan.warnings
-            .extend(slot::volumes(&spec.container).map(|volume| {
-                format!(
-                    "the data of {} in volume `{volume}` is only on {}",
-                    task.name,
-                    lost.name()
-                )
-            }));
+        let (container, node) = (&task.name, lost.name());
+        let held = data::held_by(after, task).into_iter();
+        plan.warnings.extend(
+            held.map(|data| format!("the data of {container} in {data} is only on {node}")),
+        );
         if plan.action == Action::Keep {
             plan.action = Action::Update;
         }

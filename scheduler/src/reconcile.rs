@@ -9,6 +9,7 @@
 
 pub mod allocate;
 pub mod cache;
+pub mod data;
 pub mod gate;
 pub mod network_users;
 pub mod node_conditions;
@@ -109,6 +110,10 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     for restart in &report.offline_restarts {
         count_offline_restart(draft, node, restart);
     }
+    // Before the tasks: a container whose volume is missing waits for it, instead of failing.
+    if let Some(volumes) = &report.volumes {
+        data::inventory::observe(draft, node, volumes);
+    }
     for (id, status) in &report.tasks {
         let Some(task) = draft.state().tasks.get(id) else {
             continue;
@@ -117,6 +122,7 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
             continue;
         }
         let status = with_local_time(task, status, draft.now);
+        let status = task.status.followed_by(status);
         if is_newer_status(task, &status) {
             let status = restart::fail_if_unhealthy(task, status);
             draft.push(Change::Observe(id.clone(), Box::new(status)));

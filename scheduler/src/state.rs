@@ -24,6 +24,7 @@ use self::index::Index;
 use self::resource_usage::{Claim, Load};
 use crate::control_plane::command::Reply;
 use crate::model::cluster::Cluster;
+use crate::model::data::DataRecord;
 use crate::model::deployment::Deployment;
 use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
@@ -79,6 +80,10 @@ pub struct State {
     pub networks: Table<NetworkId, Network>,
     pub address_cursors: Arc<BTreeMap<NetworkId, IpAddr>>,
     pub volumes: Table<String, Volume>,
+    /// By [`Data::key`](crate::model::data::Data::key).
+    pub data: Table<String, DataRecord>,
+    /// The time of the last `cluster restore`.
+    pub restored_at: Option<Timestamp>,
     pub secrets: Table<String, StoredContent>,
     pub configs: Table<String, StoredContent>,
     /// By [`Deployment::key`].
@@ -348,6 +353,8 @@ impl State {
             }
             Change::SetVolume(row) => set(&mut self.volumes, row.spec.name.clone(), row),
             Change::RemoveVolume(name) => drop(self.volumes.remove(name)),
+            Change::SetData(row) => set(&mut self.data, row.data.key(), row),
+            Change::RemoveData(key) => drop(self.data.remove(key)),
             Change::SetSecret(row) => set(&mut self.secrets, row.spec.name.clone(), row),
             Change::RemoveSecret(name) => drop(self.secrets.remove(name)),
             Change::SetConfig(row) => set(&mut self.configs, row.spec.name.clone(), row),
@@ -372,7 +379,7 @@ impl State {
                 }
                 self.update_task(id, |task| {
                     if !task.status.state.is_terminal() && status.state >= task.status.state {
-                        task.status = status;
+                        task.status = task.status.followed_by(status);
                     }
                 });
             }

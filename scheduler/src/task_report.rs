@@ -12,6 +12,7 @@ use crate::model::id::{ContainerId, TaskId};
 use crate::model::node_health::HostProblems;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::time::Timestamp;
+use crate::model::volume::VolumeSpec;
 
 /// The changes on a node since its last report; unchanged tasks may be repeated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +22,9 @@ pub struct Report {
     pub removed_containers: Vec<ContainerId>,
     /// Volumes that the node has deleted on request, with their data.
     pub removed_volumes: Vec<String>,
+    /// All named volumes on the node; absent if neither they nor the assigned ones have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<Vec<VolumeSpec>>,
     /// Containers that the node restarted itself while no manager was reachable.
     #[serde(default)]
     pub offline_restarts: Vec<OfflineRestart>,
@@ -69,6 +73,7 @@ impl Report {
         self.tasks.is_empty()
             && self.removed_containers.is_empty()
             && self.removed_volumes.is_empty()
+            && self.volumes.is_none()
             && self.offline_restarts.is_empty()
             && self.unreachable_peers.is_none()
             && self.health.is_none()

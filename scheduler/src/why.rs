@@ -15,6 +15,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::details::ServiceDetails;
+use crate::model::data::Data;
 use crate::model::http_route::RouteTls;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeState};
@@ -24,6 +25,7 @@ use crate::model::schedule::JobState;
 use crate::model::service::Service;
 use crate::model::task::{Task, TaskState};
 use crate::model::time::Timestamp;
+use crate::reconcile::data;
 use crate::reconcile::gate::{Gate, gate_of_task};
 use crate::reconcile::place::{self, Avoidance, AvoidedNodes};
 use crate::reconcile::restart;
@@ -65,6 +67,9 @@ pub struct Why {
     /// Settings that the nodes with its containers cannot apply, host names without a certificate, and a rollback.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The data that ties its containers to nodes, and unused copies of it, a sentence each.
+    #[serde(default)]
+    pub data: Vec<String>,
     /// The runs of a service with a schedule.
     #[serde(default)]
     pub job: Option<Box<JobState>>,
@@ -155,9 +160,28 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         unreachable_peers: unreachable_peers(state, service),
         unhealthy: unhealthy(state, service),
         warnings: warnings(state, service),
+        data: data_locations(state, service),
         job: summary.job,
         details: ServiceDetails::of(&service.spec),
     })
+}
+
+fn data_locations(state: &State, service: &Service) -> Vec<String> {
+    let mut lines = BTreeSet::new();
+    for task in state.slots(&service.id).values() {
+        let node = node_name(state, task.node.as_ref()).unwrap_or_default();
+        let held = data::held_by(state, task).into_iter();
+        lines.extend(held.map(|data| format!("the data of {data} is on {node}")));
+    }
+    for name in slot::volumes(&service.spec.container) {
+        let data = Data::Volume { name: name.into() };
+        let copies = state.volumes.get(name).into_iter();
+        let nodes = copies.flat_map(|volume| &volume.found_on);
+        lines.extend(nodes.filter_map(|node| node_name(state, Some(node))).map(|node| {
+            format!("{node} has an unused copy of {data}: `wharfie volume adopt {name} {node}` uses it")
+        }));
+    }
+    lines.into_iter().collect()
 }
 
 fn unhealthy(state: &State, service: &Service) -> Vec<String> {

@@ -21,6 +21,7 @@ mod container;
 mod crash;
 mod cycles;
 mod damage;
+mod data;
 mod docker_compose;
 mod dockerfiles;
 mod docs;

@@ -182,15 +182,15 @@ services:
     image: busybox:1.35
     init: true
     command: sleep 1000000
-    volumes: ['./conf:/conf:ro', './big:/big', './file:/file']
+    volumes: ['./conf:/conf:ro', './file:/file:ro']
     deploy: {placement: {constraints: [node.hostname == node1]}}
 ";
     let project = first.project("app", file);
     let directory = project.parent().unwrap().display().to_string();
     first
         .shell(&format!(
-            "cd {directory} && mkdir -p conf/deep big && echo one >conf/deep/a && ln -s deep/a conf/link &&
-             chmod 640 conf/deep/a && chown 7:8 conf/deep/a && echo plain >file && head -c 2000000 /dev/zero >big/data"
+            "cd {directory} && mkdir -p conf/deep && echo one >conf/deep/a && ln -s deep/a conf/link &&
+             chmod 640 conf/deep/a && chown 7:8 conf/deep/a && echo plain >file"
         ))
         .succeeds();
     // The hosts of this test share a disk: this one must not see the directory.
@@ -206,7 +206,6 @@ services:
     };
     assert_eq!(look("cat /conf/link /file"), "one\nplain");
     assert_eq!(look("stat -c '%a %u %g' /conf/deep/a"), "640 7 8");
-    assert_eq!(look("ls /big"), "");
     let id = || {
         let ran = first.wharfie("-p app ps -q web").succeeds();
         ran.stdout

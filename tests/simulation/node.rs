@@ -258,6 +258,7 @@ fn merge(all: &mut Report, new: Report) {
             all.removed_volumes.push(volume);
         }
     }
+    all.volumes = new.volumes.or(all.volumes.take());
     all.balancers_applied = new.balancers_applied.or(all.balancers_applied);
     for restart in new.offline_restarts {
         let mut known = all.offline_restarts.iter_mut();

@@ -3,6 +3,7 @@
 use scheduler::control_plane::command::{Command, Force};
 use scheduler::model::service::Service;
 use scheduler::model::task::{Task, TaskState};
+use scheduler::reconcile::data::loss;
 use scheduler::state::State;
 
 use crate::commands::{self, node};
@@ -27,7 +28,7 @@ pub(crate) fn lose_worker(world: &mut World) {
         world.log(format!("host {host} leaves the cluster"));
         Command::LeaveCluster {
             node: node(host),
-            force: Force::No,
+            force: Force::Yes,
         }
     } else {
         world.log(format!("host {host} is removed from the cluster"));
@@ -123,7 +124,7 @@ fn is_paused_by_own_task(state: &State, service: &Service) -> bool {
             .any(|task| is_own(task) && task.status.state == TaskState::Failed)
 }
 
-/// Removes lost nodes from the cluster, one after the other.
+/// Removes lost nodes from the cluster, one after the other, and gives up their data.
 pub(crate) fn remove_lost_nodes(world: &mut World) {
     if !world.is_idle() {
         return;
@@ -132,6 +133,11 @@ pub(crate) fn remove_lost_nodes(world: &mut World) {
     let Some(control_plane) = leader.and_then(|leader| world.control_plane(leader)) else {
         return;
     };
+    if let Some(data) = loss::lost(control_plane.state()).first() {
+        let name = data.name().to_owned();
+        assert!(!world.removed.is_empty(), "{data} is lost, but no node is");
+        return world.send_command(Command::DiscardData { name }.into());
+    }
     let nodes = &control_plane.state().nodes;
     let mut removed = world.removed.iter().copied();
     let Some(host) = removed.find(|host| nodes.contains_key(&node(*host))) else {

@@ -215,6 +215,9 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::VolumeChanged { .. }
         | CommandError::VolumeInUse { .. }
         | CommandError::VolumeNotCopied { .. }
+        | CommandError::NodeHasData { .. }
+        | CommandError::DataNotLost { .. }
+        | CommandError::DataNotAdopted { .. }
         | CommandError::CopyExpired { .. }
         | CommandError::ContentExists { .. }
         | CommandError::ServiceExists { .. }

@@ -136,7 +136,7 @@ pub(super) async fn get_json<T: DeserializeOwned>(
     target: &Target,
     path: &str,
 ) -> Result<T, EngineError> {
-    let bytes = send(context, target, "GET", path).await?;
+    let bytes = send(context, target, "GET", path, Body::empty()).await?;
     serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(&error).into())
 }
 
@@ -177,7 +177,24 @@ pub(super) async fn post(
     target: &Target,
     path: &str,
 ) -> Result<(), EngineError> {
-    send(context, target, "POST", path).await.map(drop)
+    let sent = send(context, target, "POST", path, Body::empty());
+    sent.await.map(drop)
+}
+
+/// Sends a `POST` request with JSON to a node, and reads the JSON of its response.
+///
+/// # Errors
+///
+/// Returns [`ProxyError`], or the error that the node responded with.
+pub(super) async fn post_json<T: DeserializeOwned>(
+    context: &Context,
+    target: &Target,
+    path: &str,
+    body: &impl serde::Serialize,
+) -> Result<T, EngineError> {
+    let body = serde_json::to_vec(body).map_err(|error| EngineError::internal(&error))?;
+    let bytes = send(context, target, "POST", path, Body::from(body)).await?;
+    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(&error).into())
 }
 
 async fn send(
@@ -185,11 +202,12 @@ async fn send(
     target: &Target,
     method: &str,
     path: &str,
+    body: Body,
 ) -> Result<Bytes, EngineError> {
     let request = Request::builder()
         .method(method)
         .uri(path_on_node(path))
-        .body(Body::empty())
+        .body(body)
         .map_err(|error| EngineError::internal(&error))?;
     let exchange = async {
         let response = context
@@ -238,6 +256,7 @@ pub(super) async fn post_stream(
     let request = Request::builder()
         .method("POST")
         .uri(path_on_node(path))
+        .header(header::TE, "trailers")
         .body(body)
         .map_err(|error| EngineError::internal(&error))?;
     let peers = context.membership.peers();

@@ -24,6 +24,7 @@
 //! | `GET /x/jobs` | → [`JobSummary`]s, the services with a schedule of all stacks |
 //! | `/x/volumes…`, `/x/cluster/{backup,restore}` | see [`volumes`] and [`cluster_backup`] |
 //! | `GET /x/unused/{containers,networks,volumes,images}?filters=` | → the names of the objects that `prune` would remove |
+//! | `POST /x/host/paths` | host paths → those that have files on this host, for managers |
 //! | `GET /x/ingress` | → [`IngressStatus`], the host names of all stacks |
 //! | `GET /x/history?since=&until=&step=&stack=&service=` | → [`HistoryAnswer`], the use of resources over time |
 //! | `GET /x/host/history`, the same parameters | → [`NodeSeries`](crate::monitoring::history::NodeSeries) of this host, for managers |
@@ -45,6 +46,7 @@ mod deploy_check;
 mod exposed_port;
 mod former;
 mod history;
+mod host_paths;
 mod image_resolution;
 mod images;
 mod ingress;
@@ -137,6 +139,7 @@ pub(super) async fn route(
         ("POST", ["host", "shutdown"]) => shut_down_host(&context).await,
         ("GET", ["host", "events"]) => events::host_events(&context),
         ("GET", ["host", "stacks", name]) => Ok(watch::host_activity(context, name)),
+        ("POST", ["host", "paths"]) => host_paths::on_host(request).await,
         ("POST", ["host", "volumes", name, action]) => {
             volumes::route_on_host(context, request, name, action).await
         }

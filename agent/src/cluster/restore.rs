@@ -11,7 +11,9 @@ use std::fs;
 use std::io;
 
 use scheduler::control_plane::restore::{NewHost, restore};
+use scheduler::model::data::Data;
 use scheduler::model::id::NodeId;
+use scheduler::reconcile::data::loss;
 use scheduler::state::State;
 
 use super::advertise::{self, AddressOptions};
@@ -21,7 +23,7 @@ use super::transition::{RESTORED, Transition};
 use super::{ClusterError, InitRequest, Membership};
 use crate::drivers::volume::StagedVolume;
 use crate::system::clock::wall_time;
-use crate::system::durable;
+use crate::system::{durable, host_paths};
 
 /// A backup that was read completely.
 pub(crate) struct ClusterBackup {
@@ -56,7 +58,7 @@ impl Membership {
         Err(ClusterError::NotEmpty { found })
     }
 
-    /// Makes this host continue from a backup. The process restarts afterwards.
+    /// Makes this host continue from a backup. The process restarts afterwards. Returns the data that no node has.
     ///
     /// # Errors
     ///
@@ -66,7 +68,7 @@ impl Membership {
         manager: &ManagerHandle,
         backup: ClusterBackup,
         request: &InitRequest,
-    ) -> Result<(), ClusterError> {
+    ) -> Result<Vec<Data>, ClusterError> {
         let _change = self.change_lock.lock().await;
         self.ensure_empty(&manager.state())?;
         let (root, now) = (&self.config.data_root, wall_time());
@@ -85,7 +87,15 @@ impl Membership {
         }
         // Also without an identity: this one replaces the host's own.
         fs::create_dir_all(staged.join("cluster")).map_err(failed)?;
-        let mut host = NewHost::default();
+        let records = backup.state.data.values();
+        let paths = records.filter_map(|record| match &record.data {
+            Data::HostPath { path, .. } => Some(path.clone()),
+            Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
+        });
+        let mut host = NewHost {
+            paths: paths.filter(|path| host_paths::has_files(path)).collect(),
+            ..NewHost::default()
+        };
         if let Some(cluster) = &backup.state.cluster {
             let options =
                 AddressOptions::parse(request.listen.as_deref(), request.advertise.as_deref())?;
@@ -109,6 +119,6 @@ impl Membership {
         }
         Transition::Restored.schedule(root)?;
         self.restart.cancel();
-        Ok(())
+        Ok(loss::lost(&state))
     }
 }

@@ -260,6 +260,8 @@ impl Planner<'_> {
                     );
                     continue;
                 }
+                // The report tells the leader that it is lost.
+                (false, None) if volume.must_exist => continue,
                 (false, None) => "it is assigned, but missing",
                 (false, Some(None)) => "its description on disk is damaged",
                 (true, None) | (false, Some(Some(_))) => continue,
@@ -369,7 +371,16 @@ impl Planner<'_> {
     }
 
     fn prepare(&mut self, task: &Arc<AssignedTask>, because: &str) {
-        self.step(Op::Prepare(Arc::new(self.wanted.run(task))), because);
+        let mut run = self.wanted.run(task);
+        // Without its definition a volume is not created: the container fails instead of starting without its data.
+        run.volumes.retain(|volume| !self.is_lost(&volume.name));
+        self.step(Op::Prepare(Arc::new(run)), because);
+    }
+
+    fn is_lost(&self, volume: &str) -> bool {
+        let mut assigned = self.wanted.assignment.volumes.iter();
+        !self.observed.volumes.contains_key(volume)
+            && assigned.any(|assigned| assigned.must_exist && assigned.spec.name == volume)
     }
 
     fn is_backing_off(&self, task: &AssignedTask) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use scheduler::assignment::AssignedTask;
 use scheduler::model::id::TaskId;
 use scheduler::model::task::{DesiredState, TaskStatus};
+use scheduler::model::volume::{VolumeSpec, is_generated_name};
 use scheduler::task_report::Report;
 
 use super::{ManagerLink, NodeLoop, OwnBalancers, ReportScope, SessionReport};
@@ -75,10 +76,34 @@ impl<H: Host> NodeLoop<H> {
                 report.balancers_applied = Some(*applied);
                 *reported = *applied;
             }
+            report.volumes = self.changed_volumes();
             report.offline_restarts = self.offline_restarter.take_unreported();
             self.report_scope = ReportScope::Changes;
         }
         (!report.is_empty()).then_some(SessionReport { session, report })
+    }
+
+    /// All named volumes, unless the leader knows them.
+    fn changed_volumes(&mut self) -> Option<Vec<VolumeSpec>> {
+        let assigned = &self.wanted.as_ref()?.assignment.volumes;
+        let is_assigned = |name: &String| assigned.iter().any(|volume| volume.spec.name == *name);
+        let named = (self.observed.volumes.iter())
+            .filter(|(name, _)| !is_generated_name(name) || is_assigned(name));
+        let names = named.clone().map(|(name, _)| name);
+        let is_known = match &self.reported_volumes {
+            Some(reported) => names.clone().eq(reported),
+            None => assigned.is_empty() && names.clone().next().is_none(),
+        };
+        if is_known {
+            return None;
+        }
+        self.reported_volumes = Some(names.cloned().collect());
+        // A damaged record does not say that the data is gone.
+        let spec = |(name, spec): (&String, &Option<VolumeSpec>)| VolumeSpec {
+            name: name.clone(),
+            ..spec.clone().unwrap_or_default()
+        };
+        Some(named.map(spec).collect())
     }
 
     /// True if an assigned container has ended, and the first attempt to release its resources is not

@@ -190,7 +190,7 @@ fn show(info: &ClusterInfo) {
     let addresses: Vec<String> = info.managers.iter().map(ToString::to_string).collect();
     line("Managers at", &addresses.join(", "));
     if info.epoch > 0 {
-        line("Recovered", &format!("{} times", info.epoch));
+        line("Recovered", &format!("yes (epoch {})", info.epoch));
     }
     if let Some(warning) = &info.warning {
         output::note(format!("warning: {warning}"));

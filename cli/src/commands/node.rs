@@ -76,7 +76,7 @@ enum Command {
     },
     /// Remove one or more nodes from the cluster
     Rm {
-        /// Force remove a node that still runs or is a manager
+        /// Force remove a node that still runs, is a manager, or has data
         #[arg(short, long)]
         force: bool,
         #[arg(required = true)]
@@ -221,11 +221,7 @@ async fn remove(client: &Client, nodes: &[String], force: bool) -> CommandResult
         match client.call_json::<NodeRemoved>(Method::DELETE, &path).await {
             Ok(removed) => {
                 output::line(node);
-                for volume in removed.volumes {
-                    output::note(format!(
-                        "warning: the data of volume {volume} was on {node}; the next container that uses it gets an empty one"
-                    ));
-                }
+                super::volume::warn_about_lost_data(&removed.lost);
             }
             Err(crate::connect::ApiError::DryRun) => {}
             Err(error) => failed = failed.or(Some(error)),

@@ -10,6 +10,7 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub(super) use self::data::warn_about_lost_data;
 use super::CommandResult;
 use super::prune::{self, PruneTarget};
 use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels};
@@ -74,6 +75,8 @@ enum Command {
     Backup(data::BackupArgs),
     Restore(data::RestoreArgs),
     Move(data::MoveArgs),
+    Adopt(data::AdoptArgs),
+    Discard(data::DiscardArgs),
     /// Display detailed information on one or more volumes
     Inspect {
         /// Format output with a template such as `{{.Mountpoint}}`, or as `json`
@@ -191,6 +194,8 @@ impl Args {
             Command::Backup(args) => args.run(context).await,
             Command::Restore(args) => args.run(context).await,
             Command::Move(args) => args.run(context).await,
+            Command::Adopt(args) => args.run(context).await,
+            Command::Discard(args) => args.run(context).await,
             Command::Inspect { format, volumes } => {
                 let path = |name: &str| format!("/volumes/{}", escape(name));
                 inspect_all(&context.client().await?, &volumes, format.as_ref(), path).await

@@ -212,6 +212,9 @@ fn text(why: &Why, lines: &[LastLine], now: Timestamp) -> String {
     for warning in &why.warnings {
         text.push_str(&format!("  warning: {warning}\n"));
     }
+    for location in &why.data {
+        text.push_str(&format!("  {location}\n"));
+    }
     text.push_str(&node_table(why, now));
     if !why.unreachable_peers.is_empty() {
         text.push('\n');

@@ -219,6 +219,13 @@ impl Request<'_> {
             (_, ["volumes", name, "archive"]) => {
                 format!("replace the data of volume {name} with the backup")
             }
+            (_, ["volumes", "adopt"]) => {
+                let (name, node) = (self.field("name"), self.field("node"));
+                format!("use the files on node {node} as the data of {name}")
+            }
+            (_, ["volumes", "discard"]) => {
+                format!("discard the lost data of {}", self.field("name"))
+            }
             (_, ["volumes", "move"]) => {
                 format!(
                     "move volumes {} to node {}",

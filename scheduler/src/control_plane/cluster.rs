@@ -21,6 +21,7 @@ use crate::model::node::{
 };
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
+use crate::reconcile::data::loss;
 use crate::state::draft::Voters;
 use crate::state::{Change, Draft, State};
 
@@ -196,6 +197,7 @@ pub(super) fn remove(
     if node.role == Role::Manager {
         check_removal_quorum(draft, &node)?;
     }
+    check_data(draft.state(), &node, force)?;
     Ok(remove_node(draft, &node))
 }
 
@@ -209,6 +211,7 @@ pub(super) fn leave(
 ) -> Result<Reply, CommandError> {
     let node = find_node(draft.state(), id.as_str())?.clone();
     if node.role == Role::Worker {
+        check_data(draft.state(), &node, force)?;
         let still_votes = draft.voters().all.contains(&raft_id(id));
         return Ok(if still_votes {
             Reply::NodeDemoted
@@ -497,9 +500,25 @@ fn node_busy(node: &Node, reason: NodeBusyReason) -> CommandError {
     }
 }
 
-/// Removes a node with its containers, and unbinds its volumes. Its services get new containers on other
-/// nodes.
+/// Refuses to lose the data of a node without `--force`.
+fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandError> {
+    let data = loss::on_node(state, &node.id);
+    if force == Force::Yes || data.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::NodeHasData {
+        node: node.name().to_owned(),
+        data: data.iter().map(ToString::to_string).collect(),
+    })
+}
+
+/// Removes a node with its containers, and marks its data as lost. Services without data there get new containers on
+/// other nodes.
 fn remove_node(draft: &mut Draft<'_>, node: &Node) -> Reply {
+    let held = loss::on_node(draft.state(), &node.id);
+    loss::lose_node(draft, node, |_| false);
+    let mut lost = loss::lost(draft.state());
+    lost.retain(|data| held.contains(data));
     let tasks = draft.state().node_tasks(&node.id);
     let mut containers: Vec<_> = tasks.map(|task| task.container.clone()).collect();
     containers.sort_unstable();
@@ -507,27 +526,10 @@ fn remove_node(draft: &mut Draft<'_>, node: &Node) -> Reply {
     for container in containers {
         draft.push(Change::ForgetContainer(container));
     }
-    let volumes: Vec<_> = draft.state().volumes.values().cloned().collect();
-    let mut lost = Vec::new();
-    for volume in volumes {
-        if !volume.nodes().any(|id| *id == node.id) {
-            continue;
-        }
-        let mut volume = (*volume).clone();
-        volume.remove_node(&node.id);
-        if volume.removing && volume.nodes().next().is_none() {
-            draft.push(Change::RemoveVolume(volume.spec.name.clone()));
-            continue;
-        }
-        if !volume.removing {
-            lost.push(volume.spec.name.clone());
-        }
-        draft.push(Change::SetVolume(Arc::new(volume)));
-    }
     draft.push(Change::RemoveNode(node.id.clone()));
     Reply::NodeRemoved {
         id: node.id.clone(),
-        volumes: lost,
+        lost,
     }
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::dependency::Dependencies;
 use crate::model::cluster::{CertificateAuthority, Cluster, Secret};
+use crate::model::data::Data;
 use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId};
 use crate::model::image::ImagePin;
@@ -22,6 +23,7 @@ use crate::model::stack::{ContentSpec, Stack};
 use crate::model::task::StopRequest;
 use crate::model::time::Timestamp;
 use crate::model::volume::VolumeSpec;
+use crate::reconcile::data::host_paths::Survey;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -180,6 +182,16 @@ pub enum Command {
         /// The same in all steps of one copy.
         copy: String,
         step: CopyStep,
+    },
+    /// `volume discard`: gives up lost data.
+    DiscardData {
+        /// As in [`Data::name`].
+        name: String,
+    },
+    /// `volume adopt`: the files that a node has become the data of a volume or of a host path.
+    AdoptData {
+        name: String,
+        node: NodeId,
     },
     CreateSecret {
         spec: ContentSpec,
@@ -397,6 +409,8 @@ pub struct DeployOptions {
     pub pins: BTreeMap<String, ImagePin>,
     /// Registry credentials for the stack's images, by registry. They are added to the stored ones.
     pub logins: BTreeMap<String, Secret>,
+    /// The nodes with files at the mounted host paths. Without it, the last survey still applies.
+    pub host_paths: Option<Survey>,
     pub start: Start,
     pub anonymous_volumes: AnonymousVolumes,
     /// Seconds before replaced containers are killed; the specs' own if absent.
@@ -507,8 +521,9 @@ pub enum Reply {
     },
     NodeRemoved {
         id: NodeId,
-        /// Named volumes whose data was on the node: their next users get empty ones.
-        volumes: Vec<String>,
+        /// Data that was on the node: its containers wait for it.
+        #[serde(default)]
+        lost: Vec<Data>,
     },
     /// The run that has this time begins, or waits for the one before it.
     JobRequested {

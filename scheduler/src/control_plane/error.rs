@@ -229,6 +229,12 @@ pub enum CommandError {
     VolumeInUse { volume: String, users: Vec<String> },
     #[error("the data of volume `{volume}` cannot be copied: {reason}")]
     VolumeNotCopied { volume: String, reason: StaticText },
+    #[error("node `{node}` has the only copy of the data of {}", .data.join(", "))]
+    NodeHasData { node: String, data: Vec<String> },
+    #[error("`{name}` is not lost: only lost data can be discarded")]
+    DataNotLost { name: String, lost: Vec<String> },
+    #[error("cannot adopt `{name}`: {reason}")]
+    DataNotAdopted { name: String, reason: StaticText },
     #[error("the copy of volume `{volume}` has ended, since it was not renewed in time")]
     CopyExpired { volume: String },
     #[error("{kind} `{name}` is used by {}", join(.users))]
@@ -345,6 +351,12 @@ impl CommandError {
             Self::NotAManager { managers } if !managers.is_empty() => {
                 Some(format!("Run this command on a manager: {}.", join(managers)))
             }
+            Self::NodeHasData { .. } => Some(
+                "Move the data first (`wharfie volume move`), or add `--force`: its containers then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`).".into(),
+            ),
+            Self::DataNotLost { lost, .. } => {
+                (!lost.is_empty()).then(|| format!("Lost data: {}.", lost.join(", ")))
+            }
             Self::NoCluster => Some("Create a cluster with `wharfie cluster init`.".into()),
             Self::AmbiguousNode { .. } => Some("Use its full id.".into()),
             Self::NodeAddressTaken { holder, .. } => Some(format!(
@@ -381,6 +393,7 @@ impl CommandError {
             | Self::UnknownContainer { .. }
             | Self::UnknownNetwork { .. }
             | Self::UnknownVolume { .. }
+            | Self::DataNotAdopted { .. }
             | Self::UnknownContent { .. }
             | Self::UnknownNode { .. }
             | Self::ClusterExists

@@ -1,6 +1,6 @@
 //! Commands that create and remove networks, volumes, secrets and configs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -370,18 +370,8 @@ fn add_volume(
         }
         return Ok(());
     }
-    draft.push(Change::SetVolume(Arc::new(Volume {
-        spec: spec.clone(),
-        stack: stack.map(str::to_owned),
-        node: None,
-        also_on: BTreeSet::new(),
-        copy: None,
-        moved_from: None,
-        obsolete_on: BTreeSet::new(),
-        leases: Leases::default(),
-        removing: false,
-        created_at: draft.now,
-    })));
+    let volume = Volume::new(spec.clone(), stack.map(str::to_owned), draft.now);
+    draft.push(Change::SetVolume(Arc::new(volume)));
     Ok(())
 }
 

@@ -2,20 +2,27 @@
 //!
 //! The host keeps the id of the lost node: its containers are those in the state, and it makes them anew, as after the loss
 //! of a disk. Other managers count as lost; workers that are still there follow the new epoch, and keep their volumes
-//! ([`worker_with`]).
+//! ([`worker_with`]). Data of the lost node that the new host does not have is lost: its containers wait for it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::force_new_cluster::{RecoverError, recover};
+use crate::assignment::build::spec_of;
+use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeStatus, Role};
+use crate::model::stack::StackRemoval;
 use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
 use crate::model::time::Timestamp;
 use crate::raft::PersistedState;
+use crate::reconcile::data::{self, loss};
 use crate::reconcile::volume_copies;
-use crate::state::State;
+use crate::state::draft::IdGenerator;
+use crate::state::{Change, Draft, State};
+
+const RESTORED: &str = "restored from a backup";
 
 /// The properties of the new host that differ from those of the lost one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +31,8 @@ pub struct NewHost {
     pub address: Option<SocketAddr>,
     /// As in [`Node::public_key`](crate::model::node::Node::public_key).
     pub public_key: String,
+    /// The recorded host paths that have files on this host.
+    pub paths: BTreeSet<String>,
 }
 
 /// Returns the worker with the data of a volume, if it is on one. Workers outlive their managers, and what they have is newer
@@ -52,6 +61,7 @@ pub fn restore(
         let node = node.clone();
         return Err(RecoverError::UnknownNode { node });
     };
+    let former = row.clone();
     let mut row = (**row).clone();
     row.address = host.address;
     row.public_key = host.public_key;
@@ -62,7 +72,18 @@ pub fn restore(
     row.unreachable_peers.clear();
     row.health = Default::default();
     state.nodes.insert(node.clone(), Arc::new(row));
-    move_users(&mut state, volumes, node, now);
+    state.restored_at = Some(now);
+    cancel_deletions(&mut state);
+    let mut ids = IdGenerator::new([0; 32]);
+    let mut draft = Draft::new(&state, &mut ids, now);
+    loss::lose_node(&mut draft, &former, |data| match data {
+        Data::Volume { name } => volumes.contains(name) || is_mounted(&state, name),
+        Data::HostPath { path, .. } => host.paths.contains(path),
+        Data::AnonymousVolumes { .. } => false,
+    });
+    move_users(&mut draft, volumes, node);
+    hold_containers(&mut draft, node);
+    let (_, mut state) = draft.into_parts();
     let workers: BTreeSet<NodeId> = (state.nodes.values())
         .filter(|row| row.role == Role::Worker)
         .map(|row| row.id.clone())
@@ -73,40 +94,89 @@ pub fn restore(
             continue;
         };
         let volume = Arc::make_mut(volume);
-        // The manager that made the copy is gone.
-        volume.copy = None;
-        // The new host has no old copy that it could delete.
-        volume.obsolete_on.remove(node);
+        // The new host has no old copies.
+        volume.found_on.remove(node);
         if volumes.contains(&name) {
             volume.node = Some(node.clone());
+            volume.is_created = true;
             // The containers of a service with a volume on each node keep theirs.
             volume.also_on.retain(|other| workers.contains(other));
-            let former = volume.moved_from.take();
-            volume.moved_from = former.filter(|other| workers.contains(other));
         }
     }
-    if state.cluster.is_none() {
+    let Some(cluster) = &mut state.cluster else {
         return Ok(state);
-    }
+    };
+    // Workers may have followed a later epoch than the backup's, such as that of an earlier restore of the same file.
+    let seconds = now.since(Timestamp::EPOCH).as_secs();
+    Arc::make_mut(cluster).epoch = cluster.epoch.max(seconds);
     let (_, state) = recover(node, PersistedState::default(), state, now)?;
     Ok(state)
 }
 
+/// Cancels the deletions that were pending at the time of the backup: a node may have newer data under the same name.
+fn cancel_deletions(state: &mut State) {
+    let volumes = state.volumes.values().cloned().map(|mut row| {
+        let volume = Arc::make_mut(&mut row);
+        // The manager that made the copy is gone.
+        volume.copy = None;
+        volume.found_on.append(&mut volume.obsolete_on);
+        volume.found_on.extend(volume.moved_from.take());
+        volume.is_created &= !std::mem::take(&mut volume.removing);
+        (volume.spec.name.clone(), row)
+    });
+    state.volumes = volumes.collect();
+    let stacks = state.stacks.values().cloned().map(|mut stack| {
+        if stack.removal == Some(StackRemoval::DeleteVolumes) {
+            Arc::make_mut(&mut stack).removal = Some(StackRemoval::KeepVolumes);
+        }
+        (stack.name.clone(), stack)
+    });
+    state.stacks = stacks.collect();
+}
+
+/// True if driver options say where the data of a volume is: a backup never has it.
+fn is_mounted(state: &State, volume: &str) -> bool {
+    let volume = state.volumes.get(volume);
+    volume.is_some_and(|volume| !volume.spec.driver_opts.is_empty())
+}
+
+/// Keeps the new host from starting containers whose data it lacks.
+fn hold_containers(draft: &mut Draft<'_>, node: &NodeId) {
+    let state = draft.state();
+    let lacks_data = |task: &&Arc<Task>| {
+        let definition = state.service_of(task).zip(spec_of(state, task));
+        definition.is_some_and(|(service, spec)| {
+            data::requirements(state, service, spec, Some(task)).map_or(true, |needed| {
+                needed.iter().any(|needed| !needed.nodes.contains(node))
+            })
+        })
+    };
+    let tasks = state.node_tasks(node).filter(lacks_data);
+    let containers: BTreeSet<ContainerId> = tasks.map(|task| task.container.clone()).collect();
+    for container in containers {
+        loss::unassign(draft, &container, RESTORED);
+    }
+}
+
 /// Moves the containers of restored volumes from lost managers to this host. Those that are to run are placed like new ones:
 /// their constraints may exclude it.
-fn move_users(state: &mut State, volumes: &BTreeSet<String>, to: &NodeId, now: Timestamp) {
+fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
+    let state = draft.state().clone();
     let containers: BTreeSet<ContainerId> = (volumes.iter())
-        .flat_map(|volume| volume_copies::users(state, volume))
-        .filter(|task| is_on_lost_manager(state, task, to))
+        .flat_map(|volume| volume_copies::users(&state, volume))
+        .filter(|task| is_on_lost_manager(&state, task, to))
         .map(|task| task.container.clone())
         .collect();
     for container in containers {
-        let runs: Vec<Arc<Task>> = state.container_tasks(&container).cloned().collect();
+        let runs: Vec<&Arc<Task>> = state.container_tasks(&container).collect();
         let Some((last, earlier)) = runs.split_last() else {
             continue;
         };
         for run in earlier {
-            state.tasks.remove(&run.id);
+            draft.push(Change::RemoveTask(run.id.clone()));
+        }
+        if let Some(former) = last.node.as_ref().and_then(|node| state.nodes.get(node)) {
+            loss::lose_anonymous_volumes(draft, last, former);
         }
         let mut task = Task::clone(last);
         task.resources.clear();
@@ -114,9 +184,9 @@ fn move_users(state: &mut State, volumes: &BTreeSet<String>, to: &NodeId, now: T
             task.node = Some(to.clone());
         } else {
             task.node = None;
-            task.status = TaskStatus::new(TaskState::New, now, "restored from a backup");
+            task.status = TaskStatus::new(TaskState::New, draft.now, RESTORED);
         }
-        state.tasks.insert(task.id.clone(), Arc::new(task));
+        draft.set_task(task);
     }
 }
 

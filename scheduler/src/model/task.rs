@@ -197,7 +197,7 @@ pub struct TaskStatus {
     /// Digest of the image's configuration, `sha256:…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_id: Option<Arc<str>>,
-    /// The container has volumes without a name, which its successor takes over.
+    /// The container has anonymous volumes, or is about to take over those of its predecessor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_volumes: bool,
     /// It runs in a namespace whose owner was restarted and has a new one.
@@ -250,6 +250,15 @@ impl TaskStatus {
             "already in use on the host",
         ];
         self.has_failed_to_start() && HOST_ERRORS.iter().any(|text| self.reason.contains(text))
+    }
+
+    /// The next status of the same container, or the first one of its successor. Only a node that has prepared the container
+    /// for the first time can tell that it has no anonymous volumes: any other status keeps what is known.
+    #[must_use]
+    pub fn followed_by(&self, mut next: Self) -> Self {
+        let is_first_answer = next.image_id.is_some() && self.image_id.is_none();
+        next.anonymous_volumes |= self.anonymous_volumes && !is_first_answer;
+        next
     }
 }
 

@@ -50,6 +50,15 @@ pub struct Volume {
     /// The addresses of the removed containers that wrote to it: the data may refer to them.
     #[serde(default, skip_serializing_if = "Leases::is_empty")]
     pub leases: Leases,
+    /// Its node has reported it. If the volume is missing there from then on, it is lost, and not created again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_created: bool,
+    /// The name of the node with which its data was lost. Its containers wait until a user recovers or discards it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_on: Option<String>,
+    /// Nodes with a volume of this name that the cluster does not use. Only a user overwrites or adopts such a copy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub found_on: BTreeSet<NodeId>,
     /// A user has removed it; the row is removed when the node reports that the data is deleted.
     pub removing: bool,
     pub created_at: Timestamp,
@@ -70,6 +79,25 @@ pub struct VolumeCopy {
 }
 
 impl Volume {
+    /// A volume that is on no node yet.
+    pub fn new(spec: VolumeSpec, stack: Option<String>, created_at: Timestamp) -> Self {
+        Self {
+            spec,
+            stack,
+            node: None,
+            also_on: BTreeSet::new(),
+            copy: None,
+            moved_from: None,
+            obsolete_on: BTreeSet::new(),
+            leases: Leases::default(),
+            is_created: false,
+            lost_on: None,
+            found_on: BTreeSet::new(),
+            removing: false,
+            created_at,
+        }
+    }
+
     /// The nodes with data of the volume.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.node.iter().chain(&self.also_on)
@@ -82,8 +110,17 @@ impl Volume {
             .chain(&self.obsolete_on)
     }
 
+    /// True if the cluster has put a copy on the node, or is doing so.
+    pub fn is_expected_on(&self, node: &NodeId) -> bool {
+        let target = self.copy.as_ref().and_then(|copy| copy.to.as_ref());
+        let mut nodes = self.nodes_with_copies().chain(target);
+        nodes.any(|known| known == node)
+    }
+
     /// Adds a node that gets data of its own.
     pub fn add_node(&mut self, node: &NodeId) {
+        self.found_on.remove(node);
+        self.lost_on = None;
         match &self.node {
             None => self.node = Some(node.clone()),
             Some(first) if first == node => {}
@@ -95,11 +132,13 @@ impl Volume {
     pub fn remove_node(&mut self, node: &NodeId) {
         self.also_on.remove(node);
         self.obsolete_on.remove(node);
+        self.found_on.remove(node);
         if self.moved_from.as_ref() == Some(node) {
             self.moved_from = None;
         }
         if self.node.as_ref() == Some(node) {
             self.node = None;
+            self.is_created = false;
         }
     }
 }

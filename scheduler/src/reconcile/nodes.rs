@@ -14,9 +14,8 @@
 use std::sync::Arc;
 
 use super::allocate::lease;
-use super::own_volumes;
+use super::data;
 use super::slot::{self, RerunCause};
-use crate::assignment::build::spec_of;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeStatus};
 use crate::model::service::Service;
@@ -42,21 +41,22 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
         }
     }
     forget_volumes(draft);
+    data::loss::forget_unneeded(draft);
 }
 
-/// Unbinds the volumes of removed nodes: they start empty on another node.
+/// Forgets the copies of volumes on removed nodes. The removal itself has marked their data as lost.
 fn forget_volumes(draft: &mut Draft<'_>) {
     let state = draft.state();
     let changes: Vec<_> = state
         .volumes
         .values()
         .filter(|volume| {
-            let mut nodes = volume.nodes_with_copies();
+            let mut nodes = volume.nodes_with_copies().chain(&volume.found_on);
             nodes.any(|node| !state.nodes.contains_key(node))
         })
         .map(|row| {
             let mut volume = (**row).clone();
-            let nodes = row.nodes_with_copies();
+            let nodes = row.nodes_with_copies().chain(&row.found_on);
             for node in nodes.filter(|node| !state.nodes.contains_key(*node)) {
                 volume.remove_node(node);
             }
@@ -133,14 +133,8 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
 
 /// True if only this node can run the container: it has the data, or the container belongs to it.
 pub(super) fn is_bound(state: &State, service: &Service, task: &Task) -> bool {
-    if service.is_standalone() || service.is_on_each_node() {
-        return true;
-    }
-    let Some(spec) = spec_of(state, task) else {
-        return false;
-    };
-    slot::volumes(&own_volumes::with_names(state, spec, task).container).any(|name| {
-        let volume = state.volumes.get(name);
-        volume.is_some_and(|volume| volume.node.is_some() && volume.node == task.node)
-    })
+    service.is_standalone()
+        || service.is_on_each_node()
+        || !data::held_by(state, task).is_empty()
+        || data::hosts_stateful_container(state, task)
 }

@@ -6,13 +6,12 @@
 //! `data-2` is a volume like others: it stays without its container, and goes with those of its stack.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::slot;
 use crate::assignment::build::{container_data, filled_container, spec_of};
 use crate::content_template::{self, is_template};
-use crate::model::lease::Leases;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::model::task::Task;
@@ -98,16 +97,6 @@ fn create(draft: &Draft<'_>, spec: &ServiceSpec, task: &Task, template: &VolumeS
     // An external volume belongs to no stack.
     let is_external = std::mem::take(&mut volume.external);
     let service = state.service_of(task).filter(|_| !is_external);
-    Volume {
-        stack: service.and_then(|service| service.stack.clone()),
-        spec: volume,
-        node: None,
-        also_on: BTreeSet::new(),
-        copy: None,
-        moved_from: None,
-        obsolete_on: BTreeSet::new(),
-        leases: Leases::default(),
-        removing: false,
-        created_at: draft.now,
-    }
+    let stack = service.and_then(|service| service.stack.clone());
+    Volume::new(volume, stack, draft.now)
 }

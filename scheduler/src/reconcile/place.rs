@@ -24,6 +24,7 @@ use self::filter::Filter;
 use self::node_tree::{NodeTree, PlacementRequirements};
 use self::selection::{Demand, NodeSelection};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
+use super::data::{self, Requirement};
 use super::{nodes, own_volumes, slot, volume_copies};
 use crate::assignment::build::spec_of;
 use crate::model::id::{NodeId, ServiceId};
@@ -61,8 +62,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
                 draft.set_pending_reason(task, reason.to_string());
                 continue;
             }
-            let named = own_volumes::with_names(draft.state(), &spec, task);
-            match placer.place(draft.state(), &mut group, &named, task) {
+            match placer.place(draft.state(), &mut group, &spec, task) {
                 Ok(node) => assign(draft, &spec, task, node),
                 Err(why) => draft.set_pending_reason(task, why.to_string()),
             }
@@ -71,13 +71,14 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
     }
 }
 
-/// Places a task, and binds its unbound named volumes to the node.
+/// Places a task, and binds its unbound data to the node.
 fn assign(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task, node: NodeId) {
     let mut task = task.clone();
-    task.status = TaskStatus::new(TaskState::Assigned, draft.now, "waiting for the node");
+    let status = TaskStatus::new(TaskState::Assigned, draft.now, "waiting for the node");
+    task.status = task.status.followed_by(status);
     task.resources = generic_resources::of(draft.state(), &spec.container, &task, &node);
     task.node = Some(node);
-    own_volumes::bind(draft, spec, &task);
+    data::bind(draft, spec, &task);
     draft.set_task(task);
 }
 
@@ -107,18 +108,20 @@ impl Placer {
         spec: &ServiceSpec,
         task: &Task,
     ) -> Result<NodeId, Unschedulable> {
-        check_removed_volumes(state, spec)?;
+        let Some(service) = state.service_of(task) else {
+            return Err(Unschedulable::NoNodes);
+        };
+        check_removed_volumes(state, &own_volumes::with_names(state, spec, task))?;
+        let data = &data::requirements(state, service, spec, Some(task))?;
         if let Some(node) = &task.node {
-            return self.stay(state, spec, task, node);
+            return self.stay(state, spec, data, task, node);
         }
-        // The previous container may have bound a volume: that limits the choice of the next one.
-        if slot::volumes(&spec.container).next().is_some() {
+        // The previous container may have bound data: that limits the choice of the next one.
+        if (group.selection.as_ref()).is_some_and(|(known, _)| known.data != *data) {
             self.end(std::mem::take(group));
         }
-        if let Some(service) = state.service_of(task)
-            && let Some(home) = affinity::home(state, service, spec, task)?
-        {
-            return self.place_with(state, spec, task, &home.node);
+        if let Some(home) = affinity::home(state, service, spec, task)? {
+            return self.place_with(state, spec, data, task, &home.node);
         }
         let capacities = self.capacities.get_or_insert_with(|| Capacities::of(state));
         let (requirements, selection) = match &mut group.selection {
@@ -127,15 +130,15 @@ impl Placer {
                 &mut self.trees,
                 capacities,
                 state,
+                service,
                 spec,
-                task,
+                data,
                 &self.suspects,
             )?),
         };
         let Some(tree) = self.trees.get_mut(requirements) else {
             return Err(Unschedulable::NoNodes);
         };
-        let service = state.service_of(task).ok_or(Unschedulable::NoNodes)?;
         let avoided = group.avoided.get_or_insert_with(|| {
             let unhealthy = (self.unhealthy).get_or_insert_with(|| AvoidedNodes::unhealthy(state));
             (unhealthy.clone()).with_failures(state, service, task.version, self.now)
@@ -143,23 +146,29 @@ impl Placer {
         match selection.next(tree, capacities, &self.suspects, avoided) {
             // The predecessor's node is the better choice, even if the container has to wait for its resources.
             Ok(node) if avoided.get(&node).is_some() && predecessor(state, task).is_some() => {
-                let home = self.prepare(state, spec, task);
+                let home = self.prepare(state, spec, data, task);
                 Ok(home
                     .filter(|home| avoided.get(home).is_none())
                     .unwrap_or(node))
             }
             Ok(node) => Ok(node),
-            Err(refused) => self.prepare(state, spec, task).ok_or(refused),
+            Err(refused) => self.prepare(state, spec, data, task).ok_or(refused),
         }
     }
 
     /// Chooses a node to prepare a container on although no node has the resources yet: that of its
     /// predecessor, or the one with the fewest containers.
-    fn prepare(&self, state: &State, spec: &ServiceSpec, task: &Task) -> Option<NodeId> {
+    fn prepare(
+        &self,
+        state: &State,
+        spec: &ServiceSpec,
+        data: &[Requirement],
+        task: &Task,
+    ) -> Option<NodeId> {
         if task.desired != DesiredState::Ready {
             return None;
         }
-        let filter = Filter::new(state, spec).ok()?;
+        let filter = Filter::new(spec, data).ok()?;
         let home = predecessor(state, task).map(|predecessor| predecessor.node.as_ref());
         let nodes = state.nodes.values().filter(|node| {
             home.is_none_or(|home| home == Some(&node.id))
@@ -176,18 +185,16 @@ impl Placer {
         trees: &mut BTreeMap<PlacementRequirements, NodeTree>,
         capacities: &Capacities,
         state: &State,
+        service: &Service,
         spec: &ServiceSpec,
-        task: &Task,
+        data: &[Requirement],
         suspects: &BTreeSet<NodeId>,
     ) -> Result<(PlacementRequirements, NodeSelection), Unschedulable> {
-        let Some(service) = state.service_of(task) else {
-            return Err(Unschedulable::NoNodes);
-        };
-        let requirements = PlacementRequirements::of(state, spec);
+        let requirements = PlacementRequirements::of(spec, data);
         if !trees.contains_key(&requirements) {
             trees.insert(
                 requirements.clone(),
-                NodeTree::new(state, capacities, spec, suspects)?,
+                NodeTree::new(capacities, spec, data, suspects)?,
             );
         }
         let Some(tree) = trees.get(&requirements) else {
@@ -211,10 +218,11 @@ impl Placer {
         &mut self,
         state: &State,
         spec: &ServiceSpec,
+        data: &[Requirement],
         task: &Task,
         node: &NodeId,
     ) -> Result<NodeId, Unschedulable> {
-        let node = self.stay(state, spec, task, node)?;
+        let node = self.stay(state, spec, data, task, node)?;
         if let Some(capacities) = &mut self.capacities
             && let Some(number) = capacities.number(&node)
             && let Some(capacity) = capacities.nodes.get_mut(number)
@@ -230,6 +238,7 @@ impl Placer {
         &self,
         state: &State,
         spec: &ServiceSpec,
+        data: &[Requirement],
         task: &Task,
         node: &NodeId,
     ) -> Result<NodeId, Unschedulable> {
@@ -249,7 +258,7 @@ impl Placer {
         } else if self.suspects.contains(node) {
             Some(IneligibleReason::Unresponsive)
         } else {
-            Filter::new(state, spec)?
+            Filter::new(spec, data)?
                 .ineligible_reason(row)
                 .or_else(|| lacks(state, spec, task, node))
         };
@@ -374,7 +383,8 @@ pub fn evaluate_nodes(
         return Err(Unschedulable::NoNodes);
     }
     let capacities = Capacities::of(state);
-    let filter = Filter::new(state, &service.spec)?;
+    let data = data::requirements(state, service, &service.spec, None)?;
+    let filter = Filter::new(&service.spec, &data)?;
     let demand = Demand::of(state, &capacities, service, &service.spec);
     // The last task stands for all future slots.
     let last = state.service_tasks(&service.id).next_back();
@@ -435,7 +445,7 @@ impl<'a> Displaced<'a> {
                 .map(|(version, spec)| (*version, spec));
             for (version, spec) in versions.chain([(service.version, &service.spec)]) {
                 let filter = filters.entry(version);
-                filter.or_insert_with(|| Filter::new(state, spec).ok());
+                filter.or_insert_with(|| Filter::new(spec, &[]).ok());
             }
         }
         Self {
@@ -467,6 +477,9 @@ impl<'a> Displaced<'a> {
 
     /// The container that it shares something with, if that one has moved to another node.
     fn left_behind(&self, task: &Task) -> Option<String> {
+        if data::keeps_anonymous_volumes(self.service, task) {
+            return None;
+        }
         let spec = spec_of(self.state, task)?;
         let home = affinity::home(self.state, self.service, spec, task).ok()??;
         (Some(&home.node) != task.node.as_ref()).then_some(home.container)
@@ -478,8 +491,13 @@ pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, ta
     let Some(node) = task.node.as_ref().and_then(|id| state.nodes.get(id)) else {
         return false;
     };
-    Filter::new(state, spec).is_ok_and(|filter| filter.unsuitable(node).is_some())
+    Filter::new(spec, &[]).is_ok_and(|filter| filter.unsuitable(node).is_some())
         && !nodes::is_bound(state, service, task)
+}
+
+/// True if a node takes new containers, and meets the constraints of a service.
+pub(super) fn suits(spec: &ServiceSpec, node: &Node) -> bool {
+    Filter::new(spec, &[]).is_ok_and(|filter| filter.ineligible_reason(node).is_none())
 }
 
 /// The nodes of a global service.
@@ -489,7 +507,9 @@ pub(super) struct GlobalPlacement {
 
 impl GlobalPlacement {
     pub(super) fn of(state: &State, service: &Service) -> Self {
-        let filter = Filter::new(state, &service.spec);
+        // Lost files are no reason to remove containers: the next ones wait for them.
+        let data = data::requirements(state, service, &service.spec, None).unwrap_or_default();
+        let filter = Filter::new(&service.spec, &data);
         Self { filter }
     }
 

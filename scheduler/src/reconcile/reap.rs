@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::allocate::lease;
+use super::data::host_paths;
 use super::{network_users, restart, slot};
 use crate::control_plane::history;
 use crate::model::deployment::Deployment;
@@ -85,7 +86,7 @@ fn settle(draft: &mut Draft<'_>, task: &Task) {
 fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     let is_prepared =
         successor.status.state >= TaskState::Ready && successor.status.state != TaskState::Rejected;
-    let was_rejected = task.status.state == TaskState::Rejected;
+    let was_rejected = task.status.state == TaskState::Rejected && !task.status.anonymous_volumes;
     if !task.status.state.is_terminal() || !(is_prepared || was_rejected) {
         return;
     }
@@ -204,6 +205,7 @@ fn stacks(draft: &mut Draft<'_>) {
         }
         changes.push(Change::RemoveStack(stack.name.clone()));
         remove_networks(draft, &stack.name);
+        host_paths::forget(draft, &stack.name);
         changes.into_iter().for_each(|change| draft.push(change));
     }
 }

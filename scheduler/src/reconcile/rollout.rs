@@ -467,7 +467,7 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     } else {
         DesiredState::Ready
     };
-    let replaces = is_on_node(predecessor).then_some(&**predecessor);
+    let replaces = slot.displaced.is_none().then_some(&**predecessor);
     let node = predecessor
         .node
         .as_ref()
@@ -476,7 +476,6 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     if slot.displaced.is_some() {
         // It replaces a running container, and keeps its version.
         made.waits_for = WaitsFor::Nothing;
-        made.replaces = None;
         made.version = slot.version;
         draft.set_task(made);
     }

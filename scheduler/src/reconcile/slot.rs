@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{place, rollout};
+use super::{data, place, rollout};
 use crate::model::container::{ContainerSpec, MountSource};
-use crate::model::id::NodeId;
+use crate::model::id::{ContainerId, NodeId};
 use crate::model::schedule::JobRun;
 use crate::model::service::{
     AnonymousVolumes, DependencyCondition, RestartCondition, Service, ServiceMode,
@@ -18,7 +18,7 @@ use crate::model::task::{
     DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use crate::model::time::Timestamp;
-use crate::state::{Draft, State};
+use crate::state::{Draft, State, is_on_node};
 
 /// Reason for another run of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub fn is_wanted(state: &State, service: &Service, slot: u32) -> bool {
 }
 
 /// Creates a container in a slot. `replaces` is the previous container of the slot; `node` is the fixed node
-/// of the slot.
+/// of the slot. The successor of a container with anonymous volumes is tied to their node from the start.
 pub fn make(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -122,6 +122,12 @@ pub fn make(
     let keeps_volumes = |old: &&Task| {
         service.anonymous_volumes == AnonymousVolumes::TakeOver || old.version == service.version
     };
+    let heir_of =
+        replaces.filter(|old| keeps_volumes(old) && data::keeps_anonymous_volumes(service, old));
+    let stays_with = heir_of
+        .or_else(|| replaces.filter(|old| data::hosts_stateful_container(draft.state(), old)));
+    let mut status = TaskStatus::new(TaskState::New, draft.now, "created");
+    status.anonymous_volumes = heir_of.is_some();
     let task = Task {
         id: draft.task_id(),
         container: draft.container_id(),
@@ -129,16 +135,16 @@ pub fn make(
         slot,
         name: service.container_name(slot),
         version: service.version,
-        node: node.cloned(),
+        node: node.or_else(|| stays_with?.node.as_ref()).cloned(),
         desired,
         stop: None,
-        status: TaskStatus::new(TaskState::New, draft.now, "created"),
+        status,
         attachments: Vec::new(),
         resources: BTreeMap::new(),
         waits_for: WaitsFor::Dependencies,
         replaces: replaces
             .filter(keeps_volumes)
-            .map(|old| old.container.clone()),
+            .and_then(|old| volume_owner(draft.state(), old)),
         failures: 0,
         restarts: 0,
         failed_nodes: 0,
@@ -149,6 +155,21 @@ pub fn make(
     };
     draft.set_task(task.clone());
     task
+}
+
+/// The container that has the anonymous volumes of a slot. One that was never prepared has not taken them over.
+fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
+    let mut statuses = state
+        .container_tasks(&task.container)
+        .map(|run| &run.status);
+    let was_prepared =
+        statuses.any(|status| status.image_id.is_some() || status.started_at.is_some());
+    // The state forgets early runs, but keeps a replaced container until its successor is prepared.
+    let is_first_run = task.created_at == task.container_created_at;
+    let still_owns =
+        |old: &ContainerId| !was_prepared && (is_first_run || state.container(old).is_some());
+    let own = || is_on_node(task).then(|| task.container.clone());
+    task.replaces.clone().filter(still_owns).or_else(own)
 }
 
 /// Adds another run of the same container, on the same node and with the same addresses. It starts when the
@@ -176,7 +197,7 @@ pub fn rerun(
         id: draft.task_id(),
         desired,
         stop: None,
-        status: TaskStatus::new(TaskState::New, draft.now, reason),
+        status: (before.status).followed_by(TaskStatus::new(TaskState::New, draft.now, reason)),
         waits_for,
         failures,
         restarts,

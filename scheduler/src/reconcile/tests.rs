@@ -1,5 +1,6 @@
 //! Placement of containers, and their moves when nodes change.
 
+mod data;
 mod fleet;
 mod restarts;
 mod rollouts;

@@ -10,10 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::data::{self, MAX_SHARING_DEPTH};
 use super::own_volumes;
 use super::slot::{self, RerunCause};
 use crate::assignment::build::{joined_containers, spec_of};
 use crate::model::container::VOLUMES_OF;
+use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
@@ -23,8 +25,6 @@ use crate::state::{Change, Draft, State};
 
 /// The manager that makes a copy renews it several times in this period.
 pub const COPY_LEASE: Duration = Duration::from_secs(60);
-/// A container may share the volumes of one that shares them itself.
-const MAX_SHARING_DEPTH: usize = 8;
 
 /// Returns the time at which the next copy expires.
 pub(super) fn pass(draft: &mut Draft<'_>) -> Option<Timestamp> {
@@ -103,7 +103,7 @@ pub(crate) fn abort(draft: &mut Draft<'_>, volume: &Volume) {
     let copy = volume.copy.take();
     volume.removing |= copy.as_ref().is_some_and(|copy| copy.makes_volume);
     let target = copy.and_then(|copy| copy.to);
-    let is_new = |node: &NodeId| !volume.nodes_with_copies().any(|known| known == node);
+    let is_new = |node: &NodeId| !volume.is_expected_on(node) && !volume.found_on.contains(node);
     let unfinished = target.filter(is_new);
     volume.obsolete_on.extend(unfinished);
     draft.push(Change::SetVolume(Arc::new(volume)));
@@ -117,7 +117,9 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
         // The containers have had no place since an earlier move.
         let before = volume.moved_from.take().filter(|before| *before != node);
         volume.obsolete_on.extend(before);
-        volume.moved_from = volume.node.replace(node.clone());
+        volume.moved_from = volume.node.take();
+        volume.is_created = false;
+        volume.add_node(&node);
         move_users(draft, &volume.spec.name, &node);
     }
     draft.push(Change::SetVolume(Arc::new(volume)));
@@ -125,7 +127,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
 
 /// Moves containers to another node, with their names and addresses. What they have written outside of volumes stays
 /// behind, and is deleted there.
-fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
+pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
     let containers: BTreeSet<ContainerId> = users(draft.state(), volume)
         .iter()
         .filter(|task| task.node.as_ref() != Some(to))
@@ -199,19 +201,23 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
         .any(|other| mounts_within(state, other, volume, depth - 1))
 }
 
-/// A container that would have no node if only these volumes moved, and its volume that would stay behind.
-pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(String, String)> {
+/// A container that would be separated from its data if only these volumes moved, and the data that would stay behind.
+pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(String, Data)> {
+    let is_moving = |data: &Data| matches!(data, Data::Volume { name } if moving.contains(name));
     let tasks = moving.iter().flat_map(|volume| users(state, volume));
     tasks
         .filter(|task| task.desired != DesiredState::Remove)
         .find_map(|task| {
-            let spec = own_volumes::with_names(state, spec_of(state, &task)?, &task);
-            let mut volumes = slot::volumes(&spec.container);
-            let stays = volumes.find(|name| {
-                let volume = state.volumes.get(*name);
-                let node = volume.and_then(|volume| volume.node.as_ref());
-                node.is_some_and(|node| node != to) && !moving.iter().any(|moved| moved == name)
-            })?;
-            Some((task.name.clone(), stays.to_owned()))
+            let (service, spec) = (state.service_of(&task)?, spec_of(state, &task)?);
+            // Lost data is no reason to keep the rest where it is.
+            let needed = data::requirements(state, service, spec, Some(&task)).unwrap_or_default();
+            let elsewhere = needed
+                .into_iter()
+                .filter(|needed| !needed.nodes.contains(to));
+            let mut held = data::held_by(state, &task);
+            held.retain(|_| task.node.as_ref() != Some(to));
+            let mut staying = elsewhere.map(|needed| needed.data).chain(held);
+            let stays = staying.find(|data| !is_moving(data))?;
+            Some((task.name.clone(), stays))
         })
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::RequestId;
 use crate::control_plane::command::Reply;
 use crate::model::cluster::Cluster;
+use crate::model::data::DataRecord;
 use crate::model::deployment::Deployment;
 use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
@@ -61,6 +62,9 @@ pub enum Change {
     SetAddressCursor(NetworkId, IpAddr),
     SetVolume(Arc<Volume>),
     RemoveVolume(String),
+    SetData(Arc<DataRecord>),
+    /// By [`Data::key`](crate::model::data::Data::key).
+    RemoveData(String),
     SetSecret(Arc<StoredContent>),
     RemoveSecret(String),
     SetConfig(Arc<StoredContent>),

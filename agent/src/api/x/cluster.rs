@@ -21,6 +21,7 @@ use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
 use scheduler::control_plane::find_node;
 use scheduler::model::cluster::Secret;
+use scheduler::model::data::Data;
 use scheduler::model::node::Role;
 use serde::{Deserialize, Serialize};
 
@@ -74,8 +75,8 @@ pub struct LockAnswer {
 #[serde(default)]
 pub struct NodeRemoved {
     pub id: String,
-    /// Named volumes whose data was on the node. The next container that uses them gets empty ones.
-    pub volumes: Vec<String>,
+    /// Data that was on the node. Its containers wait until it is restored or discarded.
+    pub lost: Vec<Data>,
 }
 
 pub(super) async fn route(
@@ -316,9 +317,9 @@ pub(in crate::api) async fn remove(
     }
     let answer = context.command(Command::RemoveNode { node, force }).await?;
     match answer.reply {
-        Reply::NodeRemoved { id, volumes } => response::json(&NodeRemoved {
+        Reply::NodeRemoved { id, lost } => response::json(&NodeRemoved {
             id: id.to_string(),
-            volumes,
+            lost,
         }),
         _ => response::json(&NodeRemoved::default()),
     }

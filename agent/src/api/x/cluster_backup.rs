@@ -14,6 +14,7 @@ use std::sync::Arc;
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use scheduler::control_plane::restore::worker_with;
+use scheduler::model::data::Data;
 use scheduler::sha256::Sha256;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
@@ -56,8 +57,8 @@ pub struct Restored {
     pub stacks: Vec<String>,
     /// Volumes with their data.
     pub volumes: Vec<String>,
-    /// Volumes of this host whose data is not in the backup.
-    pub empty_volumes: Vec<String>,
+    /// Data of the lost host that is neither in the backup nor on this host.
+    pub lost: Vec<Data>,
     /// Volumes that stay on their workers, and the names of those.
     pub worker_volumes: BTreeMap<String, String>,
 }
@@ -169,8 +170,8 @@ pub(super) async fn restore(context: &Context, mut request: ApiRequest) -> ApiRe
         .await
         .map_err(|error| EngineError::internal(&error))?
         .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
-    let restored = describe(&backup);
-    context
+    let mut restored = describe(&backup);
+    restored.lost = context
         .membership
         .restore(&context.manager, backup, &addresses)
         .await?;
@@ -182,14 +183,9 @@ fn describe(backup: &ClusterBackup) -> Restored {
         .map(|(name, _)| name.clone())
         .collect();
     let state = &backup.state;
-    let is_empty = |name: &&String| {
-        let volume = state.volumes.get(*name);
-        let is_here = volume.is_some_and(|volume| volume.node.as_ref() == Some(&backup.node));
-        is_here && !volumes.contains(name)
-    };
     Restored {
         stacks: state.stacks.keys().cloned().collect(),
-        empty_volumes: state.volumes.keys().filter(is_empty).cloned().collect(),
+        lost: Vec::new(),
         worker_volumes: (state.volumes.keys())
             .filter_map(|name| Some((name.clone(), worker_with(state, name)?.name().to_owned())))
             .collect(),

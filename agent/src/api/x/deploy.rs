@@ -1,21 +1,23 @@
 //! `PUT /x/stacks/{name}`: deploys a stack, after checks on this host. Services that Docker's clients create take the same
 //! path.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use scheduler::model::cluster::Secret;
-use scheduler::model::container::{BindCopy, MountSource, NetworkMode, Protocol, PullPolicy};
+use scheduler::model::container::{NetworkMode, Protocol, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
-use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
+use scheduler::model::stack::Stack;
 use scheduler::state::State;
 
 use super::image_resolution::ResolvedImages;
 use super::pull_override::FilePolicies;
-use super::{Accepted, DeployRequest, deploy_check, exposed_port, image_resolution, login};
+use super::{
+    Accepted, DeployRequest, deploy_check, exposed_port, host_paths, image_resolution, login,
+};
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
@@ -78,17 +80,16 @@ impl Prepared {
         logins: BTreeMap<String, Secret>,
     ) -> Result<Self, EngineError> {
         let state = context.state();
-        let own_name = state
-            .nodes
-            .get(&context.node)
-            .map_or("", |node| node.name());
-        let mut warnings = drop_useless_copies(&mut stack, state.nodes.len(), own_name);
-        warnings.extend(drop_unpublished_ports(&mut stack, &state));
         let selected = options.dependencies.select(&stack, &options.services);
+        let survey = host_paths::survey(context, &stack).await;
+        let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
+        host_paths::drop_needless_copies(&state, &mut stack, &survey);
+        warnings.extend(drop_unpublished_ports(&mut stack, &state));
         deploy_check::check(context, &stack, &selected, &options.scale).await?;
         Ok(Self {
             options: DeployOptions {
                 logins: logins.clone(),
+                host_paths: Some(survey),
                 ..options
             },
             stack,
@@ -197,54 +198,6 @@ impl Prepared {
             notes,
         })
     }
-}
-
-/// Removes copies of host paths that no node needs: the only node has the paths. Returns warnings about those that other
-/// nodes lack.
-fn drop_useless_copies(stack: &mut Stack, nodes: usize, own_name: &str) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let is_needless = |path: &str| nodes <= 1 && Path::new(path).exists();
-    let mut needed = BTreeSet::new();
-    for (name, service) in &mut stack.services {
-        if service.container.bind_copies.is_empty() {
-            continue;
-        }
-        let is_pinned = service.placement.constraints.iter().any(|constraint| {
-            constraint.starts_with("node.hostname==") || constraint.starts_with("node.id==")
-        });
-        let here = format!("node.hostname=={own_name}");
-        let mut constraints = service.placement.constraints.iter();
-        let stays_here = constraints.any(|constraint| constraint.replace(' ', "") == here);
-        let container = Arc::make_mut(&mut service.container);
-        let is_writable = |path: &str| {
-            container.mounts.iter().any(|mount| {
-                matches!(&mount.source, MountSource::Bind { path: known, .. } if known == path)
-                    && !mount.read_only
-            })
-        };
-        let writable: BTreeSet<String> = (container.bind_copies.keys())
-            .filter(|path| is_writable(path))
-            .cloned()
-            .collect();
-        container.bind_copies.retain(|path, copy| {
-            if *copy == BindCopy::TooLarge && !is_needless(path) && !is_pinned {
-                warnings.push(format!(
-                    "{name}: {path} has more than 1 MiB: containers on other nodes do not get its files. Use a volume or an image for them, or a placement constraint."
-                ));
-            }
-            let is_kept = !is_needless(path) && *copy != BindCopy::TooLarge;
-            if is_kept && !stays_here && writable.contains(path) {
-                warnings.push(format!(
-                    "{name}: nodes without {path} get a copy that cannot be written. Mount it with `:ro`, or use a volume for data."
-                ));
-            }
-            is_kept
-        });
-        needed.extend(container.config_names().cloned());
-    }
-    let is_copy = |config: &ContentSpec| config.labels.contains_key(BIND_LABEL);
-    (stack.configs).retain(|_, config| !is_copy(config) || needed.contains(&config.name));
-    warnings
 }
 
 /// Removes the published ports of services whose networks have none to publish them on. Returns warnings about them, and

@@ -101,6 +101,7 @@ async fn deploy_dependencies(
     let options = DeployOptions {
         services,
         pins: images.pins,
+        host_paths: Some(super::host_paths::survey(context, &body.stack).await),
         logins,
         // Running dependencies stay as they are, even if their definition has changed.
         recreate: Recreate::Never,

@@ -5,6 +5,7 @@
 //! | `GET /x/volumes/{name}/archive?pause=` | → the data as a tar archive |
 //! | `PUT /x/volumes/{name}/archive` | a tar archive, compressed or not → nothing; replaces the data |
 //! | `POST /x/volumes/move` | [`MoveRequest`] → nothing |
+//! | `POST /x/volumes/adopt`, `discard` | [`AdoptRequest`], [`DiscardRequest`] → nothing |
 //! | `POST /x/host/volumes/{name}/{read,write}` | the part of the volume's own node, for managers: see [`host`] |
 //!
 //! The manager that gets the request coordinates the copy:
@@ -17,6 +18,7 @@ mod host;
 mod lease;
 mod users;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,9 +26,11 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::StatusCode;
-use scheduler::control_plane::find_node;
+use scheduler::control_plane::{Command, find_node};
+use scheduler::model::data::Data;
 use scheduler::model::id::NodeId;
 use scheduler::model::task::TaskState;
+use scheduler::model::volume::Volume;
 use scheduler::reconcile::volume_copies;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +38,7 @@ use self::host::{ContainerHooks, ReadRequest};
 use self::lease::CopyLease;
 use self::users::VolumeUsers;
 use super::cluster::require_manager;
+use super::host_paths;
 use crate::api::docker::lifecycle::wait_for_state;
 use crate::api::docker::volumes;
 use crate::api::error::EngineError;
@@ -59,6 +64,24 @@ pub struct MoveRequest {
     pub volumes: Vec<String>,
     /// Host name, id, or the beginning of one.
     pub node: String,
+    /// Replace a copy that the node already has.
+    pub overwrite: bool,
+}
+
+/// `POST /x/volumes/adopt`
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AdoptRequest {
+    /// The name of a volume, or an absolute host path.
+    pub name: String,
+    /// As in [`MoveRequest::node`].
+    pub node: String,
+}
+
+/// `POST /x/volumes/discard`
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DiscardRequest {
+    /// As in [`Data::name`].
+    pub name: String,
 }
 
 /// The way in which files stay consistent during a backup.
@@ -88,6 +111,8 @@ pub(super) async fn route(
         }
         ("PUT", ["volumes", name, "archive"]) => restore(&context, request, name).await,
         ("POST", ["volumes", "move"]) => relocate(&context, request).await,
+        ("POST", ["volumes", "adopt"]) => adopt(&context, request).await,
+        ("POST", ["volumes", "discard"]) => discard(&context, request).await,
         _ => Err(EngineError::NoRoute),
     }
 }
@@ -132,8 +157,7 @@ pub(super) async fn open(
         return Err(EngineError::NoSuchVolume(name.to_owned()));
     };
     let Some(node) = &volume.node else {
-        let text = format!("volume {name} has no data yet: no container has used it");
-        return Err(EngineError::Conflict(text));
+        return Err(no_data(volume));
     };
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
     let tasks = volume_copies::users(&state, name);
@@ -197,23 +221,40 @@ async fn restore(context: &Arc<Context>, mut request: ApiRequest, name: &str) ->
 
 /// `POST /x/volumes/move`
 async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult {
-    let MoveRequest { volumes, node } = request.json().await?;
-    let state = context.state();
-    let node = match node.as_str() {
-        "self" => context.node.clone(),
-        name => find_node(&state, name)?.id.clone(),
-    };
-    if let Some(unknown) = volumes
-        .iter()
-        .find(|name| !state.volumes.contains_key(*name))
-    {
-        return Err(EngineError::NoSuchVolume(unknown.clone()));
+    let MoveRequest {
+        volumes,
+        node: wanted,
+        overwrite,
+    } = request.json().await?;
+    let (state, node) = (context.state(), node_id(context, &wanted)?);
+    for name in &volumes {
+        let Some(volume) = state.volumes.get(name) else {
+            return Err(EngineError::NoSuchVolume(name.clone()));
+        };
+        if volume.found_on.contains(&node) && !overwrite {
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!("node {wanted} already has other data in a volume named {name}"),
+                hint: Some(format!(
+                    "Use that data with `wharfie volume adopt {name} {wanted}`, or replace it with `--overwrite`."
+                )),
+            });
+        }
     }
     if let Some((container, stays)) = volume_copies::left_behind(&state, &volumes, &node) {
+        let hint = match &stays {
+            Data::Volume { name } => format!("Move `{name}` with the same command."),
+            Data::HostPath { path, .. } => format!(
+                "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {wanted}` first."
+            ),
+            Data::AnonymousVolumes { .. } => {
+                "Anonymous volumes cannot be moved. Put their data in a named volume, or give it up by removing the container.".to_owned()
+            }
+        };
         return Err(EngineError::Hinted {
             status: StatusCode::CONFLICT,
-            message: format!("container {container} also has volume {stays}, which would stay"),
-            hint: Some(format!("Move `{stays}` with the same command.")),
+            message: format!("container {container} also uses {stays}, which would stay behind"),
+            hint: Some(hint),
         });
     }
     let users = VolumeUsers::of(context, &volumes).await;
@@ -226,14 +267,13 @@ async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult 
 
 async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<(), EngineError> {
     let state = context.state();
-    let volume = state.volumes.get(name);
-    let from = match volume.and_then(|volume| volume.node.as_ref()) {
+    let Some(volume) = state.volumes.get(name) else {
+        return Err(EngineError::NoSuchVolume(name.to_owned()));
+    };
+    let from = match &volume.node {
         Some(node) if node == to => return Ok(()),
         Some(node) => node,
-        None => {
-            let text = format!("volume {name} has no data yet: it will be where its container is");
-            return Err(EngineError::Conflict(text));
-        }
+        None => return Err(no_data(volume)),
     };
     wait_for_cleanup(context, name, to).await;
     let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
@@ -244,6 +284,43 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
     let chunks = read_from(context, from, name, request).await?;
     write_to(context, to, name, lease.watch(with_end(chunks))).await?;
     lease.finish().await
+}
+
+/// `POST /x/volumes/adopt`
+async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let AdoptRequest { name, node: wanted } = request.json().await?;
+    let node = node_id(context, &wanted)?;
+    if name.starts_with('/') {
+        let paths = BTreeSet::from([name.clone()]);
+        if host_paths::ask(context, &node, &paths).await?.is_empty() {
+            let text = format!("node {wanted} has no files at {name}: copy them there first");
+            return Err(EngineError::Conflict(text));
+        }
+    }
+    context.command(Command::AdoptData { name, node }).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// `POST /x/volumes/discard`
+async fn discard(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let DiscardRequest { name } = request.json().await?;
+    context.command(Command::DiscardData { name }).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
+    Ok(match name {
+        "self" => context.node.clone(),
+        name => find_node(&context.state(), name)?.id.clone(),
+    })
+}
+
+fn no_data(volume: &Volume) -> EngineError {
+    let name = &volume.spec.name;
+    EngineError::Conflict(match &volume.lost_on {
+        Some(node) => format!("the data of volume {name} was lost on node {node}"),
+        None => format!("volume {name} has no data yet: no container has used it"),
+    })
 }
 
 /// Waits until a node has deleted an old copy of the volume. If it takes too long, the next step says so.

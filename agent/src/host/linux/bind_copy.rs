@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use scheduler::model::container::{BindCopy, ContainerSpec};
+use scheduler::reconcile::data::host_paths::bind_mounts;
 
 use crate::host::OpError;
+use crate::system::host_paths::has_files;
 use crate::system::tasks::blocking;
 
 /// Unpacks the copy of a path, unless the node has the path itself. Returns the place of the copy.
@@ -22,7 +24,12 @@ pub(super) async fn place(
     path: &str,
     container: &Path,
 ) -> Result<Option<PathBuf>, OpError> {
-    if tokio::fs::try_exists(path).await.unwrap_or(false) {
+    // An earlier container may have left an empty directory: it only counts if this one writes there.
+    let is_written = bind_mounts(spec).any(|mount| mount.path == path && mount.is_writable);
+    if !spec.bind_copies.contains_key(path)
+        || has_files(path)
+        || is_written && Path::new(path).exists()
+    {
         return Ok(None);
     }
     let Some(BindCopy::Content { config, .. }) = spec.bind_copies.get(path) else {

@@ -90,6 +90,7 @@ fn draw_assignment(shorthand: &str) -> Assignment {
                     ..VolumeSpec::default()
                 },
                 remove: false,
+                must_exist: false,
             }),
             ("vol", state) => assignment.volumes.push(AssignedVolume {
                 spec: VolumeSpec {
@@ -97,6 +98,7 @@ fn draw_assignment(shorthand: &str) -> Assignment {
                     ..VolumeSpec::default()
                 },
                 remove: state == "remove",
+                must_exist: state == "created",
             }),
             (left, state) => assignment.tasks.push(Arc::new(draw_words(left, state))),
         }
@@ -376,6 +378,12 @@ fn a_volume_is_removed_only_on_request() {
     check("vol=remove", "vol", "remove vol");
     check("vol=remove", "", "");
     check("vol=external", "", "");
+}
+
+#[test]
+fn a_volume_that_has_disappeared_is_not_created_again() {
+    check("vol=created", "", "");
+    check("vol=created", "vol=damaged", "make vol");
 }
 
 #[test]

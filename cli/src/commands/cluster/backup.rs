@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use agent::api::x::cluster_backup::Restored;
 
 use crate::backup::{self, EncryptionArgs, PassphraseArgs};
-use crate::commands::{CommandResult, join};
+use crate::commands::{CommandResult, join, volume};
 use crate::connect::url;
 use crate::deploy;
 use crate::output;
@@ -85,15 +85,10 @@ impl RestoreArgs {
                 .collect();
             print_list("Volumes that stay on their workers", &volumes);
             output::note(
-                "If a worker is lost, too, give it up with `wharfie node rm NODE`; `wharfie volume restore VOLUME FILE` takes the data from this backup.",
+                "If a worker is lost, too, remove it with `wharfie node rm --force NODE`; `wharfie volume restore VOLUME FILE` takes the data from this backup.",
             );
         }
-        if !restored.empty_volumes.is_empty() {
-            output::note(format!(
-                "warning: the backup has no data of these volumes, which begin empty: {}\n`wharfie volume restore` fills them from backups of their own.",
-                restored.empty_volumes.join(", ")
-            ));
-        }
+        volume::warn_about_lost_data(&restored.lost);
         Ok(ExitCode::SUCCESS)
     }
 }

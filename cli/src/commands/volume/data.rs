@@ -1,10 +1,11 @@
-//! `volume backup`, `restore` and `move`: the data of volumes.
+//! `volume backup`, `restore`, `move`, `adopt` and `discard`: the data of volumes.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::api::x::volumes::MoveRequest;
+use agent::api::x::volumes::{AdoptRequest, DiscardRequest, MoveRequest};
 use hyper::Method;
+use scheduler::model::data::Data;
 
 use crate::backup::{self, EncryptionArgs, PassphraseArgs};
 use crate::commands::CommandResult;
@@ -60,6 +61,9 @@ impl RestoreArgs {
 /// Move volumes to another node, with the containers that use them
 #[derive(Debug, clap::Args)]
 pub(super) struct MoveArgs {
+    /// Replace a copy of the volume that the node already has
+    #[arg(long)]
+    overwrite: bool,
     #[arg(required = true, value_name = "VOLUME")]
     volumes: Vec<String>,
     #[arg(required = true)]
@@ -72,6 +76,7 @@ impl MoveArgs {
         let request = MoveRequest {
             volumes: self.volumes,
             node: self.node,
+            overwrite: self.overwrite,
         };
         let moving = client.send(Method::POST, "/x/volumes/move", &request);
         deploy::cancellable(moving).await?;
@@ -80,6 +85,72 @@ impl MoveArgs {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Use the files that a node already has as the data of a volume or bind mount
+#[derive(Debug, clap::Args)]
+pub(super) struct AdoptArgs {
+    /// Name of a volume, or source path of a bind mount
+    data: String,
+    node: String,
+}
+
+impl AdoptArgs {
+    pub(super) async fn run(self, context: &Context) -> CommandResult {
+        let client = context.client().await?;
+        let request = AdoptRequest {
+            name: data_name(&self.data)?,
+            node: self.node,
+        };
+        client
+            .send(Method::POST, "/x/volumes/adopt", &request)
+            .await?;
+        output::line(&self.data);
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Give up data that was lost with a node, so that its containers start without it
+#[derive(Debug, clap::Args)]
+pub(super) struct DiscardArgs {
+    /// Name of a volume, source path of a bind mount, or name of a container with anonymous volumes
+    #[arg(required = true)]
+    data: Vec<String>,
+}
+
+impl DiscardArgs {
+    pub(super) async fn run(self, context: &Context) -> CommandResult {
+        let client = context.client().await?;
+        for data in &self.data {
+            let name = data_name(data)?;
+            client
+                .send(Method::POST, "/x/volumes/discard", &DiscardRequest { name })
+                .await?;
+            output::line(data);
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Names data that no node has any more, and the ways to go on.
+pub(in crate::commands) fn warn_about_lost_data(lost: &[Data]) {
+    for data in lost {
+        output::note(format!("warning: no node has the data of {data}"));
+    }
+    if !lost.is_empty() {
+        output::note(
+            "Containers that need this data wait for it. Bring it back with `wharfie volume restore` or `wharfie volume adopt`, or give it up with `wharfie volume discard`.",
+        );
+    }
+}
+
+/// Makes a path absolute; names of volumes and containers have no slash, and do not begin with a dot.
+fn data_name(text: &str) -> std::io::Result<String> {
+    if !text.contains('/') && !text.starts_with('.') {
+        return Ok(text.to_owned());
+    }
+    let path: PathBuf = std::path::absolute(text)?.components().collect();
+    Ok(path.display().to_string())
 }
 
 fn archive_path(volume: &str) -> String {

@@ -110,6 +110,8 @@ impl DirtyNodes {
             }
             Change::SteadySince(_)
             | Change::SetAddressCursor(..)
+            | Change::SetData(_)
+            | Change::RemoveData(_)
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)
             | Change::SetAcmeAccount(_)

@@ -267,6 +267,7 @@ pub(super) fn volumes(state: &State) -> BTreeMap<NodeId, Vec<AssignedVolume>> {
             of_node.push(AssignedVolume {
                 spec: volume.spec.clone(),
                 remove,
+                must_exist: volume.is_created && volume.node.as_ref() == Some(node),
             });
         }
     }

@@ -550,6 +550,9 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             },
             node: Some(NodeId::new("b")),
             also_on: BTreeSet::new(),
+            is_created: false,
+            lost_on: None,
+            found_on: BTreeSet::new(),
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),
@@ -562,14 +565,17 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
     let removed = decide(&mut state, |draft| {
         draft.push(volume("data", false));
         draft.push(volume("old", true));
-        remove(draft, "b", Force::No)
+        remove(draft, "b", Force::Yes)
     });
-    let Ok(Reply::NodeRemoved { volumes, .. }) = removed else {
+    let Ok(Reply::NodeRemoved { lost, .. }) = removed else {
         panic!("{removed:?}");
     };
-    assert_eq!(volumes, ["data"]);
+    assert_eq!(
+        lost.iter().map(|data| data.name()).collect::<Vec<_>>(),
+        ["data"]
+    );
     assert!(state.volumes["data"].node.is_none());
-    assert!(!state.volumes.contains_key("old"));
+    assert!(state.volumes["old"].lost_on.is_none());
 }
 
 #[test]

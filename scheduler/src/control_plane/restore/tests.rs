@@ -6,6 +6,7 @@ fn new_host() -> NewHost {
     NewHost {
         address: "192.0.2.7:2377".parse().ok(),
         public_key: "new".to_owned(),
+        paths: BTreeSet::new(),
     }
 }
 

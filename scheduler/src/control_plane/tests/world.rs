@@ -470,6 +470,20 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                     },
                 });
             }
+            "writes" | "reads" => {
+                let path = words.next().unwrap();
+                container.mounts.push(Mount {
+                    target: path.into(),
+                    read_only: word == "reads",
+                    source: MountSource::Bind {
+                        path: path.into(),
+                        create: true,
+                        propagation: None,
+                        recursive: true,
+                        writable_below: false,
+                    },
+                });
+            }
             "inside" => {
                 container.network = NetworkMode::Service(words.next().unwrap().into());
             }

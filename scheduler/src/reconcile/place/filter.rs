@@ -1,20 +1,17 @@
 //! Filters nodes by the requirements of a service, independent of their other containers.
 
 use super::constraint::{Constraint, canonical_architecture};
-use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeState};
 use crate::model::service::ServiceSpec;
+use crate::reconcile::data::Requirement;
 use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
-use crate::reconcile::slot;
-use crate::state::State;
 
 pub(super) struct Filter {
     constraints: Vec<Constraint>,
     platform: Option<String>,
     /// One of them is enough.
     platforms: Vec<String>,
-    /// Nodes with the data of its named volumes.
-    volumes: Vec<(String, NodeId)>,
+    data: Vec<Requirement>,
 }
 
 impl Filter {
@@ -23,7 +20,7 @@ impl Filter {
     /// # Errors
     ///
     /// Returns [`Unschedulable::Constraint`] for an invalid constraint.
-    pub(super) fn new(state: &State, spec: &ServiceSpec) -> Result<Self, Unschedulable> {
+    pub(super) fn new(spec: &ServiceSpec, data: &[Requirement]) -> Result<Self, Unschedulable> {
         let parsed = spec.placement.constraints.iter().map(|text| {
             Constraint::parse(text).map_err(|error| Unschedulable::Constraint {
                 error: error.to_string(),
@@ -33,7 +30,7 @@ impl Filter {
             constraints: parsed.collect::<Result<_, _>>()?,
             platform: spec.container.platform.clone(),
             platforms: spec.placement.platforms.clone(),
-            volumes: homes(state, spec),
+            data: data.to_vec(),
         })
     }
 
@@ -65,23 +62,11 @@ impl Filter {
             let platform = self.platforms.join(" or ");
             return Some(IneligibleReason::OtherPlatform { platform });
         }
-        let (volume, _) = self.volumes.iter().find(|(_, home)| *home != node.id)?;
-        let volume = volume.clone();
-        Some(IneligibleReason::MissingVolume { volume })
+        let mut needed = self.data.iter();
+        let missing = needed.find(|needed| !needed.nodes.contains(&node.id))?;
+        let data = missing.data.clone();
+        Some(IneligibleReason::MissingData { data })
     }
-}
-
-/// The nodes with the data of a container's named volumes. A service with a container on each node has data on each.
-pub(super) fn homes(state: &State, spec: &ServiceSpec) -> Vec<(String, NodeId)> {
-    if spec.mode.is_on_each_node() {
-        return Vec::new();
-    }
-    slot::volumes(&spec.container)
-        .filter_map(|name| {
-            let home = state.volumes.get(name)?.node.clone()?;
-            Some((name.to_owned(), home))
-        })
-        .collect()
 }
 
 /// The status or availability that excludes new containers.

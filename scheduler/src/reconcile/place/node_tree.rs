@@ -12,20 +12,20 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use super::filter::{Filter, homes};
+use super::filter::Filter;
 use crate::model::id::NodeId;
 use crate::model::node::Node;
 use crate::model::service::ServiceSpec;
+use crate::reconcile::data::Requirement;
 use crate::reconcile::place::capacity::{Capacities, NodeCapacity};
 use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
-use crate::state::State;
 
 /// The requirements of a service for its nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PlacementRequirements {
     constraints: Vec<String>,
     platform: Option<String>,
-    volumes: Vec<(String, NodeId)>,
+    pub(super) data: Vec<Requirement>,
     spread: Vec<String>,
 }
 
@@ -55,11 +55,11 @@ enum Preference {
 }
 
 impl PlacementRequirements {
-    pub(super) fn of(state: &State, spec: &ServiceSpec) -> Self {
+    pub(super) fn of(spec: &ServiceSpec, data: &[Requirement]) -> Self {
         Self {
             constraints: spec.placement.constraints.clone(),
             platform: spec.container.platform.clone(),
-            volumes: homes(state, spec),
+            data: data.to_vec(),
             spread: spec.placement.spread.clone(),
         }
     }
@@ -72,9 +72,9 @@ impl NodeTree {
     ///
     /// Returns [`Unschedulable`] for an invalid constraint, and if there is no node.
     pub(super) fn new(
-        state: &State,
         capacities: &Capacities,
         spec: &ServiceSpec,
+        data: &[Requirement],
         suspects: &BTreeSet<NodeId>,
     ) -> Result<Self, Unschedulable> {
         if capacities.nodes.is_empty() {
@@ -87,7 +87,7 @@ impl NodeTree {
             .filter_map(|text| Preference::parse(text))
             .collect();
         let mut tree = Self {
-            filter: Filter::new(state, spec)?,
+            filter: Filter::new(spec, data)?,
             branches: vec![Branch::default()],
             leaves: Vec::with_capacity(capacities.nodes.len()),
             suits: Vec::with_capacity(capacities.nodes.len()),

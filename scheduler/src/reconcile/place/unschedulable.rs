@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::model::container::Protocol;
+use crate::model::data::Data;
 use crate::model::quantity::{Bytes, Cpus};
+use crate::reconcile::data::LostData;
 
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +20,7 @@ pub enum Unschedulable {
     VolumeBeingCopied {
         volume: String,
     },
+    DataLost(LostData),
     Constraint {
         error: String,
     },
@@ -45,8 +48,8 @@ pub enum IneligibleReason {
     OtherPlatform {
         platform: String,
     },
-    MissingVolume {
-        volume: String,
+    MissingData {
+        data: Data,
     },
     /// A container whose namespace or volumes it shares is on another node.
     ApartFromContainer {
@@ -135,6 +138,12 @@ impl Unschedulable {
     }
 }
 
+impl From<LostData> for Unschedulable {
+    fn from(lost: LostData) -> Self {
+        Self::DataLost(lost)
+    }
+}
+
 impl fmt::Display for IneligibleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -145,7 +154,7 @@ impl fmt::Display for IneligibleReason {
             Self::ShuttingDown => f.write_str("shutting down"),
             Self::ConstraintNotMet { constraint } => write!(f, "without `{constraint}`"),
             Self::OtherPlatform { platform } => write!(f, "not of platform {platform}"),
-            Self::MissingVolume { volume } => write!(f, "without the data of volume `{volume}`"),
+            Self::MissingData { data } => write!(f, "without the data of {data}"),
             Self::ApartFromContainer { container } => {
                 write!(
                     f,
@@ -178,6 +187,24 @@ impl fmt::Display for Unschedulable {
             }
             Self::VolumeBeingCopied { volume } => {
                 write!(f, "waiting until volume {volume} has been copied")
+            }
+            Self::DataLost(LostData { data, node }) => {
+                let name = data.name();
+                write!(f, "the data of {data} was lost on node {node}: ")?;
+                match data {
+                    Data::Volume { .. } => {
+                        write!(
+                            f,
+                            "restore it with `wharfie volume restore {name} FILE`, or "
+                        )?;
+                    }
+                    Data::HostPath { .. } => write!(
+                        f,
+                        "put the files on a node and run `wharfie volume adopt {name} NODE`, or "
+                    )?,
+                    Data::AnonymousVolumes { .. } => {}
+                }
+                write!(f, "start without it with `wharfie volume discard {name}`")
             }
             Self::Constraint { error } => write!(f, "no node can run it: {error}"),
             Self::JoinedOnDifferentNodes { one, other } => write!(

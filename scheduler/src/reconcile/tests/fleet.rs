@@ -292,7 +292,7 @@ impl Fleet {
         let state = task.status.state;
         let say = |state| {
             let status = TaskStatus {
-                started_at: Some(self.now),
+                started_at: (state != TaskState::Rejected).then_some(self.now),
                 ..TaskStatus::new(state, self.now, format!("{state:?}"))
             };
             Some(Change::Observe(task.id.clone(), Box::new(status)))

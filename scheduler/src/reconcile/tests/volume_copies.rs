@@ -133,7 +133,7 @@ fn names_the_volume_that_would_stay_behind() {
     assert_eq!(left_behind(&fleet.state, &moving, &other), None);
     fleet.up("db v1 volume data volume log\nweb v1");
     let left = left_behind(&fleet.state, &moving, &other).unwrap();
-    assert_eq!(left.1, "shop_log");
+    assert_eq!(left.1.name(), "shop_log");
     let both = [VOLUME.to_owned(), "shop_log".to_owned()];
     assert_eq!(left_behind(&fleet.state, &both, &other), None);
 }

@@ -1,0 +1,120 @@
+//! `volume discard` and `volume adopt`: a user decides what becomes of data that the cluster cannot find.
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::command::Reply;
+use super::error::CommandError;
+use crate::model::data::{Data, Location};
+use crate::model::id::NodeId;
+use crate::model::node::NodeStatus;
+use crate::model::task::Task;
+use crate::model::volume::Volume;
+use crate::reconcile::data::{host_paths, inventory, loss};
+use crate::reconcile::{slot, volume_copies};
+use crate::state::{Change, Draft};
+
+/// Gives up lost data: its containers start without it.
+pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, CommandError> {
+    let mut lost = loss::lost(draft.state());
+    let known: Vec<String> = lost.iter().map(|data| data.name().to_owned()).collect();
+    lost.retain(|data| data.name() == name);
+    if lost.is_empty() {
+        let name = name.to_owned();
+        return Err(CommandError::DataNotLost { name, lost: known });
+    }
+    for data in lost {
+        match draft.state().volumes.get(name) {
+            Some(volume) if matches!(data, Data::Volume { .. }) => {
+                let mut volume = Volume::clone(volume);
+                volume.lost_on = None;
+                draft.push(Change::SetVolume(Arc::new(volume)));
+            }
+            Some(_) | None => host_paths::set(draft, data, None),
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Makes the files that a node has the data of a volume or of a host path.
+pub(super) fn adopt(
+    draft: &mut Draft<'_>,
+    name: &str,
+    node: &NodeId,
+) -> Result<Reply, CommandError> {
+    if !draft.state().nodes.contains_key(node) {
+        let node = node.to_string();
+        return Err(CommandError::UnknownNode { node });
+    }
+    if name.starts_with('/') {
+        adopt_path(draft, name, node)?;
+    } else {
+        adopt_volume(draft, name, node)?;
+    }
+    Ok(Reply::Done)
+}
+
+fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), CommandError> {
+    let state = draft.state();
+    let Some(volume) = state.volumes.get(name).cloned() else {
+        let volume = name.to_owned();
+        return Err(CommandError::UnknownVolume { volume });
+    };
+    if volume.node.as_ref() == Some(node) {
+        return Ok(());
+    }
+    if volume.removing || volume.copy.is_some() {
+        return Err(not_adopted(name, "it is being removed or copied"));
+    }
+    if !volume.found_on.contains(node) {
+        return Err(not_adopted(name, "the node has no unused copy of it"));
+    }
+    let is_running = |task: &Arc<Task>| {
+        let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+        slot::is_live(task) && node.is_some_and(|node| node.status != NodeStatus::Down)
+    };
+    if volume_copies::users(state, name).iter().any(is_running) {
+        return Err(not_adopted(
+            name,
+            "containers still use it; stop them first",
+        ));
+    }
+    inventory::adopt(draft, &volume, node);
+    Ok(())
+}
+
+/// Adopts a directory with the mounted paths below it, in all stacks.
+fn adopt_path(draft: &mut Draft<'_>, path: &str, node: &NodeId) -> Result<(), CommandError> {
+    let state = draft.state();
+    let mut adopted = Vec::new();
+    for record in state.data.values() {
+        let Data::HostPath { stack, path: own } = &record.data else {
+            continue;
+        };
+        if !Path::new(own).starts_with(path) {
+            continue;
+        }
+        let users = host_paths::users(state, stack, own);
+        if users.iter().any(|task| task.node.as_ref() != Some(node)) {
+            let reason =
+                "containers on another node still mount it; remove them first with `wharfie down`";
+            return Err(not_adopted(path, reason));
+        }
+        adopted.push(record.data.clone());
+    }
+    if adopted.is_empty() {
+        return Err(not_adopted(path, "no stack has data at this path"));
+    }
+    for data in adopted {
+        host_paths::set(draft, data, Some(Location::Node(node.clone())));
+    }
+    Ok(())
+}
+
+fn not_adopted(name: &str, reason: &'static str) -> CommandError {
+    CommandError::DataNotAdopted {
+        name: name.to_owned(),
+        reason: Cow::Borrowed(reason),
+    }
+}

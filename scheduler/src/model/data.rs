@@ -1,0 +1,82 @@
+//! Persistent data, and the records of where it is.
+//!
+//! A named volume has its node in its own row, and an anonymous volume is on the node of its container. [`DataRecord`]s
+//! cover the rest: bind-mounted host paths, and anonymous volumes that were lost with their node.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::id::{NodeId, ServiceId};
+
+/// Files that a container expects to find again.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Data {
+    Volume {
+        name: String,
+    },
+    /// The source of a bind mount.
+    HostPath {
+        stack: String,
+        path: String,
+    },
+    /// All anonymous volumes of a container, including those of its image's `VOLUME` instructions.
+    AnonymousVolumes {
+        service: ServiceId,
+        container: String,
+    },
+}
+
+/// The location of a host path, or the loss of anonymous volumes. It outlives containers and their stack.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataRecord {
+    pub data: Data,
+    pub location: Location,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Location {
+    /// Containers write to it on this node.
+    Node(NodeId),
+    /// These nodes had files there at the last deployment, and no container has written to them.
+    AnyOf(BTreeSet<NodeId>),
+    /// It was on the node with this name. Its containers wait until a user recovers or discards it.
+    Lost(String),
+}
+
+impl Data {
+    /// The name that commands take: a volume's, a path, or a container's.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Volume { name } => name,
+            Self::HostPath { path, .. } => path,
+            Self::AnonymousVolumes { container, .. } => container,
+        }
+    }
+
+    /// The key of its record in the state.
+    pub fn key(&self) -> String {
+        match self {
+            Self::Volume { name } => format!("volume:{name}"),
+            Self::HostPath { stack, path } => format!("path:{stack}:{path}"),
+            Self::AnonymousVolumes { service, container } => {
+                format!("anonymous:{service}:{container}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Data {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Volume { name } => write!(f, "volume `{name}`"),
+            Self::HostPath { path, .. } => write!(f, "bind mount `{path}`"),
+            Self::AnonymousVolumes { container, .. } => {
+                write!(f, "the anonymous volumes of `{container}`")
+            }
+        }
+    }
+}

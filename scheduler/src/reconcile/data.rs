@@ -1,0 +1,166 @@
+//! The one definition of "has data on this node". Placement, updates, drains, node loss, `plan` and `why` all ask here.
+//!
+//! | data | its node is | until |
+//! |---|---|---|
+//! | named volume | the one in its row, chosen with its first container | it is moved or removed |
+//! | bind mount that the stack writes to | the one in its record: see [`host_paths`] | a user adopts it on another node |
+//! | anonymous volumes | that of the container, and of each successor | the slot has no container |
+//! | `volumes_from` | that of the other container | |
+//!
+//! When a node is gone for good, its data is *lost* ([`loss`]). Containers never start on an empty replacement by
+//! themselves: they wait until a user restores, adopts or discards the data.
+
+pub mod host_paths;
+pub(crate) mod inventory;
+pub mod loss;
+
+use std::collections::BTreeSet;
+
+use super::{own_volumes, slot};
+use crate::assignment::build::{joined_containers, spec_of};
+use crate::model::container::VOLUMES_OF;
+use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::NodeId;
+use crate::model::service::{Service, ServiceSpec};
+use crate::model::task::{DesiredState, Task};
+use crate::state::{Draft, State, is_on_node};
+
+/// A container may share the volumes of one that shares them itself.
+pub(super) const MAX_SHARING_DEPTH: usize = 8;
+
+/// Data that a container needs, and the nodes that have it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Requirement {
+    pub data: Data,
+    pub nodes: BTreeSet<NodeId>,
+}
+
+/// Data that a container needs, and that was lost with a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostData {
+    pub data: Data,
+    /// The name of the node.
+    pub node: String,
+}
+
+/// The data that limits the nodes for a container. Without a task, the answer is for any future container of the service.
+///
+/// # Errors
+///
+/// Returns [`LostData`] if some of it is on no node any more.
+pub fn requirements(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: Option<&Task>,
+) -> Result<Vec<Requirement>, LostData> {
+    let mut records = volume_records(state, spec, task);
+    records.extend(host_paths::records(state, service, spec, task));
+    if let Some(task) = task.filter(|_| !state.data.is_empty()) {
+        let lost = state.data.get(&anonymous_volumes(task).key());
+        records.extend(lost.map(|record| DataRecord::clone(record)));
+    }
+    let requirement = |DataRecord { data, location }| match location {
+        Location::Node(node) => Ok(Requirement {
+            data,
+            nodes: BTreeSet::from([node]),
+        }),
+        Location::AnyOf(nodes) => Ok(Requirement { data, nodes }),
+        Location::Lost(node) => Err(LostData { data, node }),
+    };
+    records.into_iter().map(requirement).collect()
+}
+
+/// The data that a container has on its node: by itself, or through `volumes_from`.
+pub fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
+    held_within(state, task, MAX_SHARING_DEPTH)
+}
+
+/// True if a container that shares a namespace with this one has data: it could not follow to another node.
+pub(super) fn hosts_stateful_container(state: &State, task: &Task) -> bool {
+    let Some(node) = &task.node else {
+        return false;
+    };
+    let joins_it = |other: &Task| {
+        let (Some(service), Some(spec)) = (state.service_of(other), spec_of(state, other)) else {
+            return false;
+        };
+        if service.is_standalone() || !spec.container.shares_with_others() {
+            return false;
+        }
+        let owners = joined_containers(state, service, &spec.container, other);
+        let mut owners = owners.values().filter_map(|id| state.container(id));
+        owners.any(|owner| owner.service == task.service && owner.slot == task.slot)
+    };
+    state.node_tasks(node).any(|other| {
+        other.desired != DesiredState::Remove
+            && joins_it(other)
+            && !held_by(state, other).is_empty()
+    })
+}
+
+/// True if the container has anonymous volumes that its successor needs. Each run of a job starts with new ones.
+pub fn keeps_anonymous_volumes(service: &Service, task: &Task) -> bool {
+    task.status.anonymous_volumes && task.desired != DesiredState::Remove && !service.is_job()
+}
+
+/// Ties the named volumes and host paths of a container to its node, unless they have one.
+pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
+    own_volumes::bind(draft, spec, task);
+    host_paths::bind(draft, spec, task);
+}
+
+fn anonymous_volumes(task: &Task) -> Data {
+    Data::AnonymousVolumes {
+        service: task.service.clone(),
+        container: task.name.clone(),
+    }
+}
+
+/// The locations of a container's named volumes. A global service has separate data on each node.
+fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<DataRecord> {
+    if spec.mode.is_on_each_node() {
+        return Vec::new();
+    }
+    let named = task.map(|task| own_volumes::with_names(state, spec, task));
+    let record = |name: &str| {
+        let volume = state.volumes.get(name)?;
+        let lost = volume.lost_on.clone().map(Location::Lost);
+        Some(DataRecord {
+            data: Data::Volume { name: name.into() },
+            location: volume.node.clone().map(Location::Node).or(lost)?,
+        })
+    };
+    let container = &named.as_deref().unwrap_or(spec).container;
+    slot::volumes(container).filter_map(record).collect()
+}
+
+fn held_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
+    let (Some(node), Some(service), Some(spec)) =
+        (&task.node, state.service_of(task), spec_of(state, task))
+    else {
+        return BTreeSet::new();
+    };
+    let is_here = |name: &&str| {
+        let volume = state.volumes.get(*name);
+        volume.is_some_and(|volume| volume.nodes().any(|home| home == node))
+    };
+    let named = own_volumes::with_names(state, spec, task);
+    let mut held: BTreeSet<Data> = slot::volumes(&named.container)
+        .filter(is_here)
+        .map(|name| Data::Volume { name: name.into() })
+        .collect();
+    held.extend(host_paths::held_by(state, service, spec, task));
+    if keeps_anonymous_volumes(service, task) {
+        held.insert(anonymous_volumes(task));
+    }
+    if depth > 0 && !spec.container.volumes_from.is_empty() {
+        let joined = joined_containers(state, service, &spec.container, task);
+        let sources = (joined.iter())
+            .filter(|(kind, _)| kind.starts_with(VOLUMES_OF))
+            .filter_map(|(_, container)| state.container(container))
+            .filter(|other| is_on_node(other) && other.node == task.node);
+        held.extend(sources.flat_map(|other| held_within(state, other, depth - 1)));
+    }
+    held
+}

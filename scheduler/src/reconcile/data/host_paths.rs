@@ -1,0 +1,364 @@
+//! Bind mounts: which nodes have the files, and which node keeps what containers write.
+//!
+//!     `up` asks all nodes ─► [`Survey`] ─► AnyOf(nodes with files) ─► a container of a written path is placed ─► Node
+//!
+//! A path is *stateful* if a service of the stack mounts it, a directory around it, or a part of it, writable. All its
+//! containers then run on one node, as with a named volume. Other paths only have to exist, unless the deployment carries a
+//! copy. Global services and containers without a stack use whatever their own node has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::assignment::build::{filled_container, spec_of};
+use crate::content_template::is_template;
+use crate::model::container::{BindCopy, ContainerSpec, MountSource};
+use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::NodeId;
+use crate::model::service::{Service, ServiceSpec};
+use crate::model::task::{DesiredState, Task};
+use crate::reconcile::place;
+use crate::state::{Change, Draft, State, is_on_node};
+
+/// Every host has its own, and they describe the host instead of holding an application's data.
+const SYSTEM_TREES: [&str; 15] = [
+    "/dev",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs",
+    "/etc/timezone",
+    "/lib/modules",
+    "/proc",
+    "/sys",
+    "/usr/share/zoneinfo",
+    "/var/run",
+];
+/// The same for these directories themselves, but not for what is below them.
+const SYSTEM_DIRECTORIES: [&str; 4] = ["/", "/etc", "/tmp", "/var/log"];
+/// Templates whose value is not known before a container is placed, or changes with each container.
+const UNSTABLE_TEMPLATES: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
+
+/// The host paths of a deployment that each node has files at.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    /// The node that runs the deployment.
+    pub origin: NodeId,
+    /// The paths that the nodes were asked about.
+    pub paths: BTreeSet<String>,
+    /// Nodes that did not respond are absent.
+    pub found: BTreeMap<NodeId, BTreeSet<String>>,
+}
+
+/// A bind mount whose source may hold data.
+pub struct BindMount {
+    pub path: String,
+    pub is_writable: bool,
+    /// The deployment carries a copy for nodes without the path.
+    has_copy: bool,
+}
+
+impl Survey {
+    /// The nodes with files at a path.
+    pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
+        let holders = self.found.iter().filter(|(_, paths)| paths.contains(path));
+        holders.map(|(node, _)| node.clone()).collect()
+    }
+}
+
+/// The bind mounts of a container, without sockets, devices and other parts of the host system.
+pub fn bind_mounts(container: &ContainerSpec) -> impl Iterator<Item = BindMount> {
+    container.mounts.iter().filter_map(|mount| {
+        let MountSource::Bind { path, .. } = &mount.source else {
+            return None;
+        };
+        let copy = container.bind_copies.get(path);
+        (!is_system_path(Path::new(path))).then(|| BindMount {
+            path: path.clone(),
+            is_writable: !mount.read_only,
+            has_copy: matches!(copy, Some(BindCopy::Content { .. })),
+        })
+    })
+}
+
+/// The recorded location of a host path.
+pub fn location<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a Location> {
+    let record = state.data.get(&data(stack, path).key())?;
+    Some(&record.location)
+}
+
+/// Updates the records of a stack after a deployment has stored its services.
+pub(crate) fn record(draft: &mut Draft<'_>, stack: &str, survey: Option<&Survey>) {
+    let services = draft.state().stack_services(stack);
+    let mounts = services.flat_map(|service| bind_mounts(&service.spec.container));
+    let paths: BTreeSet<String> = mounts.map(|mount| mount.path).collect();
+    let shared = StackMounts::of(draft.state(), stack);
+    for path in paths.iter().filter(|path| !is_template(path)) {
+        let survey = survey.filter(|survey| survey.paths.contains(path));
+        let location = locate(draft.state(), stack, path, shared.is_stateful(path), survey);
+        set(draft, data(stack, path), location);
+    }
+}
+
+/// Drops the records of a removed stack that the next deployment can find out again.
+pub(crate) fn forget(draft: &mut Draft<'_>, stack: &str) {
+    let is_single_node = draft.state().nodes.len() <= 1;
+    let is_needless = |record: &&Arc<DataRecord>| {
+        matches!(&record.data, Data::HostPath { stack: owner, .. } if owner == stack)
+            && match record.location {
+                Location::AnyOf(_) => true,
+                Location::Node(_) => is_single_node,
+                Location::Lost(_) => false,
+            }
+    };
+    let records = draft.state().data.values().filter(is_needless);
+    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
+    for key in keys {
+        draft.push(Change::RemoveData(key));
+    }
+}
+
+/// The containers of a stack that mount a path, a directory around it, or a part of it.
+pub(crate) fn users<'a>(state: &'a State, stack: &str, path: &str) -> Vec<&'a Arc<Task>> {
+    let mounts_it = |task: &&Arc<Task>| {
+        let mounts = spec_of(state, task).map(|spec| mounts_of(state, spec, Some(task)));
+        (mounts.iter().flatten()).any(|mount| overlaps(&mount.path, path))
+    };
+    (state.stack_services(stack))
+        .filter(|service| !service.is_on_each_node())
+        .flat_map(|service| state.service_tasks(&service.id))
+        .filter(|task| is_on_node(task) && task.desired != DesiredState::Remove)
+        .filter(mounts_it)
+        .collect()
+}
+
+/// Writes or removes a record, if that changes it.
+pub(crate) fn set(draft: &mut Draft<'_>, data: Data, location: Option<Location>) {
+    let key = data.key();
+    if draft.state().data.get(&key).map(|known| &known.location) == location.as_ref() {
+        return;
+    }
+    draft.push(match location {
+        Some(location) => Change::SetData(Arc::new(DataRecord { data, location })),
+        None => Change::RemoveData(key),
+    });
+}
+
+/// The records that limit the nodes for a container.
+pub(super) fn records(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: Option<&Task>,
+) -> Vec<DataRecord> {
+    let mounts = mounts_of(state, spec, task);
+    let Some(stack) = service.stack.as_deref().filter(|_| !mounts.is_empty()) else {
+        return Vec::new();
+    };
+    if service.is_standalone() && !service.is_one_off() {
+        return Vec::new();
+    }
+    let shared = StackMounts::of(state, stack);
+    let mut paths: BTreeSet<&str> = BTreeSet::new();
+    for mount in &mounts {
+        let path = mount.path.as_str();
+        let is_known = location(state, stack, path).is_some();
+        if service.is_on_each_node() {
+            // A node that joins later has system directories, but not the files of the project.
+            let is_needed = !mount.is_writable && !mount.has_copy && !shared.is_stateful(path);
+            paths.extend((is_needed && is_in_project(state, stack, path)).then_some(path));
+        } else if mount.is_writable || shared.is_stateful(path) {
+            // A new directory goes where its siblings are, if some service mounts them all.
+            let is_free = !is_known && spec.placement.constraints.is_empty();
+            let scope = if is_free { shared.root(path) } else { path };
+            paths.insert(path);
+            paths.extend(shared.overlapping(scope));
+        } else if !mount.has_copy {
+            paths.insert(path);
+        }
+    }
+    let records = (paths.iter()).filter_map(|path| state.data.get(&data(stack, path).key()));
+    // `run` makes no survey: the files on its node may be newer than the record.
+    records
+        .filter(|record| !service.is_standalone() || !matches!(record.location, Location::AnyOf(_)))
+        .map(|record| DataRecord::clone(record))
+        .collect()
+}
+
+/// The stateful paths of a container.
+pub(super) fn held_by(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: &Task,
+) -> Vec<Data> {
+    let mounts = mounts_of(state, spec, Some(task));
+    let Some(stack) = service.stack.as_deref().filter(|_| !mounts.is_empty()) else {
+        return Vec::new();
+    };
+    let shared = StackMounts::of(state, stack);
+    (mounts.iter())
+        .filter(|mount| mount.is_writable || shared.is_stateful(&mount.path))
+        .map(|mount| data(stack, &mount.path))
+        .collect()
+}
+
+/// Ties the stateful paths of a container to its node.
+pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
+    let (Some(node), Some(service)) = (&task.node, draft.state().service_of(task)) else {
+        return;
+    };
+    if service.is_on_each_node() || service.is_standalone() {
+        return;
+    }
+    for data in held_by(draft.state(), service, spec, task) {
+        let known = draft.state().data.get(&data.key());
+        if known.is_none_or(|known| matches!(known.location, Location::AnyOf(_))) {
+            set(draft, data, Some(Location::Node(node.clone())));
+        }
+    }
+}
+
+/// The location of a path after a deployment.
+fn locate(
+    state: &State,
+    stack: &str,
+    path: &str,
+    is_stateful: bool,
+    survey: Option<&Survey>,
+) -> Option<Location> {
+    let known = location(state, stack, path);
+    if is_stateful {
+        let is_abandoned = |home: &NodeId| {
+            let found = survey.and_then(|survey| survey.found.get(home));
+            found.is_some_and(|paths| !paths.contains(path)) && users(state, stack, path).is_empty()
+        };
+        match known {
+            Some(Location::Node(home)) if is_abandoned(home) => {}
+            Some(Location::Node(_) | Location::Lost(_)) => return known.cloned(),
+            Some(Location::AnyOf(_)) | None => {
+                if let Some(node) = writer_node(state, stack, path) {
+                    return Some(Location::Node(node));
+                }
+            }
+        }
+    }
+    let Some(survey) = survey else {
+        return known.cloned();
+    };
+    let mut holders = survey.holders(path);
+    let is_silent =
+        |node: &&NodeId| !survey.found.contains_key(*node) && state.nodes.contains_key(*node);
+    match known {
+        Some(Location::Node(home)) => holders.extend([home].into_iter().filter(is_silent).cloned()),
+        Some(Location::AnyOf(nodes)) => holders.extend(nodes.iter().filter(is_silent).cloned()),
+        Some(Location::Lost(_)) if holders.is_empty() => return known.cloned(),
+        Some(Location::Lost(_)) | None => {}
+    }
+    let origin = &survey.origin;
+    if is_stateful && holders.contains(origin) && suits_users(state, stack, path, origin) {
+        return Some(Location::Node(origin.clone()));
+    }
+    (!holders.is_empty()).then_some(Location::AnyOf(holders))
+}
+
+/// The node of a container that writes to a path without a record, such as one that Docker Compose has created.
+fn writer_node(state: &State, stack: &str, path: &str) -> Option<NodeId> {
+    let writes = |task: &&Arc<Task>| {
+        let spec = spec_of(state, task).into_iter();
+        let mut mounts = spec.flat_map(|spec| bind_mounts(&spec.container));
+        mounts.any(|mount| mount.is_writable && mount.path == path)
+    };
+    let writer = users(state, stack, path).into_iter().find(writes)?;
+    writer.node.clone()
+}
+
+/// True if the node can run all services that mount the path.
+fn suits_users(state: &State, stack: &str, path: &str, node: &NodeId) -> bool {
+    let mounts_it = |service: &&Arc<Service>| {
+        let mut mounts = bind_mounts(&service.spec.container);
+        !service.is_on_each_node() && mounts.any(|mount| overlaps(&mount.path, path))
+    };
+    let mut services = state.stack_services(stack).filter(mounts_it);
+    let node = state.nodes.get(node);
+    node.is_some_and(|node| services.all(|service| place::suits(&service.spec, node)))
+}
+
+/// The paths that the services of a stack mount, except global ones, and whether any of them can write there.
+struct StackMounts(BTreeMap<String, bool>);
+
+impl StackMounts {
+    fn of(state: &State, stack: &str) -> Self {
+        let mut paths: BTreeMap<String, bool> = BTreeMap::new();
+        let services = state.stack_services(stack);
+        for service in services.filter(|service| !service.is_on_each_node()) {
+            for mount in bind_mounts(&service.spec.container) {
+                *paths.entry(mount.path).or_default() |= mount.is_writable;
+            }
+        }
+        Self(paths)
+    }
+
+    fn is_stateful(&self, path: &str) -> bool {
+        (self.0.iter()).any(|(other, is_written)| *is_written && overlaps(other, path))
+    }
+
+    fn overlapping<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        let paths = self.0.keys().map(String::as_str);
+        paths.filter(move |other| overlaps(other, path))
+    }
+
+    /// The outermost mounted directory around a path, or the path itself.
+    fn root<'a>(&'a self, path: &'a str) -> &'a str {
+        let mut paths = self.0.keys().map(String::as_str);
+        // A directory sorts before its contents.
+        let root = paths.find(|other| Path::new(path).starts_with(other));
+        root.unwrap_or(path)
+    }
+}
+
+/// The bind mounts of a container, with templates such as `{{.Task.Slot}}` filled in.
+fn mounts_of(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<BindMount> {
+    let mounts: Vec<BindMount> = bind_mounts(&spec.container).collect();
+    let has = |text: &str| mounts.iter().any(|mount| mount.path.contains(text));
+    let has_templates = mounts.iter().any(|mount| is_template(&mount.path));
+    match task {
+        Some(task) if has_templates && !UNSTABLE_TEMPLATES.into_iter().any(has) => {
+            bind_mounts(&filled_container(state, spec, task)).collect()
+        }
+        Some(_) | None => mounts,
+    }
+}
+
+fn data(stack: &str, path: &str) -> Data {
+    Data::HostPath {
+        stack: stack.to_owned(),
+        path: path.to_owned(),
+    }
+}
+
+/// True if one path is the other, or contains it.
+fn overlaps(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
+}
+
+fn is_in_project(state: &State, stack: &str, path: &str) -> bool {
+    let directory = state.stacks.get(stack).map(|stack| &stack.working_dir);
+    directory
+        .is_some_and(|directory| !directory.is_empty() && Path::new(path).starts_with(directory))
+}
+
+fn is_system_path(path: &Path) -> bool {
+    // Desktops mount removable disks at /run/media.
+    path.starts_with("/run") && !path.starts_with("/run/media")
+        || SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
+        || SYSTEM_DIRECTORIES
+            .iter()
+            .any(|other| path == Path::new(other))
+}

@@ -1,0 +1,122 @@
+//! Compares the volumes that a node reports with those in the state. Nothing is ever deleted because of it.
+//!
+//! | the state has the volume | the node has it | result |
+//! |---|---|---|
+//! | on this node | yes | from now on the node does not create it again |
+//! | on this node, created | no | it is lost, and its containers wait |
+//! | elsewhere | yes | the copy is noted: no move overwrites it, and a user can adopt it |
+//!
+//! After `cluster restore` the nodes know better than the state: a copy that the backup does not know is newer, and adopted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::loss;
+use crate::model::id::NodeId;
+use crate::model::node::Node;
+use crate::model::service::{PROJECT_LABEL, STACK_LABEL};
+use crate::model::volume::{Volume, VolumeSpec};
+use crate::reconcile::volume_copies;
+use crate::state::{Change, Draft};
+
+/// Workers reconnect within seconds of a restore. One that returns much later may have older data than the cluster by then.
+const RESTORE_GRACE: Duration = Duration::from_secs(600);
+
+/// Applies the complete list of a node's named volumes.
+pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpec]) {
+    let state = draft.state().clone();
+    let Some(node) = state.nodes.get(node) else {
+        return;
+    };
+    let is_restoring = (state.restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE);
+    let present: BTreeMap<&str, &VolumeSpec> =
+        (present.iter().map(|spec| (spec.name.as_str(), spec))).collect();
+    for volume in state.volumes.values().filter(|volume| !volume.removing) {
+        let is_present = present.contains_key(volume.spec.name.as_str());
+        if volume.node.as_ref() == Some(&node.id) {
+            observe_home(draft, volume, node, is_present, is_restoring);
+        } else if !volume.is_expected_on(&node.id) {
+            observe_other(draft, volume, &node.id, is_present, is_restoring);
+        }
+    }
+    if !is_restoring {
+        return;
+    }
+    let is_unknown = |spec: &&VolumeSpec| !state.volumes.contains_key(&spec.name);
+    for spec in present.into_values().filter(is_unknown) {
+        let stack = (spec.labels.get(PROJECT_LABEL)).or_else(|| spec.labels.get(STACK_LABEL));
+        let volume = Volume::new(spec.clone(), stack.cloned(), draft.now);
+        adopt(draft, &volume, &node.id);
+    }
+}
+
+/// Makes a node's copy the data of a volume, and moves its containers there. The former data stays on its node.
+pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
+    let mut volume = volume.clone();
+    let name = volume.spec.name.clone();
+    volume.found_on.extend(volume.node.take());
+    volume.add_node(node);
+    volume.is_created = true;
+    draft.push(Change::SetVolume(Arc::new(volume)));
+    unassign_users(draft, &name);
+    volume_copies::move_users(draft, &name, node);
+}
+
+fn observe_home(
+    draft: &mut Draft<'_>,
+    volume: &Volume,
+    node: &Node,
+    is_present: bool,
+    is_restoring: bool,
+) {
+    // With driver options the data is outside of the volume's directory, which can be created again.
+    if is_present == volume.is_created || !volume.spec.driver_opts.is_empty() {
+        return;
+    }
+    let mut volume = volume.clone();
+    volume.is_created = is_present;
+    if is_present || loss::is_per_node(draft.state(), &volume.spec.name) {
+        return draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+    let is_unambiguous = is_restoring && volume.found_on.len() == 1;
+    match volume.found_on.first().filter(|_| is_unambiguous).cloned() {
+        Some(other) => {
+            volume.remove_node(&node.id);
+            adopt(draft, &volume, &other);
+        }
+        None => {
+            loss::lose_volume(draft, &volume, node);
+            unassign_users(draft, &volume.spec.name);
+        }
+    }
+}
+
+fn observe_other(
+    draft: &mut Draft<'_>,
+    volume: &Volume,
+    node: &NodeId,
+    is_present: bool,
+    is_restoring: bool,
+) {
+    if is_present == volume.found_on.contains(node) {
+        return;
+    }
+    if is_present && is_restoring && !loss::is_per_node(draft.state(), &volume.spec.name) {
+        return adopt(draft, volume, node);
+    }
+    let mut volume = volume.clone();
+    if is_present {
+        volume.found_on.insert(node.clone());
+    } else {
+        volume.found_on.remove(node);
+    }
+    draft.push(Change::SetVolume(Arc::new(volume)));
+}
+
+fn unassign_users(draft: &mut Draft<'_>, volume: &str) {
+    let reason = format!("volume {volume} is not on its node");
+    for task in volume_copies::users(draft.state(), volume) {
+        loss::unassign(draft, &task.container, &reason);
+    }
+}

@@ -1,0 +1,148 @@
+//! Data that is on no node any more, because its node was removed, replaced, or does not have it.
+//!
+//!     on a node ─► lost ─┬─ `volume restore` ─► on a node, from a backup
+//!                        ├─ `volume adopt` ───► on the node that has a copy
+//!                        └─ `volume discard` ─► its containers start with nothing
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{anonymous_volumes, host_paths, keeps_anonymous_volumes};
+use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::{ContainerId, NodeId};
+use crate::model::node::Node;
+use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
+use crate::model::volume::Volume;
+use crate::reconcile::own_volumes;
+use crate::state::{Change, Draft, State};
+
+/// The data that only this node has.
+pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
+    let volumes = (state.volumes.values())
+        .filter(|volume| !volume.removing && volume.nodes().any(|home| home == node))
+        .map(|volume| volume_data(volume));
+    let paths = (state.data.values())
+        .filter(|record| matches!(&record.location, Location::Node(home) if home == node))
+        .map(|record| record.data.clone());
+    let anonymous = state.node_tasks(node).filter(|task| {
+        let service = state.service_of(task);
+        service.is_some_and(|service| keeps_anonymous_volumes(service, task))
+    });
+    let anonymous = anonymous.map(|task| anonymous_volumes(task));
+    volumes.chain(paths).chain(anonymous).collect()
+}
+
+/// All lost data.
+pub fn lost(state: &State) -> Vec<Data> {
+    let volumes = (state.volumes.values())
+        .filter(|volume| volume.lost_on.is_some())
+        .map(|volume| volume_data(volume));
+    let others = (state.data.values())
+        .filter(|record| matches!(record.location, Location::Lost(_)))
+        .map(|record| record.data.clone());
+    volumes.chain(others).collect()
+}
+
+/// Marks the data of a node as lost, except what `survives`.
+pub(crate) fn lose_node(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&Data) -> bool) {
+    let state = draft.state().clone();
+    for volume in state.volumes.values() {
+        if volume.nodes().any(|home| *home == node.id) && !survives(&volume_data(volume)) {
+            lose_volume(draft, volume, node);
+        }
+    }
+    for record in state.data.values() {
+        let mut nodes = match &record.location {
+            Location::Node(home) => BTreeSet::from([home.clone()]),
+            Location::AnyOf(nodes) => nodes.clone(),
+            Location::Lost(_) => continue,
+        };
+        if !nodes.remove(&node.id) || survives(&record.data) {
+            continue;
+        }
+        let location = if nodes.is_empty() {
+            Location::Lost(node.name().to_owned())
+        } else {
+            Location::AnyOf(nodes)
+        };
+        host_paths::set(draft, record.data.clone(), Some(location));
+    }
+    for task in state.node_tasks(&node.id) {
+        lose_anonymous_volumes(draft, task, node);
+    }
+}
+
+/// Marks a volume as lost on a node. A global service goes on with its data on the other nodes.
+pub(super) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
+    let is_lost = volume.node.as_ref() == Some(&node.id)
+        && !volume.removing
+        && !is_per_node(draft.state(), &volume.spec.name);
+    let mut volume = volume.clone();
+    volume.remove_node(&node.id);
+    if is_lost {
+        volume.lost_on = Some(node.name().to_owned());
+    }
+    draft.push(Change::SetVolume(Arc::new(volume)));
+}
+
+/// Marks the anonymous volumes of a container as lost, if a successor would need them.
+pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &Node) {
+    let is_needed = draft.state().service_of(task).is_some_and(|service| {
+        let is_local = service.is_standalone() || service.is_on_each_node();
+        keeps_anonymous_volumes(service, task) && service.removal.is_none() && !is_local
+    });
+    if is_needed {
+        let location = Location::Lost(node.name().to_owned());
+        host_paths::set(draft, anonymous_volumes(task), Some(location));
+    }
+}
+
+/// Drops the records of anonymous volumes whose service is gone.
+pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let is_unneeded = |record: &&Arc<DataRecord>| match &record.data {
+        Data::AnonymousVolumes { service, .. } => !state.services.contains_key(service),
+        Data::Volume { .. } | Data::HostPath { .. } => false,
+    };
+    let records = state.data.values().filter(is_unneeded);
+    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
+    for key in keys {
+        draft.push(Change::RemoveData(key));
+    }
+}
+
+/// Takes a container that is to run off its node, which lacks its data: it is placed again.
+pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &str) {
+    let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
+    let Some((last, earlier)) = runs.split_last() else {
+        return;
+    };
+    if last.status.state.is_terminal() || last.desired > DesiredState::Running {
+        return;
+    }
+    for run in earlier {
+        draft.push(Change::RemoveTask(run.id.clone()));
+    }
+    let service = draft.state().service_of(last);
+    let is_fixed = service
+        .is_some_and(|service| service.is_on_each_node() || keeps_anonymous_volumes(service, last));
+    let status = TaskStatus::new(TaskState::New, draft.now, reason);
+    draft.set_task(Task {
+        node: last.node.clone().filter(|_| is_fixed),
+        status: last.status.followed_by(status),
+        resources: BTreeMap::new(),
+        ..Task::clone(last)
+    });
+}
+
+/// True if a global service mounts the volume: each node then has separate data under its name.
+pub(super) fn is_per_node(state: &State, volume: &str) -> bool {
+    let mut services = state.services.values();
+    services
+        .any(|service| service.is_on_each_node() && own_volumes::is_used_by(state, service, volume))
+}
+
+fn volume_data(volume: &Volume) -> Data {
+    let name = volume.spec.name.clone();
+    Data::Volume { name }
+}

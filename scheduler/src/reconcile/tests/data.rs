@@ -1,0 +1,376 @@
+//! Data stays with its container: through updates, drains, the loss of a node, and a restore of the cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::fleet::{Fate, Fleet};
+use crate::control_plane::CommandError;
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Volumes};
+use crate::control_plane::restore::{NewHost, restore};
+use crate::control_plane::tests::world::stack;
+use crate::model::id::NodeId;
+use crate::model::node::{Availability, Role};
+use crate::model::service::AnonymousVolumes;
+use crate::model::task::{Task, TaskStatus};
+use crate::model::volume::VolumeSpec;
+use crate::reconcile::data::host_paths::{Survey, bind_mounts};
+use crate::reconcile::volume_copies::left_behind;
+use crate::state::Change;
+use crate::task_report::Report;
+use crate::{plan, why};
+
+/// Each kind of data, as words of a service's line. `anonymous` stands for what its node reports.
+const KINDS: [&str; 3] = ["volume data", "writes /shop/data", "anonymous"];
+
+/// Deploys from `n1`. `files` lists who has which path: `n1:/shop/data n2:/shop/conf`.
+fn up(fleet: &mut Fleet, services: &str, files: &str) {
+    let stack = stack("shop", &services.replace("anonymous", ""));
+    let files = files.split_whitespace().filter_map(|at| at.split_once(':'));
+    let of = |node: &NodeId| {
+        let own = files.clone().filter(|(name, _)| *name == node.as_str());
+        (node.clone(), own.map(|(_, path)| path.to_owned()).collect())
+    };
+    let mounts = (stack.services.values()).flat_map(|service| bind_mounts(&service.container));
+    let survey = Survey {
+        origin: NodeId::new("n1"),
+        paths: mounts.map(|mount| mount.path).collect(),
+        found: fleet.state.nodes.keys().map(of).collect(),
+    };
+    let options = DeployOptions {
+        host_paths: Some(survey),
+        ..DeployOptions::default()
+    };
+    fleet.command(Command::Deploy { stack, options }).unwrap();
+    fleet.settle();
+    fleet.run(30);
+}
+
+/// A database on `n1` of three nodes.
+fn with_db(kind: &str) -> Fleet {
+    let mut fleet = Fleet::new("n1\nn2\nn3");
+    up(&mut fleet, &format!("db v1 {kind}"), "");
+    if kind.contains("anonymous") {
+        let task = db(&fleet);
+        let status = TaskStatus {
+            anonymous_volumes: true,
+            ..task.status.clone()
+        };
+        fleet.change(|_| vec![Change::Observe(task.id.clone(), Box::new(status))]);
+    }
+    assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:");
+    fleet
+}
+
+fn db(fleet: &Fleet) -> Arc<Task> {
+    let service = fleet.state.service_named("shop", "db").unwrap();
+    fleet.state.slots(&service.id)[&1].clone()
+}
+
+fn run(fleet: &mut Fleet, command: Command) -> Result<(), CommandError> {
+    fleet.command(command)?;
+    fleet.settle();
+    Ok(())
+}
+
+fn down(fleet: &mut Fleet) {
+    let command = Command::RemoveStack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        volumes: Volumes::Keep,
+        grace_seconds: None,
+    };
+    run(fleet, command).unwrap();
+}
+
+fn remove_node(fleet: &mut Fleet, node: &str, force: Force) -> Result<(), CommandError> {
+    let node = node.to_owned();
+    run(fleet, Command::RemoveNode { node, force })
+}
+
+fn adopt(fleet: &mut Fleet, name: &str, node: &str) -> Result<(), CommandError> {
+    let (name, node) = (name.to_owned(), NodeId::new(node));
+    run(fleet, Command::AdoptData { name, node })
+}
+
+fn reports_volumes(fleet: &mut Fleet, node: &str, names: &[&str]) {
+    let spec = |name: &&str| VolumeSpec {
+        name: (*name).to_owned(),
+        ..VolumeSpec::default()
+    };
+    let report = Report {
+        volumes: Some(names.iter().map(spec).collect()),
+        ..Report::default()
+    };
+    fleet.report(node, &report);
+    fleet.settle();
+}
+
+/// Continues from the current state on a new host, which takes the place of `manager`.
+fn restore_on(fleet: &mut Fleet, manager: &str, volumes: &[&str]) {
+    fleet.node(manager, |node| node.role = Role::Manager);
+    let volumes: BTreeSet<String> = volumes.iter().map(|name| (*name).to_owned()).collect();
+    let (state, node) = (fleet.state.clone(), NodeId::new(manager));
+    let restored = restore(state, &node, NewHost::default(), &volumes, fleet.now);
+    fleet.state = restored.unwrap().indexed();
+    fleet.settle();
+}
+
+#[track_caller]
+fn shows(fleet: &Fleet, expected: &str) {
+    let shown = fleet.shown();
+    assert!(shown.contains(expected), "{shown}");
+}
+
+#[test]
+fn an_update_keeps_a_container_on_the_node_with_its_data() {
+    for kind in KINDS {
+        for order in ["", "start-first", "one-by-one"] {
+            let mut fleet = with_db(&format!("{kind} {order}"));
+            for version in 2..5 {
+                up(&mut fleet, &format!("db v{version} {kind} {order}"), "");
+                assert_eq!(fleet.serving("db"), format!("1:v{version}"));
+                assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:", "{kind} {order}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_container_with_data_waits_for_a_node_that_is_down_or_drained() {
+    for kind in KINDS {
+        let mut fleet = with_db(kind);
+        let container = db(&fleet).container.clone();
+        fleet.down("n1");
+        fleet.run(60);
+        assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:", "{kind}");
+        fleet.back("n1");
+        fleet.drain("n1");
+        fleet.settle();
+        shows(&fleet, "n1: | n2: | n3: | ?: db.1");
+        fleet.node("n1", |node| node.availability = Availability::Active);
+        fleet.settle();
+        assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:", "{kind}");
+        assert_eq!(db(&fleet).container, container);
+    }
+}
+
+#[test]
+fn a_crash_loop_does_not_move_a_container_away_from_its_data() {
+    for kind in KINDS {
+        let mut fleet = with_db(&format!("{kind} restart always"));
+        fleet.fails_on("db", "n1");
+        for _ in 0..8 {
+            fleet.wait(61);
+        }
+        assert_eq!(db(&fleet).node, Some(NodeId::new("n1")), "{kind}");
+    }
+}
+
+#[test]
+fn plan_and_why_name_the_data_of_a_container() {
+    for kind in KINDS {
+        let state = with_db(kind).state;
+        let lost = plan::without_node(&state, "shop", "n1", state.at).unwrap();
+        assert!(lost.services[0].warnings[0].ends_with("is only on n1"));
+        let why = why::of(&state, "shop", "db").unwrap();
+        assert!(why.data[0].ends_with("is on n1"), "{why:?}");
+    }
+}
+
+#[test]
+fn anonymous_volumes_survive_an_update_that_could_not_be_prepared() {
+    let mut fleet = with_db("anonymous");
+    let owner = db(&fleet).container.clone();
+    fleet.fates.insert("v2".into(), Fate::Missing);
+    up(&mut fleet, "db v2", "");
+    up(&mut fleet, "db v3", "");
+    assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:");
+    assert_eq!(db(&fleet).replaces, Some(owner));
+}
+
+#[test]
+fn renewed_anonymous_volumes_free_a_container_from_its_node() {
+    let mut fleet = with_db("anonymous");
+    let options = DeployOptions {
+        anonymous_volumes: AnonymousVolumes::Renew,
+        ..DeployOptions::default()
+    };
+    let stack = stack("shop", "db v2 on node.hostname==n2");
+    run(&mut fleet, Command::Deploy { stack, options }).unwrap();
+    fleet.run(30);
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
+}
+
+#[test]
+fn a_bind_mount_keeps_its_node_through_down_and_scale() {
+    let mut fleet = Fleet::new("n1\nn2\nn3");
+    up(&mut fleet, "app v1\ndb v1 writes /shop/data", "");
+    assert_eq!(fleet.shown(), "n1: app.1 | n2: db.1 | n3:");
+    down(&mut fleet);
+    // Files that have appeared on the deploying host do not replace the data.
+    let files = "n1:/shop/data n2:/shop/data";
+    up(&mut fleet, "db v1 writes /shop/data", files);
+    fleet.scale("db", 3);
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 db.2 db.3 | n3:");
+}
+
+#[test]
+fn a_container_runs_only_where_its_host_files_are() {
+    let check = |services: &str, files: &str, expected: &str| {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        up(&mut fleet, services, files);
+        shows(&fleet, expected);
+    };
+    check("a v1\nb v1 writes /d", "n1:/d n2:/d", "n1: a.1 b.1 |");
+    check("b v1 writes /d", "n3:/d", "n3: b.1");
+    check("b v1 x2 reads /d", "n2:/d n3:/d", "n1: | n2: b.1 | n3: b.2");
+    check(
+        "b v1 writes /d on node.hostname==n2",
+        "n1:/d",
+        "without the data of bind mount `/d`",
+    );
+    check(
+        "b v1 writes /d on node.hostname==n2",
+        "n1:/d n2:/d",
+        "n2: b.1",
+    );
+    check("b v1 x2 most 1 writes /d", "", "?: b.2");
+    // Readers go where the writers are, also those of a directory around the data.
+    check("a v1 reads /d\nb v1 writes /d", "", "n1: a.1 b.1 |");
+    check(
+        "a v1 writes /d/a\nb v1 writes /d/b\nc v1 reads /d",
+        "",
+        "n1: a.1 b.1 c.1 |",
+    );
+    // These have no data in common.
+    let apart = "n1: a.1 | n2: a.2 | n3: a.3";
+    check(
+        "a v1 x3 writes /var/run/docker.sock writes /etc/localtime",
+        "",
+        apart,
+    );
+    check("a v1 x3 writes /d/{{.Task.Slot}}", "", apart);
+    check("a v1 global writes /d", "n1:/d", apart);
+}
+
+#[test]
+fn a_mount_that_becomes_read_only_no_longer_ties_replicas_to_one_node() {
+    let mut fleet = Fleet::new("n1\nn2");
+    let files = "n1:/shop/conf n2:/shop/conf";
+    up(&mut fleet, "web v1 x2 writes /shop/conf", files);
+    assert_eq!(fleet.shown(), "n1: web.1 web.2 | n2:");
+    up(&mut fleet, "web v1 x2 reads /shop/conf", files);
+    shows(&fleet, "n2: web.");
+}
+
+#[test]
+fn a_container_stays_for_one_with_data_that_shares_its_network() {
+    let mut fleet = Fleet::new("n1\nn2");
+    for version in ["v1", "v2"] {
+        let services = format!("vpn {version}\ndb v1 inside vpn needs vpn:started volume data");
+        up(&mut fleet, &services, "");
+        assert_eq!(fleet.shown(), "n1: db.1 vpn.1 | n2:");
+    }
+}
+
+#[test]
+fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded() {
+    for (kind, name) in KINDS
+        .into_iter()
+        .zip(["shop_data", "/shop/data", "shop-db-1"])
+    {
+        let mut fleet = with_db(kind);
+        let discard = || Command::DiscardData { name: name.into() };
+        assert!(run(&mut fleet, discard()).is_err(), "it is not lost");
+        fleet.down("n1");
+        let refusal = remove_node(&mut fleet, "n1", Force::No).unwrap_err();
+        assert!(refusal.to_string().contains(name), "{refusal}");
+        remove_node(&mut fleet, "n1", Force::Yes).unwrap();
+        up(&mut fleet, &format!("db v2 {kind}"), "");
+        shows(&fleet, &format!("`wharfie volume discard {name}`"));
+        assert_eq!(fleet.serving("db"), "");
+        run(&mut fleet, discard()).unwrap();
+        assert_eq!(fleet.serving("db"), "1:v2", "{kind}");
+    }
+}
+
+#[test]
+fn lost_data_comes_back_from_a_backup_or_from_a_copy() {
+    let mut fleet = with_db("volume data");
+    remove_node(&mut fleet, "n1", Force::Yes).unwrap();
+    let to = Some(NodeId::new("n3"));
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
+        let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
+        run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
+    }
+    assert_eq!(fleet.shown(), "n2: | n3: db.1");
+
+    let mut fleet = with_db("writes /shop/data");
+    assert!(adopt(&mut fleet, "/shop/data", "n3").is_err(), "in use");
+    remove_node(&mut fleet, "n1", Force::Yes).unwrap();
+    adopt(&mut fleet, "/shop/data", "n3").unwrap();
+    assert_eq!(fleet.shown(), "n2: | n3: db.1");
+}
+
+#[test]
+fn a_volume_does_not_move_away_from_the_other_data_of_its_container() {
+    for (kind, name) in [
+        ("writes /shop/data", "/shop/data"),
+        ("anonymous", "shop-db-1"),
+    ] {
+        let fleet = with_db(&format!("volume data {kind}"));
+        let left = left_behind(&fleet.state, &["shop_data".to_owned()], &NodeId::new("n2"));
+        assert_eq!(left.unwrap().1.name(), name);
+    }
+}
+
+#[test]
+fn a_volume_that_is_missing_on_its_node_is_not_created_again() {
+    let mut fleet = with_db("volume data");
+    reports_volumes(&mut fleet, "n1", &[]);
+    assert_eq!(fleet.serving("db"), "1:v1", "it was not created yet");
+    reports_volumes(&mut fleet, "n1", &["shop_data"]);
+    reports_volumes(&mut fleet, "n2", &["shop_data"]);
+    reports_volumes(&mut fleet, "n1", &[]);
+    shows(&fleet, "the data of volume `shop_data` was lost on node n1");
+    assert!(adopt(&mut fleet, "shop_data", "n3").is_err());
+    adopt(&mut fleet, "shop_data", "n2").unwrap();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
+}
+
+#[test]
+fn a_restored_cluster_believes_the_volumes_of_its_workers() {
+    let (old, new) = (("n1", &[][..]), ("n2", &["shop_data", "later"][..]));
+    for reports in [[old, new], [new, old]] {
+        let mut fleet = with_db("volume data");
+        reports_volumes(&mut fleet, "n1", &["shop_data"]);
+        restore_on(&mut fleet, "n3", &[]);
+        for (node, volumes) in reports {
+            reports_volumes(&mut fleet, node, volumes);
+        }
+        assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
+        assert_eq!(fleet.state.volumes["later"].node, Some(NodeId::new("n2")));
+    }
+}
+
+#[test]
+fn a_restored_host_does_not_start_containers_without_their_data() {
+    for kind in KINDS {
+        let mut fleet = with_db(kind);
+        restore_on(&mut fleet, "n1", &[]);
+        shows(&fleet, "was lost on node n1");
+        assert_eq!(fleet.serving("db"), "", "{kind}");
+    }
+}
+
+#[test]
+fn a_failed_move_does_not_delete_a_copy_that_was_there_before() {
+    let mut fleet = with_db("volume data");
+    reports_volumes(&mut fleet, "n2", &["shop_data"]);
+    let to = Some(NodeId::new("n2"));
+    for step in [CopyStep::Begin { to }, CopyStep::Abort] {
+        let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
+        run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
+    }
+    assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
+}

@@ -1,0 +1,242 @@
+//! Data stays with its container on several hosts, and no command gives it up as a side effect.
+
+use std::fs;
+use std::io::Read as _;
+use std::process::Stdio;
+
+use crate::support::cluster::{Cluster, Role, secs};
+use crate::support::{Host, binary, eventually};
+
+const SLEEP: &str = "init: true, command: sleep 1000000";
+
+/// The hosts of a test share a disk: only the first one may see the project's directory.
+fn hide_project(cluster: &Cluster) -> String {
+    let file = cluster.host(0).project("app", "");
+    let directory = file.parent().unwrap().display().to_string();
+    for index in 1..cluster.count() {
+        let hide = format!("mount -t tmpfs hidden {directory}");
+        cluster.host(index).shell(&hide).succeeds();
+    }
+    directory
+}
+
+#[track_caller]
+fn has_data(cluster: &Cluster, manager: usize, service: &str, expected: &str) {
+    cluster.within(secs(90), "the container runs with its data", || {
+        let ran = cluster.host(manager).exec("app", service, "cat /data/log");
+        let is_there = ran.code == 0 && ran.stdout == expected;
+        is_there.then_some(()).ok_or_else(|| ran.to_string())
+    });
+}
+
+#[test]
+fn updates_on_two_hosts_keep_bind_mounts_and_anonymous_volumes() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    first.import("busybox", "box:1", &["--change", "VOLUME /data"]);
+    let directory = hide_project(&cluster);
+    let seed = format!("mkdir {directory}/big && head -c 2000000 /dev/zero >{directory}/big/file");
+    first.shell(&seed).succeeds();
+    let file = |version: u32| {
+        let common = format!("{SLEEP}, environment: {{V: v{version}}}");
+        format!(
+            "services:
+  anonymous: {{image: busybox:1.35, {common}, volumes: [/data]}}
+  bound: {{image: busybox:1.35, {common}, volumes: ['./data:/data']}}
+  declared: {{image: 'box:1', {common}}}
+  reader: {{image: busybox:1.35, {common}, volumes: ['./big:/big:ro'], scale: 2}}
+"
+        )
+    };
+    let writers = ["anonymous", "bound", "declared"];
+    for version in 1..=3 {
+        first.compose("app", &file(version), "up -d").succeeds();
+        for service in writers {
+            first.exec("app", service, "echo $V >>/data/log").succeeds();
+        }
+    }
+    for service in writers {
+        has_data(&cluster, 0, service, "v1\nv2\nv3\n");
+    }
+    let readers = first.wharfie("-p app ps reader --format {{.Node}}");
+    assert_eq!(readers.stdout, "node0\nnode0\n");
+    let why = first.wharfie("-p app why bound");
+    why.says("/data` is on node");
+
+    first.wharfie("-p app down -t 0").succeeds();
+    first.compose("app", &file(3), "up -d bound").succeeds();
+    has_data(&cluster, 0, "bound", "v1\nv2\nv3\n");
+    first.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn containers_wait_for_the_data_of_a_removed_node() {
+    let mut cluster = Cluster::of(1, 1);
+    let file = format!(
+        "services:
+  cache: {{image: busybox:1.35, {SLEEP}, volumes: [/data]}}
+  db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}
+volumes: {{data: }}
+"
+    );
+    let first = cluster.host(0);
+    let availability = |word: &str| format!("node update --availability {word} node0");
+    first.wharfie(&availability("drain")).succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    first.wharfie(&availability("active")).succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    let backup = first.path("data.tar.gz").display().to_string();
+    let save = format!("volume backup app_data {backup}");
+    first.wharfie(&save).succeeds();
+    let refused = cluster.host(1).wharfie("leave");
+    refused.fails_with(1).says("app_data").says("--force");
+
+    cluster.power_off(1);
+    let first = cluster.host(0);
+    cluster.within(secs(60), "`node rm` names the data", || {
+        let ran = first.wharfie("node rm node1");
+        let is_refused = ran.code == 1 && ran.to_string().contains("volume `app_data`");
+        is_refused.then_some(()).ok_or_else(|| ran.to_string())
+    });
+    let removed = first.wharfie("node rm --force node1").succeeds();
+    removed.says("app_data").says("app-cache-1");
+    let why = first.wharfie("-p app why db");
+    why.says("was lost on node node1");
+    let restore = format!("volume restore app_data {backup}");
+    first.wharfie(&restore).succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+    first.wharfie("volume discard app_data").fails_with(1);
+    first.wharfie("volume discard app-cache-1").succeeds();
+    cluster.within(secs(60), "the cache starts empty", || {
+        let ran = first.exec("app", "cache", "true");
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_cluster_restored_at_a_new_address_finds_its_workers_and_a_volume_that_has_moved() {
+    let mut cluster = Cluster::nodes(4);
+    cluster.init(0);
+    for worker in [1, 2] {
+        cluster.join(worker, 0, Role::Worker);
+        let busybox = ["--change", r#"CMD ["sh"]"#];
+        (cluster.host(worker)).import("busybox", "busybox:1.35", &busybox);
+    }
+    let first = cluster.host(0);
+    cluster.within(secs(60), "the workers are ready", || {
+        let shown = first.wharfie("node ls --format {{.Status}}").stdout;
+        (shown == "Ready\n".repeat(3)).then_some(()).ok_or(shown)
+    });
+    let availability = |node: &str, word: &str| {
+        let update = format!("node update --availability {word} {node}");
+        first.wharfie(&update).succeeds();
+    };
+    availability("node0", "drain");
+    availability("node2", "drain");
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
+    );
+    first.compose("app", &file, "up -d").succeeds();
+    availability("node2", "active");
+    first.exec("app", "db", "echo old >/data/log").succeeds();
+    let backup = first.path("cluster.backup").display().to_string();
+    let save = format!("cluster backup --volumes {backup}");
+    first.wharfie(&save).succeeds();
+    first.wharfie("volume move app_data node2").succeeds();
+    has_data(&cluster, 0, "db", "old\n");
+    first.exec("app", "db", "echo new >>/data/log").succeeds();
+    cluster.power_off(0);
+
+    let address = cluster.address(3);
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    cluster.host(3).wharfie(&restore).succeeds();
+    has_data(&cluster, 3, "db", "old\nnew\n");
+    let shown = cluster.host(3).wharfie("-p app ps --format {{.Node}}");
+    assert_eq!(shown.stdout, "node2\n");
+    cluster.host(3).wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_move_does_not_overwrite_data_that_it_did_not_put_there() {
+    let mut cluster = Cluster::of(1, 1);
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
+    );
+    let first = cluster.host(0);
+    let availability = |word: &str| format!("node update --availability {word} node1");
+    first.wharfie(&availability("drain")).succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    first.wharfie(&availability("active")).succeeds();
+    first.exec("app", "db", "echo first >/data/log").succeeds();
+    let (own, other) = (
+        first.path("data/volumes/app_data"),
+        cluster.host(1).path("data/volumes/app_data"),
+    );
+    cluster.kill(1);
+    let copy = format!("cp -a {} {}", own.display(), other.display());
+    cluster.host(1).shell(&copy).succeeds();
+    fs::write(other.join("_data/log"), "other\n").unwrap();
+    cluster.start(1);
+    cluster.wait_until_ready();
+
+    let first = cluster.host(0);
+    cluster.within(secs(60), "the manager knows the copy", || {
+        let why = first.wharfie("-p app why db").to_string();
+        why.contains("node1 has an unused copy")
+            .then_some(())
+            .ok_or(why)
+    });
+    let refused = first.wharfie("volume move app_data node1");
+    refused.fails_with(1).says("--overwrite");
+    first.wharfie("-p app stop -t 0").succeeds();
+    first.wharfie("volume adopt app_data node1").succeeds();
+    first.wharfie("-p app start").succeeds();
+    has_data(&cluster, 0, "db", "other\n");
+    let moved = first.wharfie("volume move --overwrite app_data node0");
+    moved.succeeds();
+    has_data(&cluster, 0, "db", "other\n");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_backup_fails_if_redis_rewrites_its_log_meanwhile() {
+    let host = Host::new();
+    host.import("redis", "redis:7", &["--change", "WORKDIR /data"]);
+    let file = "
+services:
+  cache:
+    image: redis:7
+    command: redis-server --appendonly yes
+    healthcheck: {test: [CMD, redis-cli, ping], interval: 200ms, retries: 100}
+    volumes: ['data:/data']
+    x-wharfie: {backup: {before: redis-cli save}}
+volumes: {data: }
+";
+    host.compose("app", file, "up -d --wait").succeeds();
+    let redis = |command: &str| {
+        let ran = host.wharfie(&format!("-p app exec -T cache redis-cli {command}"));
+        ran.succeeds().stdout
+    };
+    // More than all buffers on the way take: the backup stalls in the middle of the volume.
+    let volume = host.path("data/volumes/app_data/_data");
+    let fill = format!("head -c 30000000 /dev/urandom >{}/blob", volume.display());
+    host.shell(&fill).succeeds();
+    let mut backup = host.command(binary());
+    backup.args(["volume", "backup", "app_data", "-"]);
+    backup.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut backup = backup.spawn().unwrap();
+    let stdout = backup.stdout.as_mut().unwrap();
+    stdout.read_exact(&mut vec![0; 1 << 20]).unwrap();
+    redis("bgrewriteaof");
+    eventually("Redis has a new log", || {
+        let info = redis("info persistence");
+        let is_done = info.contains("aof_rewrites:1") && info.contains("aof_rewrite_in_progress:0");
+        is_done.then_some(()).ok_or(info)
+    });
+    let output = backup.wait_with_output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{error}");
+    assert!(error.contains("/appendonlydir changed while"), "{error}");
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
