@@ -310,8 +310,12 @@ pub(crate) fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, TimeEr
         let since_epoch = SignedDuration::try_from_secs_f64(seconds).map_err(|_| invalid())?;
         return Timestamp::from_duration(since_epoch).map_err(|_| invalid());
     }
-    let ago: SignedDuration = text.parse().map_err(|_| invalid())?;
-    now.checked_sub(ago).map_err(|_| invalid())
+    let duration = |text: &str| scheduler::compose::parse_duration(text).map_err(|_| invalid());
+    let at = match text.strip_prefix('-') {
+        Some(ahead) => now.checked_add(duration(ahead)?),
+        None => now.checked_sub(duration(text)?),
+    };
+    at.map_err(|_| invalid())
 }
 
 /// The format of printed lines.

@@ -696,13 +696,26 @@ impl Context {
         Ok(variables)
     }
 
-    /// Reads an env file. A name without a value takes it from the environment.
-    pub(crate) fn variables_of(&self, path: &Path) -> Result<BTreeMap<String, String>, CliError> {
+    /// The project's variables: the environment, which takes precedence over the `.env` files.
+    pub(crate) fn project_environment(&self) -> Result<BTreeMap<String, String>, CliError> {
+        let environment = self.with_dotenv(&self.base_directory())?;
+        if self.explicit_name(&environment).is_some() && self.global.files.is_empty() {
+            return Ok(environment);
+        }
+        Ok(self.load_names()?.environment)
+    }
+
+    /// Reads an env file. A name without a value takes it from `environment`.
+    pub(crate) fn variables_of(
+        &self,
+        path: &Path,
+        environment: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, CliError> {
         let path = self.directory.join(path);
         let text = File::open(&path)
             .and_then(disk::read_text)
             .with_context(|| format!("cannot read env file {}", path.display()))?;
-        let lookup = |name: &str| self.environment.get(name).cloned();
+        let lookup = |name: &str| environment.get(name).cloned();
         let parsed = dotenv::parse(&text, dotenv::Format::Compose, &lookup)
             .with_context(|| path.display().to_string())?;
         let variables = parsed

@@ -54,9 +54,10 @@ pub use diagnostic::{
 pub use lint::{Group, Lints, Rule, UnknownRule};
 pub use remote::{FetchError, Fetched, Remote, RemoteError, Repository};
 pub use resolve::{Dockerfile, ServiceBuild};
+pub use short::command_line::{CommandLine, split as split_command};
 pub use template::{TemplateError, Variable};
-pub(crate) use value::format_duration;
-pub use value::{ValueError, parse_duration, parse_size};
+pub use value::{ValueError, parse_bytes, parse_duration, parse_size};
+pub(crate) use value::{format_duration, parse_mode};
 
 use crate::control_plane::command::Dependencies;
 use crate::model::stack::Stack;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`model`] | stacks, services, tasks, nodes, networks, volumes |
 //! | [`compose`] | the parser of Compose files, with its diagnostics |
+//! | [`notation`] | the parsers of ports, volumes and other settings, shared by files, flags and the API |
 //! | [`dockerfile`] | the parser of Dockerfiles, and the plan of a build |
 //! | [`content_template`] | Swarm's templates in secrets, configs and definitions of containers |
 //! | [`go_template`] | Go templates, with the checks of Go's parser |
@@ -32,6 +33,7 @@ pub mod dockerfile;
 pub mod go_template;
 pub mod log_driver;
 pub mod model;
+pub mod notation;
 pub mod plan;
 pub mod raft;
 pub mod reconcile;

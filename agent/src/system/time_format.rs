@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use scheduler::compose::parse_duration;
 use scheduler::model::time::Timestamp;
 
 /// Docker's text for a time that is not set.
@@ -45,7 +46,7 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
             .ok()
             .map(Timestamp::from_nanos);
     }
-    let ago = parse_go_duration(text)?;
+    let ago = parse_duration(text).ok()?;
     let nanos = u64::try_from(ago.as_nanos()).ok()?;
     Some(Timestamp::from_nanos(now.as_nanos().saturating_sub(nanos)))
 }
@@ -60,32 +61,6 @@ fn parse_seconds(text: &str) -> Option<Timestamp> {
     Some(Timestamp::from_nanos(
         seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?,
     ))
-}
-
-/// Go's durations: `1h30m`, `10s`, `250ms`.
-fn parse_go_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let count: u64 = rest.get(..digits)?.parse().ok()?;
-        rest = rest.get(digits..)?;
-        let unit_len = rest
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(rest.len());
-        let unit = match rest.get(..unit_len)? {
-            "ns" => Duration::from_nanos(1),
-            "us" | "µs" => Duration::from_micros(1),
-            "ms" => Duration::from_millis(1),
-            "s" => Duration::from_secs(1),
-            "m" => Duration::from_secs(60),
-            "h" => Duration::from_secs(3600),
-            _ => return None,
-        };
-        total = total.checked_add(unit.checked_mul(u32::try_from(count).ok()?)?)?;
-        rest = rest.get(unit_len..)?;
-    }
-    (!text.is_empty()).then_some(total)
 }
 
 /// Formats a duration as `docker ps` does: `About a minute`, `3 hours`.

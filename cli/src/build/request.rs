@@ -10,6 +10,7 @@ use agent::build::{BuildRequest, TemporaryContext};
 use scheduler::compose::{Dockerfile, ServiceBuild};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::model::stack::SecretBytes;
+use scheduler::notation::variable::{self, VariableError};
 
 use super::add_ssh;
 use crate::error::CliError;
@@ -150,15 +151,17 @@ pub(crate) fn read_ignore(context: &Path, dockerfile: &Path) -> Result<String, C
     Ok(String::new())
 }
 
-/// `NAME=VALUE`; a name alone takes its value from the environment, and is left out without one.
-pub(crate) fn apply_arguments(arguments: &mut BTreeMap<String, String>, texts: &[String]) {
+/// Applies `--build-arg`. A name alone takes its value from `lookup`, and is left out without one.
+pub(crate) fn apply_arguments(
+    arguments: &mut BTreeMap<String, String>,
+    texts: &[String],
+    lookup: &dyn Fn(&str) -> Option<String>,
+) -> Result<(), VariableError> {
     for text in texts {
-        let (name, value) = match text.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (text.as_str(), std::env::var(text).ok()),
-        };
-        arguments.extend(value.map(|value| (name.to_owned(), value)));
+        let (name, value) = variable::resolve(text, lookup)?;
+        arguments.extend(value.map(|value| (name, value)));
     }
+    Ok(())
 }
 
 /// The values of `--cache-from` and `--cache-to`.

@@ -85,10 +85,9 @@ impl Args {
             output::note("No services to build");
             return Ok(ExitCode::SUCCESS);
         }
-        project
-            .builds
-            .values_mut()
-            .for_each(|build| self.apply_to(build));
+        for build in project.builds.values_mut() {
+            self.apply_to(build, &project.environment)?;
+        }
         let mut limits = Resources::default();
         if let Some(memory) = &self.memory {
             set_limit(&mut limits, "memory", memory).map_err(CliError::new)?;
@@ -144,13 +143,19 @@ impl Args {
     }
 
     /// The options win over the file.
-    fn apply_to(&self, build: &mut ServiceBuild) {
-        apply_arguments(&mut build.args, &self.build_arg);
+    fn apply_to(
+        &self,
+        build: &mut ServiceBuild,
+        environment: &BTreeMap<String, String>,
+    ) -> Result<(), CliError> {
+        let lookup = |name: &str| environment.get(name).cloned();
+        apply_arguments(&mut build.args, &self.build_arg, &lookup)?;
         build.ssh.extend(self.ssh.clone());
         build.no_cache |= self.no_cache;
         build.pull |= self.pull;
         build.provenance = self.provenance.clone().or(build.provenance.take());
         build.sbom = self.sbom.clone().or(build.sbom.take());
+        Ok(())
     }
 
     /// The first argument that is a directory: users of Docker write `build .`.

@@ -2,8 +2,9 @@
 
 use clap::Subcommand;
 
+use scheduler::compose::parse_bytes;
+
 use super::CommandResult;
-use super::image_build::parse_bytes;
 use super::prune::{self, PruneTarget};
 use crate::project::Context;
 

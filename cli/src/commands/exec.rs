@@ -1,9 +1,11 @@
 //! `exec`: runs a command in a running container.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitCode;
 
 use hyper::Method;
+use scheduler::notation::variable;
 
 use super::CommandResult;
 use crate::args::NameAndCommand;
@@ -73,7 +75,11 @@ impl Args {
         // By its name: the container may be replaced just now.
         let path = format!("/containers/{}/exec", container.name());
         let created: IdResponse = match client
-            .send_json(Method::POST, &path, &self.create(tty))
+            .send_json(
+                Method::POST,
+                &path,
+                &self.create(tty, self.variables(context)?),
+            )
             .await
         {
             Err(error) if error.to_string().ends_with("is not running") => {
@@ -96,7 +102,18 @@ impl Args {
         .await
     }
 
-    fn create(&self, tty: TtyMode) -> ExecCreate {
+    /// The variables of `--env`. The project is loaded only if one of them has no value.
+    fn variables(&self, context: &Context) -> Result<Vec<String>, CliError> {
+        let environment = if self.env.iter().all(|text| text.contains('=')) {
+            BTreeMap::new()
+        } else {
+            context.project_environment()?
+        };
+        let lookup = |name: &str| environment.get(name).cloned();
+        Ok(variable::resolve_all(&self.env, &lookup)?)
+    }
+
+    fn create(&self, tty: TtyMode, env: Vec<String>) -> ExecCreate {
         let has_tty = tty == TtyMode::Interactive;
         let size = terminal::size(io::stdout()).filter(|_| has_tty);
         ExecCreate {
@@ -107,7 +124,7 @@ impl Args {
             privileged: self.privileged,
             user: self.user.clone().unwrap_or_default(),
             working_dir: self.workdir.clone().unwrap_or_default(),
-            env: resolve_env(&self.env),
+            env,
             cmd: self.target.command.clone(),
             console_size: size.map(|size| [size.rows, size.columns]),
             detach_keys: self.detach_keys.to_string(),
@@ -159,17 +176,4 @@ pub(super) async fn start_detached(client: &Client, created: &IdResponse) -> Com
         .await
         .map_err(exec_error)?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// Completes `KEY` without a value from the environment of this process. A variable that is not set here is
-/// left out.
-pub(super) fn resolve_env(variables: &[String]) -> Vec<String> {
-    let resolve = |variable: &String| {
-        if variable.contains('=') {
-            return Some(variable.clone());
-        }
-        let value = std::env::var(variable).ok()?;
-        Some(format!("{variable}={value}"))
-    };
-    variables.iter().filter_map(resolve).collect()
 }

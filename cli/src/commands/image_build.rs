@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use agent::build::{BuildRequest, TemporaryContext, set_limit};
-use scheduler::model::container::{HostAddress, Ulimit};
+use scheduler::compose::parse_bytes;
+use scheduler::notation::option::{parse_extra_host, parse_ulimit};
+use scheduler::notation::variable;
 
 use super::{CommandResult, push};
 use crate::args::ProgressMode;
@@ -368,11 +370,10 @@ impl Args {
         request
             .allowed
             .extend((self.network.as_deref() == Some("host")).then(|| "network.host".into()));
-        apply_arguments(&mut request.args, &self.build_arg);
-        for label in &self.label {
-            let (key, value) = label.split_once('=').unwrap_or((label, ""));
-            request.labels.insert(key.to_owned(), value.to_owned());
-        }
+        let shell = |name: &str| std::env::var(name).ok();
+        apply_arguments(&mut request.args, &self.build_arg, &shell)?;
+        let labels = self.label.iter().map(|label| variable::parse_label(label));
+        request.labels.extend(labels);
         for text in &self.annotation {
             let (key, value) = text.split_once('=').ok_or_else(|| {
                 invalid(format!("invalid annotation {text:?}, expected key=value"))
@@ -418,14 +419,13 @@ impl Args {
         }
         add_caches(&mut request, &self.cache_from, &self.cache_to).map_err(invalid)?;
         for host in &self.add_host {
-            request.hosts.push(parse_host(host).map_err(invalid)?);
+            request.hosts.push(parse_extra_host(host)?);
         }
         if let Some(size) = &self.shm_size {
-            request.shm_size = Some(parse_bytes(size).map_err(invalid)?);
+            request.shm_size = Some(parse_bytes(size)?);
         }
         for limit in &self.ulimit {
-            let (name, limit) = parse_ulimit(limit)
-                .ok_or_else(|| invalid(format!("invalid ulimit argument: {limit}")))?;
+            let (name, limit) = parse_ulimit(limit)?;
             request.ulimits.insert(name, limit);
         }
         let resources = self.resource.iter();
@@ -451,34 +451,4 @@ impl Args {
             }
         }
     }
-}
-
-/// `host:ip`, `host=ip`, `host:host-gateway`
-fn parse_host(text: &str) -> Result<(String, HostAddress), String> {
-    let parsed = text.split_once(['=', ':']).and_then(|(name, address)| {
-        let address = match address {
-            "host-gateway" => HostAddress::Gateway,
-            address => HostAddress::Address(address.trim_matches(['[', ']']).parse().ok()?),
-        };
-        Some((name.to_owned(), address))
-    });
-    parsed.ok_or_else(|| format!("bad format for add-host: {text:?}"))
-}
-
-/// `nofile=1024:2048`
-pub(super) fn parse_ulimit(text: &str) -> Option<(String, Ulimit)> {
-    let (name, limits) = text.split_once('=')?;
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    let limit = Ulimit {
-        soft: soft.parse().ok()?,
-        hard: hard.parse().ok()?,
-    };
-    Some((name.to_owned(), limit))
-}
-
-/// `64m`, `10GB`
-pub(super) fn parse_bytes(text: &str) -> Result<u64, String> {
-    (scheduler::compose::parse_size(text).ok())
-        .and_then(|bytes| u64::try_from(bytes).ok())
-        .ok_or_else(|| format!("invalid size: '{text}'"))
 }

@@ -15,10 +15,10 @@ use scheduler::model::service::{
     Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
 use scheduler::model::task::{HealthStatus, TaskState};
+use scheduler::notation::{port, variable};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 
 use super::CommandResult;
-use super::exec::resolve_env;
 use super::plan;
 use super::up::{self, Pull};
 use crate::args::NameAndCommand;
@@ -38,7 +38,7 @@ use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies};
 use crate::terminal;
 
-pub(super) mod arguments;
+mod arguments;
 
 /// The conditions for the start of the container, by service.
 type DependencyConditions = BTreeMap<String, Dependency>;
@@ -242,19 +242,18 @@ impl Args {
         for path in &self.env_from_file {
             container.environment.extend(
                 context
-                    .variables_of(path)?
+                    .variables_of(path, &project.environment)?
                     .into_iter()
                     .map(|(name, value)| (name, Some(value))),
             );
         }
-        container.environment.extend(
-            resolve_env(&self.env)
-                .iter()
-                .map(|variable| pair(variable, Some)),
-        );
-        container
-            .labels
-            .extend(self.label.iter().map(|label| pair(label, |value| value)));
+        let lookup = |name: &str| project.environment.get(name).cloned();
+        for text in &self.env {
+            let (name, value) = variable::resolve(text, &lookup)?;
+            container.environment.insert(name, value);
+        }
+        let labels = self.label.iter().map(|label| variable::parse_label(label));
+        container.labels.extend(labels);
         container.user = self.user.clone().or(container.user);
         container.working_dir = self.workdir.clone().or(container.working_dir);
         container.cap_add.extend(self.cap_add.iter().cloned());
@@ -276,8 +275,9 @@ impl Args {
         for port in &self.publish {
             container.ports.extend(arguments::ports(port)?);
         }
+        container.ports = port::without_redundant(container.ports);
         for volume in &self.volume {
-            let mount = arguments::mount(volume, &project.stack)?;
+            let mount = arguments::mount(volume, project)?;
             container
                 .mounts
                 .retain(|other| other.target != mount.target);
@@ -378,12 +378,6 @@ impl Args {
         };
         session.start(AfterExit::of_flag(self.rm)).await
     }
-}
-
-/// Parses `KEY=VALUE`; a key alone has an empty value.
-fn pair<V>(text: &str, value: impl Fn(String) -> V) -> (String, V) {
-    let (key, text) = text.split_once('=').unwrap_or((text, ""));
-    (key.to_owned(), value(text.to_owned()))
 }
 
 fn container_path(created: &RunCreated, below: &str) -> String {

@@ -250,7 +250,7 @@ impl Watcher {
 
 impl PathWatch {
     fn new(service: String, rule: WatchTrigger) -> Result<Self, CliError> {
-        let patterns = Patterns::of(&rule);
+        let patterns = Patterns::of(&rule)?;
         let tree = FileTree::scan(&rule.path, &patterns);
         Ok(Self {
             needs_initial_sync: rule.initial_sync && rule.action.syncs_files(),

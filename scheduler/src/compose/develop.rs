@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::Project;
 use super::document::{Entry, Node};
+use super::{Project, ServiceBuild};
 use crate::model::container::Hook;
 
 /// One entry of `develop.watch`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct WatchTrigger {
     /// A directory or file of this host.
     pub path: PathBuf,
+    /// The service's build, whose `.dockerignore` applies to the files in its context.
+    pub build: Option<ServiceBuild>,
     pub action: WatchAction,
     /// The path in the container to which files are synced.
     pub target: Option<String>,
@@ -52,14 +54,20 @@ impl Project {
             .flat_map(Node::entries)
             .filter_map(|(name, entry)| {
                 let list = entry.node.get("develop")?.get("watch")?;
-                let triggers: Vec<_> = list.items().iter().filter_map(trigger).collect();
+                let triggers: Vec<_> = (list.items().iter())
+                    .filter_map(|node| trigger(node, self.builds.get(name), &self.environment))
+                    .collect();
                 (!triggers.is_empty()).then(|| (name.to_owned(), triggers))
             })
             .collect()
     }
 }
 
-fn trigger(node: &Node) -> Option<WatchTrigger> {
+fn trigger(
+    node: &Node,
+    build: Option<&ServiceBuild>,
+    variables: &BTreeMap<String, String>,
+) -> Option<WatchTrigger> {
     let text = |key: &str| node.get_str(key).map(str::to_owned);
     let action = match node.get_str("action")? {
         "rebuild" => WatchAction::Rebuild,
@@ -70,21 +78,27 @@ fn trigger(node: &Node) -> Option<WatchTrigger> {
     };
     Some(WatchTrigger {
         path: text("path")?.into(),
+        build: build.cloned(),
         action,
         target: text("target"),
         include: texts(node, "include"),
         ignore: texts(node, "ignore"),
         initial_sync: node.get_bool("initial_sync").unwrap_or(false),
-        exec: node.get("exec").map(hook),
+        exec: node.get("exec").map(|node| hook(node, variables)),
     })
 }
 
-/// Variables without a value keep none: `watch` passes on only their names.
-fn hook(node: &Node) -> Hook {
+/// A variable without a value gets the project's, if it has one.
+fn hook(node: &Node, variables: &BTreeMap<String, String>) -> Hook {
     let text = |key: &str| node.get_str(key).map(str::to_owned);
     let environment = node.get("environment").into_iter().flat_map(Node::entries);
-    let variable =
-        |(name, entry): (&str, &Entry)| (name.to_owned(), entry.node.as_str().map(str::to_owned));
+    let variable = |(name, entry): (&str, &Entry)| {
+        let value = entry.node.as_str().map(str::to_owned);
+        (
+            name.to_owned(),
+            value.or_else(|| variables.get(name).cloned()),
+        )
+    };
     Hook {
         command: texts(node, "command"),
         user: text("user"),

@@ -6,6 +6,7 @@
 use indexmap::IndexMap;
 
 use super::template::{Template, TemplateError};
+use crate::notation::variable;
 
 /// Limits the values of a file together, because each of them may repeat the ones before.
 const MAX_TOTAL_VALUE_BYTES: usize = 4 * 1024 * 1024;
@@ -14,7 +15,7 @@ const MAX_TOTAL_VALUE_BYTES: usize = 4 * 1024 * 1024;
 pub enum Format {
     /// Values may have quotes, escapes and variables.
     Compose,
-    /// Everything after `=` is the value.
+    /// The format of `docker run --env-file`: everything after the first `=` is the value.
     Raw,
 }
 
@@ -31,6 +32,8 @@ pub struct DotenvError {
 pub enum DotenvErrorKind {
     #[error("`{name}` is not a variable name")]
     Name { name: String },
+    #[error("variable '{name}' contains whitespaces")]
+    Whitespace { name: String },
     #[error("the quote is not closed")]
     Unterminated,
     #[error("unexpected `{text}` after the closing quote")]
@@ -68,15 +71,15 @@ pub fn parse(
             kind,
         };
         let (current, _) = rest.split_once('\n').unwrap_or((rest, ""));
-        let used = match entry(current) {
+        let used = match entry(current, format) {
             None => current.len(),
             Some((name, None)) => {
-                check_name(name).map_err(fail)?;
+                check_name(name, format).map_err(fail)?;
                 values.insert(name.to_owned(), None);
                 current.len()
             }
             Some((name, Some(start))) => {
-                check_name(name).map_err(fail)?;
+                check_name(name, format).map_err(fail)?;
                 let (value, length) = match format {
                     Format::Raw => (current[start..].to_owned(), current.len() - start),
                     Format::Compose => value(&rest[start..], &values, lookup).map_err(fail)?,
@@ -96,10 +99,14 @@ pub fn parse(
 }
 
 /// Returns the name of a line and the start of its value; `None` for empty lines and comments.
-fn entry(line: &str) -> Option<(&str, Option<usize>)> {
+fn entry(line: &str, format: Format) -> Option<(&str, Option<usize>)> {
     let text = line.trim_start();
     if text.trim_end().is_empty() || text.starts_with('#') {
         return None;
+    }
+    if format == Format::Raw {
+        let (name, value) = variable::split(text);
+        return Some((name, value.map(|value| line.len() - value.len())));
     }
     let text = match text.strip_prefix("export") {
         Some(rest) if rest.starts_with([' ', '\t']) => rest.trim_start(),
@@ -115,8 +122,15 @@ fn entry(line: &str) -> Option<(&str, Option<usize>)> {
     }
 }
 
-fn check_name(name: &str) -> Result<(), DotenvErrorKind> {
-    let is_allowed = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']');
+fn check_name(name: &str, format: Format) -> Result<(), DotenvErrorKind> {
+    if format == Format::Raw && name.contains([' ', '\t']) {
+        return Err(DotenvErrorKind::Whitespace {
+            name: name.to_owned(),
+        });
+    }
+    let is_allowed = |c: char| {
+        format == Format::Raw || c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']')
+    };
     if !name.is_empty() && name.chars().all(is_allowed) {
         return Ok(());
     }

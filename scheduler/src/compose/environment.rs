@@ -9,7 +9,7 @@ use super::document::{Entry, Map, Node, Tag, Value};
 use super::dotenv::{self, Format};
 
 /// Merges `env_file` into `environment`, and gives names without a value the value of the project's
-/// variable. Names that the project does not have either stay null: the container does not get them.
+/// variable. Names that the project does not have either stay null, which removes them from the container.
 pub(super) fn resolve_environment(
     service: &mut Node,
     directory: &Path,

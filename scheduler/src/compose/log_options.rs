@@ -6,6 +6,8 @@ use super::diagnostic::Problems;
 use super::document::{Node, Value};
 use super::lint::Rule;
 use crate::log_driver;
+use crate::model::container::Logging;
+use crate::notation::option::{parse_max_file, parse_max_size};
 
 /// Returns the options that take effect for the driver, and reports invalid ones and those without an effect.
 pub(super) fn read(
@@ -32,4 +34,21 @@ pub(super) fn read(
         problems.unsupported(span, error.to_string());
     }
     kept
+}
+
+/// Reads `max-size` and `max-file`. An empty value counts as missing: it is often an unset variable.
+pub(super) fn read_rotation(options: &Node, logging: &mut Logging, problems: &mut Problems) {
+    for (name, entry) in options.entries() {
+        let Some(text) = entry.node.as_str().filter(|text| !text.is_empty()) else {
+            continue;
+        };
+        let read = match name {
+            "max-size" => parse_max_size(text).map(|size| logging.max_size = Some(size)),
+            "max-file" => parse_max_file(text).map(|count| logging.max_file = Some(count)),
+            _ => continue,
+        };
+        if let Err(error) = read {
+            problems.error(entry.node.span, error.to_string());
+        }
+    }
 }

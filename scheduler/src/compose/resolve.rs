@@ -141,7 +141,7 @@ fn text_map(node: &Node, key: &str) -> BTreeMap<String, String> {
 }
 
 fn size(node: &Node, key: &str) -> Option<u64> {
-    u64::try_from(value::parse_size(node.get_str(key)?).ok()?).ok()
+    value::parse_bytes(node.get_str(key)?).ok()
 }
 
 fn duration(node: &Node, key: &str) -> Option<Duration> {

@@ -688,35 +688,15 @@ impl Reader<'_> {
         if let Some(options) = file.get("log-opts") {
             logging.options =
                 super::log_options::read(logging.driver_name(), options, self.problems);
+            super::log_options::read_rotation(options, &mut logging, self.problems);
         }
         let forwards = log_driver::forwards(logging.driver_name());
         for (name, entry) in file.get("log-opts").into_iter().flat_map(Node::entries) {
-            let text = entry.node.as_str().unwrap_or_default();
-            let is_valid = match name {
-                "max-size" => {
-                    let size = value::parse_size(text).ok();
-                    logging.max_size = size.and_then(|size| u64::try_from(size).ok());
-                    logging.max_size.is_some()
-                }
-                "max-file" => {
-                    logging.max_file = text.parse().ok().filter(|count| *count > 0);
-                    logging.max_file.is_some()
-                }
-                _ if forwards || logging.options.contains_key(name) => continue,
-                _ => {
-                    let title = format!("unknown log option `{name}`");
-                    let help = "the options are `max-size`, `max-file`, `labels` and `env`";
-                    self.problems.error(entry.key, title).set_help(help);
-                    continue;
-                }
-            };
-            if !is_valid {
-                let expected = match name {
-                    "max-size" => "a size such as `10m`",
-                    _ => "a number of files",
-                };
-                let title = format!("`{name}` must be {expected}, not `{text}`");
-                self.problems.error(entry.node.span, title);
+            let is_rotation = matches!(name, "max-size" | "max-file");
+            if !is_rotation && !forwards && !logging.options.contains_key(name) {
+                let title = format!("unknown log option `{name}`");
+                let help = "the options are `max-size`, `max-file`, `labels` and `env`";
+                self.problems.error(entry.key, title).set_help(help);
             }
         }
         logging

@@ -4,7 +4,7 @@
 //! cannot expand are returned unchanged, so that the long schema reports them.
 
 pub(super) mod build;
-mod command_line;
+pub(super) mod command_line;
 pub(super) mod device;
 pub(super) mod port;
 pub(super) mod volume;
@@ -14,6 +14,8 @@ use super::diagnostic::Span;
 use super::document::{Entry, Map, Node, Value};
 use super::lint::Rule;
 use super::value;
+use crate::notation::option::split_extra_host;
+use crate::notation::port::unbracket;
 
 /// Turns a scalar into a list with one item, and an empty string into an empty list.
 pub(super) fn one_or_more(_: &mut Checker<'_>, node: Node) -> Node {
@@ -199,9 +201,10 @@ pub(super) fn extra_hosts(checker: &mut Checker<'_>, node: Node) -> Node {
                 let Some(text) = item.as_str() else {
                     return node;
                 };
-                let Some((host, address)) = text.split_once('=').or_else(|| text.split_once(':'))
-                else {
-                    let title = format!("{}: `{text}` has no address", checker.describe());
+                let Ok((host, address)) = split_extra_host(text) else {
+                    let is_unnamed = text.starts_with(['=', ':']);
+                    let missing = if is_unnamed { "host" } else { "address" };
+                    let title = format!("{}: `{text}` has no {missing}", checker.describe());
                     let help = "write `HOST=ADDRESS`";
                     checker.problems.error(item.span, title).set_help(help);
                     continue;
@@ -217,13 +220,6 @@ pub(super) fn extra_hosts(checker: &mut Checker<'_>, node: Node) -> Node {
         value: Value::Seq(lines),
         ..node
     }
-}
-
-fn unbracket(address: &str) -> &str {
-    let inner = address
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    inner.unwrap_or(address)
 }
 
 pub(super) fn secret_grant(_: &mut Checker<'_>, node: Node) -> Node {

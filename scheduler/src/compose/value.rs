@@ -58,11 +58,20 @@ pub fn parse_size(text: &str) -> Result<i64, ValueError> {
         return whole.checked_mul(factor).ok_or_else(error);
     }
     let value = number.parse::<f64>().map_err(|_| error())? * factor as f64;
+    // A fraction of a byte means that the unit is missing.
+    if exponent == 0 && value.fract() != 0.0 {
+        return Err(error());
+    }
     // 2^63 as a float: the cast would saturate beyond it.
     if !(0.0..9_223_372_036_854_775_808.0).contains(&value) {
         return Err(error());
     }
     Ok(value as i64)
+}
+
+/// Like [`parse_size`], for a size that cannot be unlimited.
+pub fn parse_bytes(text: &str) -> Result<u64, ValueError> {
+    u64::try_from(parse_size(text)?).map_err(|_| ValueError::Size(text.to_owned()))
 }
 
 /// Parses a duration such as `1m30s`, with units from `ns` to `w`. `0` needs no unit.
@@ -146,7 +155,7 @@ fn decimal(value: u128, unit: u128) -> String {
 }
 
 /// Parses a file mode given as a string, always octal: `0440`, `440` or `0o440`.
-pub(super) fn parse_mode(text: &str) -> Result<u32, ValueError> {
+pub(crate) fn parse_mode(text: &str) -> Result<u32, ValueError> {
     let digits = text.strip_prefix("0o").unwrap_or(text);
     match u32::from_str_radix(digits, 8) {
         Ok(mode) if mode <= 0o7777 => Ok(mode),

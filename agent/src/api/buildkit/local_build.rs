@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use scheduler::compose::Color;
+use scheduler::compose::{Color, parse_bytes};
 use scheduler::dockerfile::Dockerfile;
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::subrequest::{Answer, Subrequest};
-use scheduler::model::container::{HostAddress, Ulimit};
 use scheduler::model::stack::SecretBytes;
+use scheduler::notation::option::{OptionError, parse_extra_host, parse_ulimit};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
@@ -240,8 +240,9 @@ pub(super) async fn build_request(
         built_bases,
         secrets: files.secrets.clone(),
         ssh: files.ssh.clone(),
-        shm_size: text("shm-size").and_then(|size| size.parse().ok()),
-        ulimits: text("ulimit").map_or_else(BTreeMap::new, |list| ulimits(list)),
+        shm_size: (text("shm-size").map(|size| parse_bytes(size)).transpose())
+            .map_err(|error| Status::invalid(format!("invalid shm-size: {error}")))?,
+        ulimits: parse_list(text("ulimit"), parse_ulimit)?,
         limits: requested_limits(|name| text(name).cloned()).map_err(Status::invalid)?,
         cgroup_parent: text("cgroup-parent")
             .filter(|name| !name.is_empty())
@@ -251,7 +252,7 @@ pub(super) async fn build_request(
         no_cache: no_cache.is_some() && stages.is_empty(),
         no_cache_filter: stages,
         pull: text("image-resolve-mode").is_some_and(|mode| mode == "pull"),
-        hosts: text("add-hosts").map_or_else(Vec::new, |list| hosts(list)),
+        hosts: parse_list(text("add-hosts"), parse_extra_host)?,
         attestations,
         // Clients repeat them for each output.
         annotations: solve
@@ -303,22 +304,12 @@ fn platforms(options: &BTreeMap<String, String>) -> Vec<String> {
     platforms.map(str::to_owned).collect()
 }
 
-/// `nofile=1024:2048,nproc=64`
-fn ulimits(list: &str) -> BTreeMap<String, Ulimit> {
-    let limit = |entry: &str| {
-        let (name, values) = entry.split_once('=')?;
-        let (soft, hard) = values.split_once(':').unwrap_or((values, values));
-        let (soft, hard) = (soft.parse().ok()?, hard.parse().ok()?);
-        Some((name.to_owned(), Ulimit { soft, hard }))
-    };
-    list.split(',').filter_map(limit).collect()
-}
-
-/// `name=192.0.2.1,other=2001:db8::1`
-fn hosts(list: &str) -> Vec<(String, HostAddress)> {
-    let host = |entry: &str| {
-        let (name, address) = entry.split_once('=')?;
-        Some((name.to_owned(), HostAddress::Address(address.parse().ok()?)))
-    };
-    list.split(',').filter_map(host).collect()
+/// Parses the comma-separated items of an option.
+fn parse_list<T, C: FromIterator<T>>(
+    list: Option<&String>,
+    parse: fn(&str) -> Result<T, OptionError>,
+) -> Result<C, Status> {
+    let items = list.into_iter().flat_map(|list| list.split(','));
+    let parsed: Result<C, _> = items.filter(|item| !item.is_empty()).map(parse).collect();
+    parsed.map_err(|error| Status::invalid(error.to_string()))
 }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::Context;
 use crate::api::buildkit::{self, Origin, Output, Progress, receive_files};
+use crate::api::docker::create::invalid_option;
 use crate::api::docker::event_history::EventType;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::filters::Filters;
@@ -32,7 +33,9 @@ use crate::build::{
 };
 use crate::system::clock::wall_time;
 use crate::system::time_format;
-use scheduler::model::container::{HostAddress, Ulimit};
+use scheduler::compose::parse_bytes;
+use scheduler::model::container::Ulimit;
+use scheduler::notation::option::parse_extra_host;
 
 /// `POST /build`
 pub(in crate::api) async fn build(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
@@ -247,14 +250,10 @@ fn build_request(
             .collect()
     };
     let hosts = params.all("extrahosts").flat_map(|hosts| hosts.split(','));
-    let hosts = hosts.filter_map(|line| {
-        let (name, address) = line.split_once([':', '='])?;
-        let address = match address {
-            "host-gateway" => HostAddress::Gateway,
-            address => HostAddress::Address(address.parse().ok()?),
-        };
-        Some((name.to_owned(), address))
-    });
+    let hosts = hosts.filter(|line| !line.is_empty()).map(parse_extra_host);
+    let hosts = hosts.collect::<Result<_, _>>().map_err(invalid_option)?;
+    let shm_size = text("shmsize").map(|size| parse_bytes(&size)).transpose();
+    let shm_size = shm_size.map_err(|error| bad_request(format!("invalid shmsize: {error}")))?;
     let cache_from: Vec<String> = match text("cachefrom").filter(|text| text != "null") {
         Some(json) => serde_json::from_str(&json)
             .map_err(|error| bad_request(format!("invalid cachefrom: {error}")))?,
@@ -279,13 +278,11 @@ fn build_request(
         allowed: vec!["network.host".into()],
         no_cache: is_set(request, "nocache"),
         pull: is_set(request, "pull"),
-        shm_size: text("shmsize")
-            .and_then(|size| size.parse().ok())
-            .filter(|size| *size > 0),
+        shm_size: shm_size.filter(|size| *size > 0),
         ulimits: ulimits(text("ulimits").as_deref())?,
         cgroup_parent: text("cgroupparent").filter(|name| !name.is_empty()),
         limits: crate::build::requested_limits(text).map_err(bad_request)?,
-        hosts: hosts.collect(),
+        hosts,
         cache_from: cache_from.into_iter().map(CacheStore::Registry).collect(),
         logins: login::of_request(request)?,
         ..BuildRequest::default()

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use scheduler::log_driver;
 use scheduler::model::container::{
-    BlockLimit, BlockLimitKind, ContainerSpec, Device, HealthTest, Healthcheck, HostAddress,
-    LogDriver, Logging, Mount, MountSource, NamespaceMode, NetworkAttachment, NetworkMode,
-    PullPolicy, Resources, SeccompProfile, Security, Sibling, Ulimit, VolumesFrom,
+    BlockLimit, BlockLimitKind, ContainerSpec, Device, HealthTest, Healthcheck, LogDriver, Logging,
+    Mount, MountSource, NamespaceMode, NetworkAttachment, NetworkMode, PullPolicy, Resources,
+    SeccompProfile, Security, Sibling, Ulimit, VolumesFrom,
 };
 use scheduler::model::device_request::DeviceRequest;
 use scheduler::model::service::{RestartCondition, RestartPolicy, ServiceMode, ServiceSpec};
+use scheduler::notation::option::{self, OptionError, SecurityOption};
+use scheduler::notation::{variable, volume};
 
-use super::config::{
-    Config, CreateBody, EndpointConfig, HealthConfig, HostConfig, LogConfig, parse_bytes,
-};
+use super::config::{Config, CreateBody, EndpointConfig, HealthConfig, HostConfig, LogConfig};
 use super::{mounts, ports};
 use crate::api::error::{EngineError, bad_request};
 
@@ -238,11 +238,15 @@ fn volumes_from(host: &HostConfig, env: &CreateEnv<'_>) -> Result<Vec<VolumesFro
         .iter()
         .flatten()
         .map(|text| {
-            let (name, mode) = text.split_once(':').unwrap_or((text, ""));
+            let (name, read_only) = volume::parse_volumes_from(text).map_err(|error| {
+                bad_request(format!(
+                    "invalid volumes-from specification: '{text}': {error}"
+                ))
+            })?;
             let container = (env.container)(name).ok_or_else(|| no_such_container(name))?;
             Ok(VolumesFrom {
                 container: Sibling::Container(container),
-                read_only: mode.split(',').any(|option| option == "ro"),
+                read_only,
             })
         })
         .collect()
@@ -372,7 +376,7 @@ fn container(config: &Config, host: &HostConfig) -> Result<ContainerSpec, Engine
         dns_search: host.dns_search.clone(),
         dns_options: host.dns_options.clone(),
         extra_hosts: lines
-            .map(|line| extra_host(line))
+            .map(|line| option::parse_extra_host(line).map_err(invalid_option))
             .collect::<Result<_, _>>()?,
         read_only: host.readonly_rootfs,
         shm_size: Some(host.shm_size).filter(|size| *size > 0),
@@ -416,25 +420,15 @@ fn stop_grace(seconds: i64) -> Duration {
 }
 
 pub(super) fn environment(lines: &[String]) -> BTreeMap<String, Option<String>> {
-    let entry = |line: &String| match line.split_once('=') {
-        Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
-        None => (line.clone(), None),
+    let entry = |line: &String| {
+        let (name, value) = variable::split(line);
+        (name.to_owned(), value.map(str::to_owned))
     };
     lines.iter().map(entry).collect()
 }
 
-/// `name:address` or `name=address`; an IPv6 address contains colons itself.
-fn extra_host(line: &str) -> Result<(String, HostAddress), EngineError> {
-    let (name, target) = line
-        .split_once(['=', ':'])
-        .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| bad_request(format!("bad format for add-host: \"{line}\"")))?;
-    let bare = target.trim_start_matches('[').trim_end_matches(']');
-    let target = match bare {
-        "host-gateway" => HostAddress::Gateway,
-        other => HostAddress::Address(address(other)?),
-    };
-    Ok((name.to_owned(), target))
+pub(super) fn invalid_option(error: OptionError) -> EngineError {
+    bad_request(error.to_string())
 }
 
 pub(super) fn healthcheck(config: &HealthConfig) -> Result<Healthcheck, EngineError> {
@@ -473,19 +467,10 @@ pub(super) fn logging(config: &LogConfig) -> Result<Logging, EngineError> {
     };
     check_log_options(config)?;
     let option = |name: &str| config.config.get(name);
-    let max_size = option("max-size")
-        .map(|size| parse_bytes(size).ok_or_else(|| bad_request(format!("invalid size: '{size}'"))))
-        .transpose()?;
-    let max_file = option("max-file")
-        .map(|count| {
-            count
-                .parse()
-                .map_err(|_| bad_request(format!("invalid max-file: '{count}'")))
-        })
-        .transpose()?;
-    if max_file == Some(0) {
-        return Err(bad_request("max-file cannot be less than 1"));
-    }
+    let max_size = option("max-size").map(|size| option::parse_max_size(size));
+    let max_size = max_size.transpose().map_err(invalid_option)?;
+    let max_file = option("max-file").map(|count| option::parse_max_file(count));
+    let max_file = max_file.transpose().map_err(invalid_option)?;
     let options = (log_driver::option_names(&config.r#type).iter())
         .filter_map(|name| Some(((*name).to_owned(), option(name)?.clone())))
         .collect();
@@ -589,22 +574,19 @@ fn security(host: &HostConfig) -> Result<Security, EngineError> {
         ..Security::default()
     };
     for option in host.security_opt.iter().flatten() {
-        let (key, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
-        match (key, value) {
-            ("no-new-privileges", "" | "true") => security.no_new_privileges = Some(true),
-            ("no-new-privileges", "false") => security.no_new_privileges = Some(false),
-            ("seccomp", "unconfined") => security.seccomp = SeccompProfile::Unconfined,
-            ("seccomp", "builtin") => security.seccomp = SeccompProfile::Default,
-            ("seccomp", profile) => security.seccomp = SeccompProfile::Custom(profile.to_owned()),
-            ("apparmor", profile) => security.apparmor = text(profile),
-            ("systempaths", "unconfined") => security.unconfined_system_paths = true,
-            // Wharfie does not support SELinux; Docker also ignores labels on a host without it.
-            ("label", _) => {}
-            _ => {
-                return Err(bad_request(format!(
-                    "invalid --security-opt 1: \"{option}\""
-                )));
+        let parsed = SecurityOption::parse(option)
+            .map_err(|_| bad_request(format!("invalid --security-opt 1: \"{option}\"")))?;
+        match parsed {
+            SecurityOption::NoNewPrivileges(is_on) => security.no_new_privileges = Some(is_on),
+            SecurityOption::SeccompUnconfined => security.seccomp = SeccompProfile::Unconfined,
+            SecurityOption::SeccompBuiltin => security.seccomp = SeccompProfile::Default,
+            SecurityOption::SeccompProfile(profile) => {
+                security.seccomp = SeccompProfile::Custom(profile.to_owned());
             }
+            SecurityOption::AppArmor(profile) => security.apparmor = text(profile),
+            SecurityOption::SystemPathsUnconfined => security.unconfined_system_paths = true,
+            // Wharfie does not support SELinux; Docker also ignores labels on a host without it.
+            SecurityOption::SelinuxLabel => {}
         }
     }
     Ok(security)

@@ -94,17 +94,13 @@ fn matches_tag(pattern: &str, tag: &Reference) -> bool {
         || matches_pattern(pattern, &tag.familiar_repository())
 }
 
-/// Matches a shell pattern, where `*` is any text without a slash.
+/// Matches a shell pattern, whose wildcards do not cross a slash.
 fn matches_pattern(pattern: &str, text: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == text,
-        Some((prefix, rest_of_pattern)) => text.strip_prefix(prefix).is_some_and(|rest| {
-            let end = rest.find('/').unwrap_or(rest.len());
-            (0..=end)
-                .filter_map(|index| rest.get(index..))
-                .any(|rest| matches_pattern(rest_of_pattern, rest))
-        }),
-    }
+    let (patterns, names) = (pattern.split('/'), text.split('/'));
+    patterns.clone().count() == names.clone().count()
+        && patterns
+            .zip(names)
+            .all(|(pattern, name)| scheduler::dockerfile::ignore::matches_name(pattern, name))
 }
 
 /// The creation time from the image's configuration, in seconds since the epoch.

@@ -1,9 +1,10 @@
 //! Translates mounts from Docker's `Binds`, `Mounts`, `Tmpfs` and `Volumes`, and back.
 
 use scheduler::model::container::{Mount, MountSource};
+use scheduler::notation::tmpfs;
+use scheduler::notation::volume::{VolumeError, VolumeMapping, parse_target};
 use serde_json::{Value, json};
 
-use super::config::parse_bytes;
 use super::config::{
     BindOptions, Config, HostConfig, ImageOptions, MountPoint, TmpfsOptions, VolumeOptions,
 };
@@ -19,7 +20,9 @@ pub(super) fn parse(config: &Config, host: &HostConfig) -> Result<Vec<Mount>, En
         push(&mut mounts, mount_point(point)?)?;
     }
     for (target, options) in &host.tmpfs {
-        push(&mut mounts, tmpfs(target, options)?)?;
+        let mount = tmpfs::parse(&clean(target)?, options);
+        let mount = mount.map_err(|error| bad_request(error.to_string()))?;
+        push(&mut mounts, mount)?;
     }
     for target in config.volumes.iter().flat_map(|volumes| volumes.keys()) {
         let target = clean(target)?;
@@ -53,66 +56,34 @@ pub(super) fn check_targets(mounts: &[Mount]) -> Result<(), EngineError> {
     mounts.try_for_each(|mount| push(&mut checked, mount))
 }
 
-/// Checks that a target is absolute, and removes slashes at its end.
+/// Checks and normalizes a target.
 fn clean(target: &str) -> Result<String, EngineError> {
-    if !target.starts_with('/') {
-        return Err(bad_request(format!(
+    match parse_target(target) {
+        Err(_) => Err(bad_request(format!(
             "invalid volume specification: invalid mount path: '{target}' mount path must be absolute"
-        )));
-    }
-    match target.trim_end_matches('/') {
-        "" => Err(bad_request(
+        ))),
+        Ok(path) if path == "/" => Err(bad_request(
             "invalid volume specification: destination can't be '/'",
         )),
-        path => Ok(path.to_owned()),
+        Ok(path) => Ok(path),
     }
 }
 
 /// `/src:/dst:ro`, `volume:/dst`, `/dst`.
 fn bind(text: &str) -> Result<Mount, EngineError> {
-    let parts: Vec<_> = text.split(':').collect();
-    let (source, target, options) = match parts.as_slice() {
-        [target] => ("", *target, ""),
-        [source, target] => (*source, *target, ""),
-        [source, target, options] => (*source, *target, *options),
-        _ => {
-            return Err(bad_request(format!(
-                "invalid volume specification: '{text}'"
-            )));
-        }
+    let invalid = |error: VolumeError| {
+        bad_request(match error {
+            VolumeError::UnknownOption(option) => format!("invalid mode: {option}"),
+            error => format!("invalid volume specification: '{text}': {error}"),
+        })
     };
-    let (mut read_only, mut no_copy, mut propagation) = (false, false, None);
-    for option in options.split(',').filter(|option| !option.is_empty()) {
-        match option {
-            "ro" => read_only = true,
-            "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" | "copy" => {}
-            "nocopy" => no_copy = true,
-            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
-                propagation = Some(option.to_owned());
-            }
-            _ => return Err(bad_request(format!("invalid mode: {options}"))),
-        }
+    let mapping = VolumeMapping::parse(text).map_err(invalid)?;
+    clean(mapping.target)?;
+    // The node cannot resolve a relative path: as in Docker, it is an invalid name.
+    if let Some(name) = mapping.source.filter(|source| !source.starts_with('/')) {
+        volume_name(name)?;
     }
-    let source = match source {
-        "" => MountSource::Anonymous { no_copy },
-        path if path.starts_with('/') => MountSource::Bind {
-            path: path.to_owned(),
-            create: true,
-            propagation,
-            recursive: true,
-            writable_below: false,
-        },
-        name => MountSource::Volume {
-            name: volume_name(name)?,
-            no_copy,
-            subpath: None,
-        },
-    };
-    Ok(Mount {
-        target: clean(target)?,
-        read_only,
-        source,
-    })
+    mapping.to_mount().map_err(invalid)
 }
 
 /// Checks a name by Docker's rule for volumes.
@@ -200,39 +171,6 @@ fn volume(point: &MountPoint) -> Result<MountSource, EngineError> {
             no_copy,
             subpath: Some(options.subpath).filter(|path| !path.is_empty()),
         },
-    })
-}
-
-/// `rw,size=64m,mode=1777` and the like.
-fn tmpfs(target: &str, text: &str) -> Result<Mount, EngineError> {
-    let (mut size, mut mode, mut uid, mut gid) = (None, None, None, None);
-    let mut read_only = false;
-    let mut options = Vec::new();
-    for option in text.split(',').filter(|option| !option.is_empty()) {
-        let invalid = || bad_request(format!("invalid tmpfs option \"{option}\""));
-        match option.split_once('=') {
-            Some(("size", value)) => size = Some(parse_bytes(value).ok_or_else(invalid)?),
-            Some(("mode", value)) => {
-                mode = Some(u32::from_str_radix(value, 8).map_err(|_| invalid())?);
-            }
-            Some(("uid", value)) => uid = Some(value.parse().map_err(|_| invalid())?),
-            Some(("gid", value)) => gid = Some(value.parse().map_err(|_| invalid())?),
-            None if option == "ro" => read_only = true,
-            None if option == "rw" => {}
-            _ => options.push(option.to_owned()),
-        }
-    }
-    let source = MountSource::Tmpfs {
-        size,
-        mode,
-        uid,
-        gid,
-        options,
-    };
-    Ok(Mount {
-        target: clean(target)?,
-        read_only,
-        source,
     })
 }
 

@@ -1,9 +1,11 @@
 //! Translates published ports from Docker's `{"80/tcp":[{"HostIp":"","HostPort":"8080"}]}`, and back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use scheduler::model::container::{Protocol, PublishMode, PublishedPort};
 use scheduler::model::task::Task;
+use scheduler::notation::port::{self as notation, PortError};
 use serde_json::{Value, json};
 
 use super::config::{Config, HostConfig, PortBinding};
@@ -19,21 +21,25 @@ pub(super) fn parse(
 ) -> Result<Vec<PublishedPort>, EngineError> {
     let mut ports = Vec::new();
     for (text, bindings) in &host.port_bindings {
-        let (target, protocol) = parse_target(text)?;
+        let (targets, protocol) = container_ports(text)?;
         for binding in bindings {
-            let port = PublishedPort {
-                host_ip: host_ip(binding)?,
-                published: host_ports(&binding.host_port)?,
+            let PortBinding { host_ip, host_port } = binding;
+            let host_ip = notation::parse_address(host_ip)
+                .map_err(|_| bad_request(format!("invalid IP address: {host_ip}")))?;
+            let published = notation::parse_range(host_port)
+                .map_err(|_| bad_request(format!("invalid hostPort: {host_port}")))?;
+            ports.extend(targets.clone().map(|target| PublishedPort {
+                host_ip,
+                published,
                 target,
                 protocol,
                 mode: PublishMode::Host,
-            };
-            // `0.0.0.0` and `::` are the same binding here.
-            if !ports.contains(&port) {
-                ports.push(port);
-            }
+            }));
         }
     }
+    let bound: BTreeSet<_> = (ports.iter())
+        .map(|port| (port.target, port.protocol))
+        .collect();
     let exposed: BTreeSet<&String> = image_ports
         .iter()
         .chain(config.exposed_ports.keys())
@@ -41,62 +47,31 @@ pub(super) fn parse(
     let unbound = exposed
         .into_iter()
         .filter(|port| !host.port_bindings.contains_key(*port));
-    for port in unbound.filter(|_| host.publish_all_ports) {
-        let (target, protocol) = parse_target(port)?;
-        ports.push(PublishedPort {
+    for text in unbound.filter(|_| host.publish_all_ports) {
+        let (targets, protocol) = container_ports(text)?;
+        let targets = targets.filter(|target| !bound.contains(&(*target, protocol)));
+        ports.extend(targets.map(|target| PublishedPort {
             host_ip: None,
             published: None,
             target,
             protocol,
             mode: PublishMode::Host,
-        });
+        }));
     }
-    Ok(ports)
+    Ok(notation::without_redundant(ports))
 }
 
-/// Parses `80` or `80/tcp`.
-fn parse_target(text: &str) -> Result<(u16, Protocol), EngineError> {
-    let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let protocol = match protocol {
-        "tcp" => Protocol::Tcp,
-        "udp" => Protocol::Udp,
-        other => {
-            return Err(bad_request(format!(
-                "invalid port specification: protocol \"{other}\" is not supported"
-            )));
+/// Parses `80`, `80/tcp` or `80-82/tcp`.
+fn container_ports(text: &str) -> Result<(RangeInclusive<u16>, Protocol), EngineError> {
+    match notation::parse_container_ports(text) {
+        Ok(((first, last), protocol)) => Ok((first..=last, protocol)),
+        Err(error @ (PortError::Sctp | PortError::Protocol(_))) => {
+            Err(bad_request(format!("invalid port specification: {error}")))
         }
-    };
-    match port.parse() {
-        Ok(port) if port > 0 => Ok((port, protocol)),
-        _ => Err(bad_request(format!(
+        Err(_) => Err(bad_request(format!(
             "invalid port specification: \"{text}\""
         ))),
     }
-}
-
-fn host_ip(binding: &PortBinding) -> Result<Option<std::net::IpAddr>, EngineError> {
-    match binding.host_ip.as_str() {
-        // `inspect` returns both addresses for all addresses, and clients send them back.
-        "" | "0.0.0.0" | "::" => Ok(None),
-        ip => ip
-            .parse()
-            .map(Some)
-            .map_err(|_| bad_request(format!("invalid IP address: {ip}"))),
-    }
-}
-
-fn host_ports(text: &str) -> Result<Option<(u16, u16)>, EngineError> {
-    let invalid = || bad_request(format!("invalid hostPort: {text}"));
-    let number = |text: &str| text.parse::<u16>().map_err(|_| invalid());
-    if text.is_empty() || text == "0" {
-        return Ok(None);
-    }
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (number(first)?, number(last)?);
-    if first > last {
-        return Err(invalid());
-    }
-    Ok(Some((first, last)))
 }
 
 fn key(port: &PublishedPort) -> String {
@@ -107,11 +82,7 @@ fn key(port: &PublishedPort) -> String {
 pub(super) fn to_docker(ports: &[PublishedPort]) -> BTreeMap<String, Vec<PortBinding>> {
     let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for port in ports {
-        let host_port = match port.published {
-            None => String::new(),
-            Some((first, last)) if first == last => first.to_string(),
-            Some((first, last)) => format!("{first}-{last}"),
-        };
+        let host_port = notation::format_range(port.published);
         let host_ip = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
         bindings
             .entry(key(port))
@@ -175,8 +146,10 @@ pub(super) fn summary(ports: &[PublishedPort], exposed: &[String], task: &Task) 
     }
     let published: Vec<_> = ports.iter().map(key).collect();
     for target in exposed.iter().filter(|target| !published.contains(target)) {
-        if let Ok((port, protocol)) = parse_target(target) {
-            rows.push(json!({ "PrivatePort": port, "Type": protocol.as_str() }));
+        if let Ok((ports, protocol)) = container_ports(target) {
+            rows.extend(
+                ports.map(|port| json!({ "PrivatePort": port, "Type": protocol.as_str() })),
+            );
         }
     }
     rows

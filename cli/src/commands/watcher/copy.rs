@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use hyper::Method;
 use scheduler::model::container::Hook;
+use scheduler::notation::variable;
 use tokio::io::AsyncReadExt;
 use tokio_util::io::SyncIoBridge;
 
 use super::super::cp::pack::{Ownership, PackError, Symlinks, pack_all};
-use super::super::exec::resolve_env;
 use super::tree::Changes;
 use crate::connect::{Client, body_of, url};
 use crate::docker::{Container, ExecCreate, ExecInspect, ExecStart, IdResponse};
@@ -115,10 +115,7 @@ pub(super) async fn run_hook(
     let variables: Vec<String> = hook
         .environment
         .iter()
-        .map(|(name, value)| match value {
-            Some(value) => format!("{name}={value}"),
-            None => name.clone(),
-        })
+        .map(|(name, value)| variable::join(name, value.as_deref()))
         .collect();
     let create = ExecCreate {
         attach_stdin: false,
@@ -128,7 +125,7 @@ pub(super) async fn run_hook(
         privileged: hook.privileged,
         user: hook.user.clone().unwrap_or_default(),
         working_dir: hook.working_dir.clone().unwrap_or_default(),
-        env: resolve_env(&variables),
+        env: variables,
         cmd: hook.command.clone(),
         console_size: None,
         detach_keys: String::new(),

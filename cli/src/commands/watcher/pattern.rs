@@ -2,7 +2,13 @@
 //!
 //! Source: Docker's `.dockerignore` reference; Compose's `develop.watch` for the files that are always ignored.
 
-use scheduler::compose::WatchTrigger;
+use std::path::Path;
+
+use scheduler::compose::{Dockerfile, WatchTrigger};
+use scheduler::dockerfile::ignore;
+
+use crate::build::read_ignore;
+use crate::error::CliError;
 
 /// Always ignored: files of version control, and temporary files of editors.
 const ALWAYS_IGNORED: [&str; 8] = [
@@ -19,148 +25,94 @@ const ALWAYS_IGNORED: [&str; 8] = [
 /// Decides for each path whether it is watched.
 #[derive(Debug, Default)]
 pub(super) struct Patterns {
-    include: Vec<Pattern>,
-    ignore: Vec<Pattern>,
-}
-
-#[derive(Debug)]
-struct Pattern {
-    /// `!`: includes paths again that an earlier pattern ignores.
-    is_negated: bool,
-    segments: Vec<String>,
+    include: ignore::Patterns,
+    ignore: ignore::Patterns,
+    /// The `.dockerignore` of a build context above the watched path.
+    context_ignore: ignore::Patterns,
+    /// The watched path relative to that context, with a trailing slash.
+    context_prefix: String,
 }
 
 impl Patterns {
-    /// The patterns of a `develop.watch` entry, after those of a `.dockerignore` in its directory.
-    pub(super) fn of(rule: &WatchTrigger) -> Self {
-        let file = std::fs::read_to_string(rule.path.join(".dockerignore")).unwrap_or_default();
-        let dockerignore = file
-            .lines()
-            .map(str::trim)
-            .filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let ignore = dockerignore
-            .chain(rule.ignore.iter().map(String::as_str))
-            .chain(ALWAYS_IGNORED);
-        Self {
-            include: rule
-                .include
-                .iter()
-                .map(|pattern| Pattern::parse(pattern))
-                .collect(),
-            ignore: ignore.map(Pattern::parse).collect(),
+    /// The patterns of a `develop.watch` entry, after those of the `.dockerignore` files that apply to its path.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a pattern is malformed: the files that it should keep out would be synced.
+    pub(super) fn of(rule: &WatchTrigger) -> Result<Self, CliError> {
+        let mut patterns = Self::default();
+        let mut own = None;
+        if let Some(build) = &rule.build
+            && build.remote_context.is_none()
+            && let Ok(below) = rule.path.strip_prefix(&build.context)
+        {
+            let dockerfile = match &build.dockerfile {
+                Dockerfile::File(path) => path.clone(),
+                Dockerfile::Inline(_) => build.context.join("Dockerfile"),
+            };
+            let of_context = dockerignore(&build.context, &dockerfile)?;
+            if below.as_os_str().is_empty() {
+                own = Some(of_context);
+            } else {
+                patterns.context_ignore = of_context;
+                patterns.context_prefix = format!("{}/", below.display());
+            }
         }
+        let own = match own {
+            Some(own) => own.lines(),
+            None => dockerignore(&rule.path, &rule.path.join("Dockerfile"))?.lines(),
+        };
+        for pattern in rule.include.iter().chain(&rule.ignore) {
+            if let Some(mistake) = ignore::mistake(pattern) {
+                return Err(CliError::new(format!(
+                    "`develop.watch`: {mistake}: {pattern}"
+                )));
+            }
+        }
+        let ignored = own.iter().chain(&rule.ignore).map(String::as_str);
+        Ok(Self {
+            include: ignore::Patterns::new(rule.include.iter().map(String::as_str)),
+            ignore: ignore::Patterns::new(ignored.chain(ALWAYS_IGNORED)),
+            ..patterns
+        })
     }
 
     /// True if the file is watched. The path is relative to the watched one, with `/`.
     pub(super) fn is_watched(&self, path: &str) -> bool {
-        let is_included =
-            self.include.is_empty() || self.include.iter().any(|pattern| pattern.matches(path));
-        is_included && !self.is_ignored(path)
+        // The matcher "excludes" the paths that its patterns select.
+        let is_included = self.include.is_empty() || self.include.excludes(path);
+        let in_context = format!("{}{path}", self.context_prefix);
+        is_included && !self.ignore.excludes(path) && !self.context_ignore.excludes(&in_context)
     }
 
     /// True if no file below the directory can be watched.
     pub(super) fn skips_directory(&self, directory: &str) -> bool {
-        self.ignore.iter().all(|pattern| !pattern.is_negated) && self.is_ignored(directory)
-    }
-
-    fn is_ignored(&self, path: &str) -> bool {
-        let last_match = self
-            .ignore
-            .iter()
-            .rev()
-            .find(|pattern| pattern.matches(path));
-        last_match.is_some_and(|pattern| !pattern.is_negated)
-    }
-}
-
-impl Pattern {
-    fn parse(text: &str) -> Self {
-        let (is_negated, text) = match text.strip_prefix('!') {
-            Some(rest) => (true, rest),
-            None => (false, text),
+        let skips = |patterns: &ignore::Patterns, path: &str| {
+            patterns.excludes(path) && !patterns.may_bring_back(path)
         };
-        Self {
-            is_negated,
-            segments: text
-                .split('/')
-                .filter(|segment| !segment.is_empty() && *segment != ".")
-                .map(str::to_owned)
-                .collect(),
-        }
-    }
-
-    /// True if the pattern matches the path or a directory above it.
-    fn matches(&self, path: &str) -> bool {
-        let path: Vec<&str> = path
-            .split('/')
-            .filter(|segment| !segment.is_empty())
-            .collect();
-        (1..=path.len()).any(|length| matches_path(&self.segments, &path[..length]))
+        let in_context = format!("{}{directory}", self.context_prefix);
+        !directory.is_empty()
+            && (skips(&self.ignore, directory) || skips(&self.context_ignore, &in_context))
     }
 }
 
-/// Matches all segments; `**` stands for any number of them.
-fn matches_path(pattern: &[String], path: &[&str]) -> bool {
-    match (pattern.split_first(), path.split_first()) {
-        (None, None) => true,
-        (Some((first, rest)), _) if first == "**" => {
-            matches_path(rest, path)
-                || path
-                    .split_first()
-                    .is_some_and(|(_, path)| matches_path(pattern, path))
-        }
-        (Some((first, rest)), Some((name, path))) => {
-            let (first, name): (Vec<char>, Vec<char>) =
-                (first.chars().collect(), name.chars().collect());
-            matches_segment(&first, &name) && matches_path(rest, path)
-        }
-        (None, Some(_)) | (Some(_), None) => false,
-    }
-}
-
-/// Matches one segment; `*` stands for any number of characters, `?` for one.
-fn matches_segment(pattern: &[char], name: &[char]) -> bool {
-    // On a mismatch, the last star takes one more character and matching continues after it.
-    let (mut pattern_index, mut name_index, mut star) = (0, 0, None);
-    while name_index < name.len() {
-        match pattern.get(pattern_index) {
-            Some('*') => {
-                star = Some((pattern_index, name_index));
-                pattern_index += 1;
-            }
-            Some(character) if *character == '?' || *character == name[name_index] => {
-                pattern_index += 1;
-                name_index += 1;
-            }
-            _ => {
-                let Some((star_index, taken)) = star else {
-                    return false;
-                };
-                star = Some((star_index, taken + 1));
-                (pattern_index, name_index) = (star_index + 1, taken + 1);
-            }
-        }
-    }
-    pattern[pattern_index..]
-        .iter()
-        .all(|character| *character == '*')
+fn dockerignore(context: &Path, dockerfile: &Path) -> Result<ignore::Patterns, CliError> {
+    Ok(ignore::Patterns::parse(&read_ignore(context, dockerfile)?)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use scheduler::compose::{ServiceBuild, WatchAction};
+
     use super::*;
 
     #[track_caller]
     fn check(include: &[&str], ignore: &[&str], paths: &str, expected: &str) {
-        let parse = |patterns: &[&str]| {
-            patterns
-                .iter()
-                .map(|pattern| Pattern::parse(pattern))
-                .collect()
-        };
+        let parse = |patterns: &[&str]| ignore::Patterns::new(patterns.iter().copied());
         let patterns = Patterns {
             include: parse(include),
             ignore: parse(ignore),
+            ..Patterns::default()
         };
         let watched: Vec<_> = paths
             .split(' ')
@@ -196,6 +148,36 @@ mod tests {
             "a.rs src/x",
         );
         check(&[], &["a?c/*b*"], "abc/xby abc/x ac/b", "abc/x ac/b");
+    }
+
+    #[test]
+    fn watch_ignores_what_a_build_ignores() {
+        check(&[], &["*.py[cod]"], "a.py a.pyc", "a.py");
+        check(&[], &["**.log", r"\*"], "a/b.log * c", "c");
+        check(&[], &["a/../b", "*.md", "! r.md"], "b x.md r.md", "r.md");
+        check(&["*.rs", "!gen.rs"], &[], "a.rs gen.rs", "a.rs");
+    }
+
+    #[test]
+    fn the_dockerignore_of_the_build_context_applies_to_a_path_below_it() {
+        let context = tempfile::tempdir().unwrap();
+        std::fs::write(context.path().join(".dockerignore"), "src/gen\n*.log").unwrap();
+        let rule = WatchTrigger {
+            path: context.path().join("src"),
+            build: Some(ServiceBuild {
+                context: context.path().to_owned(),
+                ..ServiceBuild::default()
+            }),
+            action: WatchAction::Sync,
+            target: None,
+            include: Vec::new(),
+            ignore: Vec::new(),
+            initial_sync: false,
+            exec: None,
+        };
+        let patterns = Patterns::of(&rule).ok().unwrap();
+        assert!(patterns.is_watched("a.log") && !patterns.is_watched("gen/a"));
+        assert!(patterns.skips_directory("gen"));
     }
 
     #[test]

@@ -5,6 +5,8 @@
 use super::ServiceChecker;
 use crate::compose::check::nearest;
 use crate::compose::document::Node;
+use crate::compose::short::device::PERMISSIONS_HELP;
+use crate::notation::device::is_permissions;
 
 const SIGNALS: &[&str] = &[
     "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL",
@@ -102,12 +104,11 @@ impl ServiceChecker<'_> {
                 continue;
             };
             let text = node.as_str().unwrap_or_default();
-            let is_valid = !text.is_empty() && text.chars().all(|c| matches!(c, 'r' | 'w' | 'm'));
-            if !is_valid && !text.contains('$') {
+            if !is_permissions(text) && !text.contains('$') {
                 let title = format!("`{text}` is not a device permission");
                 self.problems
                     .error(node.span, title)
-                    .set_help("combine `r` (read), `w` (write) and `m` (mknod)");
+                    .set_help(PERMISSIONS_HELP);
             }
         }
     }

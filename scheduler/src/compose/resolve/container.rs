@@ -14,6 +14,8 @@ use crate::model::container::{
     ContainerSpec, Hook, HostAddress, Protocol, PublishMode, PublishedPort, PullPolicy,
     SeccompProfile, Security,
 };
+use crate::notation::option::{SecurityOption, parse_extra_host};
+use crate::notation::port;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -95,17 +97,13 @@ impl Resolver<'_> {
         items.iter().map(hook).collect()
     }
 
-    /// The `environment` of a hook or a `pre_start` step. A variable without a value gets the project's; if
-    /// there is none, the container's own value stays.
+    /// The `environment` of a hook or a `pre_start` step. A variable without a value gets the project's, if it has one.
     pub(super) fn variables(&self, node: &Node) -> BTreeMap<String, Option<String>> {
-        let entries = node.get("environment").into_iter().flat_map(Node::entries);
-        entries
-            .filter_map(|(name, entry)| {
-                let own = entry.node.as_str().map(str::to_owned);
-                let value = own.or_else(|| self.context.environment.get(name).cloned())?;
-                Some((name.to_owned(), Some(value)))
-            })
-            .collect()
+        let mut variables = environment(node);
+        for (name, value) in variables.iter_mut().filter(|(_, value)| value.is_none()) {
+            *value = self.context.environment.get(name).cloned();
+        }
+        variables
     }
 
     /// The image of a service; a built one without `image` gets the name `PROJECT-SERVICE`.
@@ -186,26 +184,18 @@ impl Resolver<'_> {
                 },
             });
         }
-        ports
+        port::without_redundant(ports)
     }
 
     /// Parses `8080` or `8000-8010`; `None`, also for `0` and the empty string, is any free port.
     fn published(&mut self, item: &Node) -> Option<(u16, u16)> {
         let node = item.get("published")?;
-        let text = node
-            .as_str()
-            .filter(|text| !text.is_empty() && *text != "0")?;
-        let (first, last) = text.split_once('-').unwrap_or((text, text));
-        match (first.parse::<u16>(), last.parse::<u16>()) {
-            (Ok(first), Ok(last)) if first > 0 && first <= last => Some((first, last)),
-            _ => {
-                self.problems.error(
-                    node.span,
-                    format!("`{text}` is not a port or a range of ports"),
-                );
-                None
-            }
-        }
+        let text = node.as_str()?;
+        port::parse_range(text).unwrap_or_else(|_| {
+            let title = format!("`{text}` is not a port or a range of ports");
+            self.problems.error(node.span, title);
+            None
+        })
     }
 
     fn dns(&mut self, service: &Node) -> Vec<IpAddr> {
@@ -223,23 +213,14 @@ impl Resolver<'_> {
             .map(Node::items)
             .unwrap_or_default()
         {
-            let line = item.as_str().and_then(|text| text.split_once('='));
-            let Some((host, address)) = line else {
+            // An empty address is an unset variable: a warning has been reported.
+            let Some(line) = item.as_str().filter(|line| !line.ends_with('=')) else {
                 continue;
             };
-            match address {
-                "host-gateway" => {
-                    hosts.push((host.to_owned(), HostAddress::Gateway));
-                    continue;
-                }
-                // An unset variable: a warning has been reported.
-                "" => continue,
-                _ => {}
-            }
-            match address.parse() {
-                Ok(address) => hosts.push((host.to_owned(), HostAddress::Address(address))),
-                Err(_) => {
-                    let title = format!("`{address}` is not an IP address");
+            match parse_extra_host(line) {
+                Ok(host) => hosts.push(host),
+                Err(error) => {
+                    let title = error.to_string();
                     let help = "write an IP address, or `host-gateway` for the host";
                     self.problems.error(item.span, title).set_help(help);
                 }
@@ -256,13 +237,21 @@ impl Resolver<'_> {
             .unwrap_or_default()
         {
             let text = item.as_str().unwrap_or_default();
-            let (name, argument) = text.split_once(['=', ':']).unwrap_or((text, ""));
-            match (name, argument) {
-                ("no-new-privileges", "" | "true") => security.no_new_privileges = Some(true),
-                ("no-new-privileges", "false") => security.no_new_privileges = Some(false),
-                ("seccomp", "unconfined") => security.seccomp = SeccompProfile::Unconfined,
-                ("seccomp", _) if !self.problems.is_to_run() => {}
-                ("seccomp", path) if !path.is_empty() => {
+            let option = match SecurityOption::parse(text) {
+                Ok(option) => option,
+                Err(error) => {
+                    let help = "the options are `no-new-privileges`, `seccomp=…`, `apparmor=…` and `systempaths=unconfined`";
+                    let diagnostic = self.problems.unsupported(item.span, error.to_string());
+                    diagnostic.set_help(help);
+                    continue;
+                }
+            };
+            match option {
+                SecurityOption::NoNewPrivileges(is_on) => security.no_new_privileges = Some(is_on),
+                SecurityOption::SeccompUnconfined => security.seccomp = SeccompProfile::Unconfined,
+                SecurityOption::SeccompBuiltin => security.seccomp = SeccompProfile::Default,
+                SecurityOption::SeccompProfile(_) if !self.problems.is_to_run() => {}
+                SecurityOption::SeccompProfile(path) => {
                     let path = self.context.directory.join(path);
                     match self.context.files.read(&path).map(String::from_utf8) {
                         Ok(Ok(profile)) => security.seccomp = SeccompProfile::Custom(profile),
@@ -273,21 +262,14 @@ impl Resolver<'_> {
                         }
                     }
                 }
-                ("systempaths", "unconfined") => security.unconfined_system_paths = true,
-                ("apparmor", profile) if !profile.is_empty() => {
-                    security.apparmor = Some(profile.to_owned())
-                }
-                ("label", _) => {
+                SecurityOption::SystemPathsUnconfined => security.unconfined_system_paths = true,
+                SecurityOption::AppArmor(profile) => security.apparmor = Some(profile.to_owned()),
+                SecurityOption::SelinuxLabel => {
                     self.problems.warn(
                         Rule::NoEffect,
                         item.span,
                         format!("`{text}` has no effect: SELinux is not supported"),
                     );
-                }
-                _ => {
-                    let title = format!("`{text}` is not a security option");
-                    let help = "the options are `no-new-privileges`, `seccomp=…`, `apparmor=…` and `systempaths=unconfined`";
-                    self.problems.unsupported(item.span, title).set_help(help);
                 }
             }
         }
@@ -312,11 +294,11 @@ fn words(node: &Node, key: &str) -> Option<Vec<String>> {
     node.get(key).map(|_| texts(node, key))
 }
 
-/// The variables that have a value; the container does not get the others.
+/// The variables of a service. One without a value removes the image's variable.
 fn environment(node: &Node) -> BTreeMap<String, Option<String>> {
     let entries = node.get("environment").into_iter().flat_map(Node::entries);
     entries
-        .filter_map(|(name, entry)| Some((name.to_owned(), Some(entry.node.as_str()?.to_owned()))))
+        .map(|(name, entry)| (name.to_owned(), entry.node.as_str().map(str::to_owned)))
         .collect()
 }
 

@@ -3,9 +3,9 @@
 
 use super::{Resolver, at, text, texts};
 use crate::compose::document::Node;
-use crate::compose::short::device::is_vendor_name;
 use crate::model::container::Device;
 use crate::model::device_request::DeviceRequest;
+use crate::notation::device::is_vendor_name;
 
 pub(super) fn devices(service: &Node) -> Vec<Device> {
     let items = service.get("devices").map(Node::items).unwrap_or_default();

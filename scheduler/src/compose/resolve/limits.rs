@@ -116,17 +116,7 @@ impl Resolver<'_> {
             return logging;
         };
         logging.options = log_options::read(logging.driver_name(), options, self.problems);
-        if let Some(max_size) = options.get("max-size") {
-            logging.max_size = max_size
-                .as_str()
-                .and_then(|text| value::parse_size(text).ok())
-                .and_then(|bytes| u64::try_from(bytes).ok());
-            if logging.max_size.is_none() {
-                self.problems
-                    .error(max_size.span, "`max-size` must be a size such as `10m`");
-            }
-        }
-        logging.max_file = self.parsed(options.get("max-file"), "a number of files");
+        log_options::read_rotation(options, &mut logging, self.problems);
         logging
     }
 }

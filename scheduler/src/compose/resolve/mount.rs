@@ -2,8 +2,9 @@
 
 use super::{Resolver, flag, size, text};
 use crate::compose::document::Node;
-use crate::compose::value;
 use crate::model::container::{Mount, MountSource, Sibling, VolumesFrom};
+use crate::notation::tmpfs;
+use crate::notation::volume::parse_volumes_from;
 
 impl Resolver<'_> {
     pub(super) fn mounts(&mut self, service: &Node) -> Vec<Mount> {
@@ -67,16 +68,15 @@ impl Resolver<'_> {
                 Some(rest) => (Sibling::Container as fn(String) -> Sibling, rest),
                 None => (Sibling::Service as fn(String) -> Sibling, text),
             };
-            let (name, access) = rest.split_once(':').unwrap_or((rest, "rw"));
-            if name.is_empty() || !matches!(access, "ro" | "rw") {
+            let Ok((name, read_only)) = parse_volumes_from(rest) else {
                 let title = format!("`{text}` is not a valid source of volumes");
                 let help = "write `SERVICE`, `SERVICE:ro`, `container:NAME` or `container:NAME:ro`";
                 self.problems.error(item.span, title).set_help(help);
                 continue;
-            }
+            };
             volumes_from.push(VolumesFrom {
                 container: kind(name.to_owned()),
-                read_only: access == "ro",
+                read_only,
             });
         }
         volumes_from
@@ -97,63 +97,12 @@ impl Resolver<'_> {
 
     /// Parses `PATH[:OPTION,…]`.
     fn tmpfs(&mut self, item: &Node) -> Option<Mount> {
-        let text = item.as_str()?;
-        let (target, list) = text.split_once(':').unwrap_or((text, ""));
-        let (mut size, mut mode, mut uid, mut gid) = (None, None, None, None);
-        let mut read_only = false;
-        let mut options = Vec::new();
-        for option in list.split(',').filter(|option| !option.is_empty()) {
-            let (name, argument) = option.split_once('=').unwrap_or((option, ""));
-            let is_valid = match name {
-                "size" => {
-                    size = value::parse_size(argument)
-                        .ok()
-                        .and_then(|bytes| u64::try_from(bytes).ok());
-                    size.is_some()
-                }
-                "mode" => {
-                    mode = value::parse_mode(argument).ok();
-                    mode.is_some()
-                }
-                "uid" => {
-                    uid = argument.parse().ok();
-                    uid.is_some()
-                }
-                "gid" => {
-                    gid = argument.parse().ok();
-                    gid.is_some()
-                }
-                "ro" => {
-                    read_only = true;
-                    true
-                }
-                _ => {
-                    options.push(option.to_owned());
-                    true
-                }
-            };
-            if !is_valid {
-                self.problems
-                    .error(item.span, format!("`{option}` is not a valid tmpfs option"));
-            }
+        let (target, options) = tmpfs::split(item.as_str()?);
+        let mount = tmpfs::parse(target, options);
+        if let Err(error) = &mount {
+            self.problems.error(item.span, error.to_string());
         }
-        if !target.starts_with('/') {
-            self.problems.error(
-                item.span,
-                format!("the tmpfs `{target}` is not an absolute path"),
-            );
-        }
-        Some(Mount {
-            target: target.to_owned(),
-            read_only,
-            source: MountSource::Tmpfs {
-                size,
-                mode,
-                uid,
-                gid,
-                options,
-            },
-        })
+        mount.ok()
     }
 }
 

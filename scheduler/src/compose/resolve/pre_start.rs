@@ -126,7 +126,10 @@ impl Resolver<'_> {
         container.user = text(step, "user").or(container.user);
         container.working_dir = text(step, "working_dir").or(container.working_dir);
         container.privileged |= flag(step, "privileged");
-        container.environment.extend(self.variables(step));
+        // As in Docker Compose, a variable without a value keeps the service's value.
+        let variables = self.variables(step).into_iter();
+        let variables = variables.filter(|(_, value)| value.is_some());
+        container.environment.extend(variables);
         container
     }
 }

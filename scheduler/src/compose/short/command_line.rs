@@ -3,10 +3,10 @@
 
 /// A split command line.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct CommandLine<'a> {
-    pub(super) words: Vec<String>,
+pub struct CommandLine<'a> {
+    pub words: Vec<String>,
     /// The rest of the line from the first unquoted shell operator on.
-    pub(super) ignored: &'a str,
+    pub ignored: &'a str,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ enum Quote {
 }
 
 /// Splits a line; returns `None` if a quote is not closed or the line ends with a backslash.
-pub(super) fn split(line: &str) -> Option<CommandLine<'_>> {
+pub fn split(line: &str) -> Option<CommandLine<'_>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = Quote::None;

@@ -2,30 +2,36 @@
 
 use crate::compose::check::Checker;
 use crate::compose::document::{Node, Value};
+use crate::notation::device::{self, ALL_PERMISSIONS, DeviceError};
+
+/// The help for invalid permissions.
+pub(in crate::compose) const PERMISSIONS_HELP: &str =
+    "combine `r` (read), `w` (write) and `m` (mknod)";
 
 pub(in crate::compose) fn device(checker: &mut Checker<'_>, node: Node) -> Node {
     let span = node.span;
     let mut node = match node.as_str() {
         None => node,
-        Some(text) => {
-            let mut parts = text.split(':');
-            let source = parts.next().unwrap_or_default();
-            if !is_vendor_name(source) && !source.starts_with('/') && !checker.is_template(text) {
-                let title = format!("{}: `{source}` is not an absolute path", checker.describe());
+        Some(text) => match device::parse(text) {
+            Ok(device) => {
+                let texts = [
+                    ("source", device.source),
+                    ("target", device.target),
+                    ("permissions", device.permissions),
+                ];
+                Node::map(texts.map(|(key, text)| (key, Node::text(text, span))), span)
+            }
+            Err(error @ DeviceError::Permissions(_)) => {
+                let diagnostic = checker.problems.error(span, error.to_string());
+                diagnostic.set_help(PERMISSIONS_HELP);
+                return Node::new(Value::Null, span);
+            }
+            Err(error) => {
+                let title = format!("{}: {error}", checker.describe());
                 checker.problems.error(span, title);
+                return Node::new(Value::Null, span);
             }
-            let mut target = parts.next().unwrap_or(source);
-            let mut permissions = parts.next();
-            if permissions.is_none() && is_permissions(target) {
-                (target, permissions) = (source, Some(target));
-            }
-            let texts = [
-                ("source", source),
-                ("target", target),
-                ("permissions", permissions.unwrap_or("rwm")),
-            ];
-            Node::map(texts.map(|(key, text)| (key, Node::text(text, span))), span)
-        }
+        },
     };
     if node.get("target").is_none()
         && let Some(source) = node.get("source").cloned()
@@ -33,18 +39,9 @@ pub(in crate::compose) fn device(checker: &mut Checker<'_>, node: Node) -> Node 
         node.set("target", source);
     }
     if node.as_map().is_some() && node.get("permissions").is_none() {
-        node.set("permissions", Node::text("rwm", span));
+        node.set("permissions", Node::text(ALL_PERMISSIONS, span));
     }
     node
-}
-
-/// True for `vendor.com/class=name`, the notation of the Container Device Interface.
-pub(in crate::compose) fn is_vendor_name(text: &str) -> bool {
-    !text.starts_with('/') && text.contains('/') && text.contains('=')
-}
-
-fn is_permissions(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| matches!(c, 'r' | 'w' | 'm'))
 }
 
 /// Expands `gpus: all`.

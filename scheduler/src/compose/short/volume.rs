@@ -1,14 +1,15 @@
-//! `SOURCE:TARGET[:OPTIONS]`, or only `TARGET`.
+//! Expands the [volume mappings](crate::notation::volume) of a service.
 
-use crate::compose::check::{Checker, clean};
+use crate::compose::check::Checker;
 use crate::compose::document::{Node, Value};
 use crate::compose::lint::Rule;
+use crate::notation::volume::{VolumeMapping, VolumeOption, parse_target};
 
 pub(in crate::compose) fn volume(checker: &mut Checker<'_>, node: Node) -> Node {
     let span = node.span;
     let node = match node.as_str() {
         None => node,
-        Some(text) => match parse(text) {
+        Some(text) => match VolumeMapping::parse(text) {
             Ok(mapping) => long(checker, &mapping, &node),
             Err(reason) => {
                 let title = format!(
@@ -29,63 +30,9 @@ pub(in crate::compose) fn identity(node: &Node) -> Option<String> {
     node.get_str("target").map(str::to_owned)
 }
 
-/// A parsed volume mapping.
-struct VolumeMapping<'a> {
-    source: Option<&'a str>,
-    target: &'a str,
-    options: Vec<&'a str>,
-}
-
-fn parse(text: &str) -> Result<VolumeMapping<'_>, String> {
-    let mut parts = text.split(':');
-    let first = parts.next().unwrap_or_default();
-    let second = parts.next();
-    let options: Vec<_> = parts
-        .next()
-        .map(|options| options.split(',').collect())
-        .unwrap_or_default();
-    if parts.next().is_some() {
-        return Err("it has too many colons".to_owned());
-    }
-    let mapping = match second {
-        None => VolumeMapping {
-            source: None,
-            target: first,
-            options,
-        },
-        // `/target:ro` has options, but no source.
-        Some(second) if options.is_empty() && first.starts_with('/') && is_option_list(second) => {
-            VolumeMapping {
-                source: None,
-                target: first,
-                options: second.split(',').collect(),
-            }
-        }
-        Some(target) => VolumeMapping {
-            source: Some(first),
-            target,
-            options,
-        },
-    };
-    if mapping.source == Some("") {
-        return Err("the source is missing".to_owned());
-    }
-    if mapping.target.is_empty() {
-        return Err("the target is missing".to_owned());
-    }
-    Ok(mapping)
-}
-
-fn is_option_list(text: &str) -> bool {
-    text.split(',')
-        .all(|option| matches!(option, "ro" | "rw" | "nocopy"))
-}
-
 fn long(checker: &mut Checker<'_>, mapping: &VolumeMapping<'_>, item: &Node) -> Node {
     let span = item.span;
-    let bind = mapping
-        .source
-        .is_some_and(|source| source.starts_with(['.', '/', '~']));
+    let bind = mapping.is_bind();
     let kind = if bind { "bind" } else { "volume" };
     let mut node = Node::map(
         [
@@ -101,21 +48,23 @@ fn long(checker: &mut Checker<'_>, mapping: &VolumeMapping<'_>, item: &Node) -> 
     for option in &mapping.options {
         let yes = Node::new(Value::Bool(true), span);
         match *option {
-            "ro" => node.set("read_only", yes),
-            "rw" | "consistent" | "cached" | "delegated" => {}
+            VolumeOption::ReadOnly => node.set("read_only", yes),
+            // As in Docker Compose, the last of `ro` and `rw` wins.
+            VolumeOption::ReadWrite => drop(node.remove("read_only")),
+            VolumeOption::WithoutEffect => {}
             // Docker Compose keeps it under `volume` too, although nothing is ever copied into a bind.
-            "nocopy" if bind => node.set("volume", Node::map([("nocopy", yes)], span)),
-            "nocopy" => details.set("nocopy", yes),
-            "z" | "Z" if bind => details.set("selinux", Node::text(*option, span)),
+            VolumeOption::NoCopy if bind => node.set("volume", Node::map([("nocopy", yes)], span)),
+            VolumeOption::NoCopy => details.set("nocopy", yes),
+            VolumeOption::Relabel(mode) if bind => details.set("selinux", Node::text(mode, span)),
             // Docker Compose keeps it under `bind` too.
-            "z" | "Z" => {
-                let selinux = Node::text(*option, span);
+            VolumeOption::Relabel(mode) => {
+                let selinux = Node::text(mode, span);
                 node.set("bind", Node::map([("selinux", selinux)], span));
             }
-            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" if bind => {
-                details.set("propagation", Node::text(*option, span));
+            VolumeOption::Propagation(mode) if bind => {
+                details.set("propagation", Node::text(mode, span));
             }
-            other => {
+            VolumeOption::Propagation(other) | VolumeOption::Unknown(other) => {
                 let title = format!(
                     "{}: `{other}` has no effect on a {kind}",
                     checker.describe()
@@ -154,17 +103,14 @@ fn finish(checker: &mut Checker<'_>, mut node: Node) -> Node {
             let title = format!("{} has no `target`", checker.describe());
             checker.problems.error(span, title);
         }
-        Some((target, at)) if !target.starts_with('/') && !checker.is_template(target) => {
-            let title = format!(
-                "{}: the target `{target}` is not an absolute path",
-                checker.describe()
-            );
-            checker.problems.error(at, title);
-        }
-        Some((target, at)) => {
-            let target = clean(target.as_ref()).to_string_lossy().into_owned();
-            node.set("target", Node::text(target, at));
-        }
+        Some((target, at)) => match parse_target(target) {
+            Ok(target) => node.set("target", Node::text(target, at)),
+            Err(_) if checker.is_template(target) => {}
+            Err(error) => {
+                let title = format!("{}: {error}", checker.describe());
+                checker.problems.error(at, title);
+            }
+        },
     }
     let size = node.get("tmpfs").and_then(|tmpfs| tmpfs.get("size"));
     let is_negative = |size: &&Node| size.as_str().is_some_and(|text| text.starts_with('-'));

@@ -275,7 +275,10 @@ fn environment_merges_files_and_variables_of_the_project() {
         .iter()
         .map(|(name, value)| format!("{name}={}", value.as_deref().unwrap_or("-")))
         .collect();
-    assert_eq!(environment, ["A=1", "B=own", "HOME=/home/me", "SET=value"]);
+    assert_eq!(
+        environment,
+        ["A=1", "B=own", "GONE=-", "HOME=/home/me", "SET=value"]
+    );
 }
 
 #[test]
@@ -427,6 +430,7 @@ fn hooks_get_variables_of_the_project() {
     assert_eq!(
         environment,
         [
+            (&"GONE".to_owned(), &None),
             (&"SET".to_owned(), &Some("value".to_owned())),
             (&"X".to_owned(), &Some("1".to_owned()))
         ]

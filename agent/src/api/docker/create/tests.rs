@@ -103,6 +103,22 @@ fn all_ports_of_the_image_are_published_on_request() {
 }
 
 #[test]
+fn a_port_is_published_only_on_the_address_family_that_was_asked_for() {
+    let addresses = |bindings: &str| {
+        let json = format!(
+            r#"{{"Image":"bb","HostConfig":{{"PortBindings":{{"80/tcp":[{bindings}]}}}}}}"#
+        );
+        Vec::from_iter(container(&json).ports.iter().map(|port| port.key()))
+    };
+    let [all, ipv4, ipv6] =
+        ["", "0.0.0.0", "::"].map(|ip| format!(r#"{{"HostIp":"{ip}","HostPort":"1"}}"#));
+    assert_eq!(addresses(&ipv4), ["0.0.0.0:1:80/tcp"]);
+    assert_eq!(addresses(&ipv6), [":::1:80/tcp"]);
+    assert_eq!(addresses(&format!("{ipv4},{ipv6}")).len(), 2);
+    assert_eq!(addresses(&format!("{all},{ipv4}")), ["1:80/tcp"]);
+}
+
+#[test]
 fn invalid_fields_are_refused_with_docker_s_messages() {
     refuses(r#"{}"#, "the request names no image: `Image` is empty");
     let host = |fields: &str| format!(r#"{{"Image":"bb","HostConfig":{{{fields}}}}}"#);

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use scheduler::notation::tmpfs::setting_of;
+
 use super::command::{check_no_nul, normalize_path};
 use super::{Namespace, ResolvedMount, ResolvedSource, SpecError, SpecInput};
 use crate::drivers::container::oci::Mount;
@@ -276,47 +278,15 @@ fn escaped(path: &Path) -> Option<String> {
 struct TmpfsOptions(Vec<String>);
 
 impl TmpfsOptions {
-    const FLAGS: [[&str; 2]; 6] = [
-        ["nosuid", "suid"],
-        ["nodev", "dev"],
-        ["noexec", "exec"],
-        ["ro", "rw"],
-        ["noatime", "atime"],
-        ["nodiratime", "diratime"],
-    ];
-    const VALUES: [&str; 7] = [
-        "size",
-        "mode",
-        "uid",
-        "gid",
-        "nr_inodes",
-        "nr_blocks",
-        "mpol",
-    ];
-
     fn new() -> Self {
         Self(["nosuid", "nodev", "noexec"].map(str::to_owned).to_vec())
     }
 
     fn set(&mut self, option: &str) -> Result<(), SpecError> {
-        let invalid = || SpecError::TmpfsOption {
+        let setting = setting_of(option).ok_or_else(|| SpecError::TmpfsOption {
             option: option.to_owned(),
-        };
-        if let Some(pair) = Self::FLAGS.iter().find(|pair| pair.contains(&option)) {
-            self.0.retain(|known| !pair.contains(&known.as_str()));
-        } else {
-            let (key, value) = option.split_once('=').ok_or_else(invalid)?;
-            let known = Self::VALUES.contains(&key) && !value.is_empty();
-            // A comma in the value would start another mount option.
-            if !known
-                || !value
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || b"%:-".contains(&b))
-            {
-                return Err(invalid());
-            }
-            self.0.retain(|known| known.split('=').next() != Some(key));
-        }
+        })?;
+        self.0.retain(|known| setting_of(known) != Some(setting));
         self.0.push(option.to_owned());
         Ok(())
     }

@@ -5,11 +5,12 @@ use std::str::FromStr;
 use agent::api::docker::config::{
     DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, Ulimit, WeightDevice,
 };
+use scheduler::compose::parse_bytes;
+use scheduler::notation::device::{self, DeviceError};
+use scheduler::notation::option::{OptionError, parse_ulimit};
 
-use super::limits::parse_bytes;
 use super::process::non_empty;
 use super::text::{comma_separated, to_map};
-use crate::commands::image_build::parse_ulimit;
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Resources")]
@@ -111,35 +112,17 @@ enum Device {
 }
 
 impl FromStr for Device {
-    type Err = String;
+    type Err = DeviceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        if !text.starts_with('/') && text.contains('/') && text.contains('=') {
+    fn from_str(text: &str) -> Result<Self, DeviceError> {
+        if device::is_vendor_name(text) {
             return Ok(Self::Vendor(text.to_owned()));
         }
-        let is_mode = |text: &str| {
-            let mut letters: Vec<char> = text.chars().collect();
-            letters.sort_unstable();
-            letters.dedup();
-            let is_known = letters.iter().all(|letter| "rwm".contains(*letter));
-            !text.is_empty() && is_known && letters.len() == text.len()
-        };
-        let parts: Vec<&str> = text.split(':').collect();
-        let (source, target, mode) = match *parts.as_slice() {
-            [source] => (source, source, "rwm"),
-            [source, mode] if is_mode(mode) => (source, source, mode),
-            [source, target] => (source, target, "rwm"),
-            [source, target, mode] if is_mode(mode) => (source, target, mode),
-            [_, _, mode] => return Err(format!("bad mode specified: {mode}")),
-            _ => return Err(format!("bad format for path: {text}")),
-        };
-        if !target.starts_with('/') {
-            return Err(format!("{target} is not an absolute path"));
-        }
+        let device = device::parse(text)?;
         Ok(Self::Path(DeviceMapping {
-            path_on_host: source.to_owned(),
-            path_in_container: target.to_owned(),
-            cgroup_permissions: mode.to_owned(),
+            path_on_host: device.source,
+            path_in_container: device.target,
+            cgroup_permissions: device.permissions,
         }))
     }
 }
@@ -177,9 +160,8 @@ fn parse_device_bytes(text: &str) -> Result<DeviceLimit<u64>, String> {
     DeviceLimit::parse(text, |rate| parse_bytes(rate).ok())
 }
 
-fn parse_named_ulimit(text: &str) -> Result<Ulimit, String> {
-    let (name, limit) =
-        parse_ulimit(text).ok_or_else(|| format!("invalid ulimit argument: {text}"))?;
+fn parse_named_ulimit(text: &str) -> Result<Ulimit, OptionError> {
+    let (name, limit) = parse_ulimit(text)?;
     Ok(Ulimit {
         name,
         soft: limit.soft,

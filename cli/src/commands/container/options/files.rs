@@ -7,7 +7,8 @@ use agent::api::docker::config::{
     BindOptions, CreateBody, DriverConfig, Empty, ImageOptions, MountPoint, TmpfsOptions,
     VolumeOptions,
 };
-use scheduler::compose::parse_size;
+use scheduler::compose::parse_bytes;
+use scheduler::notation::tmpfs;
 
 use super::ClientEnv;
 use super::process::non_empty;
@@ -61,7 +62,7 @@ impl FileOptions {
             })
             .collect();
         for text in &self.tmpfs {
-            let (target, options) = text.split_once(':').unwrap_or((text, ""));
+            let (target, options) = tmpfs::split(text);
             host.tmpfs.insert(target.to_owned(), options.to_owned());
         }
         host.volumes_from = non_empty(self.volumes_from.clone());
@@ -164,11 +165,7 @@ fn set_field(mount: &mut MountPoint, field: &str) -> Result<(), String> {
             options.insert(name.to_owned(), value.to_owned());
         }
         "image-subpath" => mount.image_options = Some(ImageOptions { subpath: text }),
-        "tmpfs-size" => {
-            let bytes = parse_size(value).ok();
-            let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok());
-            tmpfs(mount).size_bytes = bytes.ok_or_else(invalid)?;
-        }
+        "tmpfs-size" => tmpfs(mount).size_bytes = parse_bytes(value).map_err(|_| invalid())?,
         "tmpfs-mode" => {
             tmpfs(mount).mode = u32::from_str_radix(value, 8).map_err(|_| invalid())?;
         }

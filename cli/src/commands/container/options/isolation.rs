@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use agent::api::docker::config::CreateBody;
+use scheduler::notation::option::SecurityOption;
 use serde_json::Value;
 
 use super::ClientEnv;
@@ -80,11 +81,7 @@ impl IsolationOptions {
 
 /// Replaces the file name of a seccomp profile by its content, since the node cannot read this user's files.
 fn security_option(option: &str, env: &ClientEnv<'_>) -> Result<String, String> {
-    let profile = option
-        .strip_prefix("seccomp=")
-        .or_else(|| option.strip_prefix("seccomp:"))
-        .filter(|profile| !matches!(*profile, "unconfined" | "builtin"));
-    let Some(file) = profile else {
+    let Ok(SecurityOption::SeccompProfile(file)) = SecurityOption::parse(option) else {
         return Ok(option.to_owned());
     };
     let text = (env.read)(Path::new(file))

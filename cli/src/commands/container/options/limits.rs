@@ -1,7 +1,7 @@
 //! Options about CPU, memory and processes, which can change while the container runs.
 
 use agent::api::docker::config::HostConfig;
-use scheduler::compose::parse_size;
+use scheduler::compose::{parse_bytes, parse_size};
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Resources")]
@@ -63,11 +63,6 @@ impl LimitOptions {
         host.cpuset_mems = self.cpuset_mems.clone().unwrap_or_default();
         host.blkio_weight = self.blkio_weight.unwrap_or_default();
     }
-}
-
-pub(super) fn parse_bytes(text: &str) -> Result<u64, String> {
-    let size = parse_size(text).map_err(|error| error.to_string())?;
-    u64::try_from(size).map_err(|_| format!("invalid size: '{text}'"))
 }
 
 /// Parses `1.5` as billionths of a CPU.

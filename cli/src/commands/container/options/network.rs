@@ -7,11 +7,11 @@ use std::str::FromStr;
 use agent::api::docker::config::{
     CreateBody, Empty, EndpointAddresses, EndpointConfig, PortBinding,
 };
-use scheduler::model::container::{Protocol, PublishedPort};
+use scheduler::model::container::PublishedPort;
+use scheduler::notation::port::{format_range, parse_mapping};
 
 use super::process::non_empty;
 use super::text::comma_separated;
-use crate::commands::run::arguments;
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Network")]
@@ -288,6 +288,9 @@ fn parse_publish(text: &str) -> Result<PublishedPorts, String> {
             let (key, value) = pair.ok_or_else(|| {
                 format!("invalid publish opts format (should be name=value but got '{field}')")
             })?;
+            if !matches!(key, "target" | "published" | "protocol" | "mode") {
+                return Err(format!("invalid field key {key}"));
+            }
             fields.insert(key, value);
         }
         let field = |name: &str| fields.get(name).copied().unwrap_or_default();
@@ -298,33 +301,25 @@ fn parse_publish(text: &str) -> Result<PublishedPorts, String> {
             field("protocol")
         );
     }
-    arguments::ports(&short)
-        .map_err(|_| "use [IP:][HOST-PORT:]CONTAINER-PORT[/tcp|udp], such as 8080:80".to_owned())
+    parse_mapping(&short).map_err(|error| {
+        format!("{error}: use [IP:][HOST-PORT:]CONTAINER-PORT[/tcp|udp], such as 8080:80")
+    })
 }
 
 /// Parses `80`, `53/udp` or `8000-8010`.
 fn parse_expose(text: &str) -> Result<PublishedPorts, String> {
-    let ports = arguments::ports(text).ok().filter(|_| !text.contains(':'));
+    let ports = parse_mapping(text).ok().filter(|_| !text.contains(':'));
     ports.ok_or_else(|| "use PORT[-PORT][/tcp|udp], such as 80".to_owned())
 }
 
 /// `80/tcp`
 fn container_port(port: &PublishedPort) -> String {
-    let protocol = match port.protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-    };
-    format!("{}/{protocol}", port.target)
+    format!("{}/{}", port.target, port.protocol.as_str())
 }
 
 fn binding(port: &PublishedPort) -> PortBinding {
-    let host_port = match port.published {
-        None => String::new(),
-        Some((first, last)) if first == last => first.to_string(),
-        Some((first, last)) => format!("{first}-{last}"),
-    };
     PortBinding {
         host_ip: port.host_ip.map(|ip| ip.to_string()).unwrap_or_default(),
-        host_port,
+        host_port: format_range(port.published),
     }
 }

@@ -279,7 +279,7 @@ fn limits_resources() {
     );
     refuses("--cpus x", "failed to parse x as a rational number");
     refuses("--cpus 0.0000000001", "value is too precise");
-    refuses("-m=-1", "invalid size: '-1'");
+    refuses("-m=-1", "`-1` is not a size");
     refuses("--ulimit nofile", "invalid ulimit argument: nofile");
     refuses("--memory-swappiness 101", "101 is not in -1..=100");
     refuses("--device-read-bps sda:1", "such as /dev/sda:100");
@@ -317,7 +317,7 @@ fn passes_devices_on() {
         "--device acme.com/card=0",
         request("cdi", 0, json!(["acme.com/card=0"]), Value::Null),
     );
-    refuses("--device /dev/a:/dev/b:x", "bad mode specified: x");
+    refuses("--device /dev/a:/dev/b:x", "`x` is not a device permission");
     refuses("--gpus many", "must be either \"all\" or an integer");
 }
 

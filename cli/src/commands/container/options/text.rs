@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use scheduler::compose::dotenv::{self, Format};
+use scheduler::notation::variable;
+
 use super::ClientEnv;
 
 /// Splits `KEY=VALUE` texts; a key alone has an empty value.
 pub(super) fn to_map(texts: &[String]) -> BTreeMap<String, String> {
-    let pair = |text: &String| {
-        let (key, value) = text.split_once('=').unwrap_or((text, ""));
-        (key.to_owned(), value.to_owned())
-    };
-    texts.iter().map(pair).collect()
+    texts
+        .iter()
+        .map(|text| variable::parse_label(text))
+        .collect()
 }
 
 /// The variables of `--env-file` and `--env`, in that order. A name alone gets its value from the environment.
@@ -21,25 +23,12 @@ pub(in crate::commands::container) fn variables(
     texts: &[String],
     env: &ClientEnv<'_>,
 ) -> Result<Vec<String>, String> {
-    let with_value = |name: &str| Some(format!("{name}={}", (env.variable)(name)?));
-    let mut variables = Vec::new();
-    for line in file_lines(files, env)? {
-        if line.contains('=') {
-            variables.push(line);
-        } else {
-            variables.extend(with_value(&line));
-        }
-    }
-    for text in texts {
-        if text.is_empty() || text.starts_with('=') {
-            return Err(format!("invalid environment variable: {text}"));
-        }
-        let complete = Some(text).filter(|text| text.contains('='));
-        variables.push(match complete {
-            Some(text) => text.clone(),
-            None => with_value(text).unwrap_or_else(|| text.clone()),
-        });
-    }
+    let resolve = |texts: &[String]| {
+        variable::resolve_all(texts, env.variable).map_err(|error| error.to_string())
+    };
+    let mut variables = resolve(&file_lines(files, env)?)?;
+    variables.retain(|line| line.contains('='));
+    variables.extend(resolve(texts)?);
     Ok(variables)
 }
 
@@ -47,20 +36,12 @@ pub(in crate::commands::container) fn variables(
 pub(super) fn file_lines(files: &[PathBuf], env: &ClientEnv<'_>) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
     for path in files {
-        let invalid = |problem: String| format!("invalid file {}: {problem}", path.display());
         let text =
             (env.read)(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let text = text.trim_start_matches('\u{feff}');
-        for line in text.lines().map(str::trim_start) {
-            let key = line.split('=').next().unwrap_or_default();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            } else if key.is_empty() {
-                return Err(invalid(format!("no variable name on line '{line}'")));
-            } else if key.contains([' ', '\t']) {
-                return Err(invalid(format!("variable '{key}' contains whitespaces")));
-            }
-            lines.push(line.to_owned());
+        let values = dotenv::parse(&text, Format::Raw, &|_| None)
+            .map_err(|error| format!("invalid file {}: {error}", path.display()))?;
+        for (name, value) in values {
+            lines.push(variable::join(&name, value.as_deref()));
         }
     }
     Ok(lines)

@@ -1,0 +1,27 @@
+//! The text notations that Compose files, the command line and the Engine API have in common.
+//!
+//! Each notation has one parser, so that a setting means the same wherever it is written. Callers add the context:
+//! a location in a file, the name of an option, or the wording that Docker's clients expect.
+//!
+//! | notation | example | parser |
+//! |---|---|---|
+//! | port | `127.0.0.1:8080:80/udp` | [`port`] |
+//! | volume | `./data:/data:ro` | [`volume`] |
+//! | tmpfs | `/run:size=10%,exec` | [`tmpfs`] |
+//! | device | `/dev/sda:/dev/disk:r` | [`device`] |
+//! | extra host, ulimit, security option, log rotation | `db=10.0.0.2`, `nofile=1024:2048` | [`option`] |
+//! | variable, label | `NAME`, `NAME=VALUE` | [`variable`] |
+//! | size, duration | `1.5g`, `1m30s` | [`parse_bytes`](crate::compose::parse_bytes), [`parse_duration`](crate::compose::parse_duration) |
+//! | command line | `sh -c 'echo hi'` | [`split_command`](crate::compose::split_command) |
+//! | env file | | [`dotenv`](crate::compose::dotenv) |
+//! | ignore pattern | `**/*.py[cod]` | [`ignore`](crate::dockerfile::ignore) |
+
+pub mod device;
+pub mod option;
+pub mod port;
+pub mod tmpfs;
+pub mod variable;
+pub mod volume;
+
+#[cfg(test)]
+mod tests;
