@@ -357,7 +357,7 @@ fn load_into(
     };
     let mut model = assembler.assemble(documents, &scope);
     let variables = std::mem::take(&mut assembler.interpolation.variables);
-    let included_values = std::mem::take(&mut assembler.included_values);
+    let included_environments = std::mem::take(&mut assembler.included_environments);
     if assembler.is_incomplete {
         return None;
     }
@@ -375,7 +375,7 @@ fn load_into(
         name: &name,
         directory: &options.project_directory,
         environment: &environment,
-        included_values: &included_values,
+        included_environments: &included_environments,
         files,
         steps: options.steps,
     };

@@ -20,6 +20,7 @@ use super::merge::merge;
 use super::normalize::SECTIONS;
 use super::schema::{FILE, Schema};
 use super::{Files, LoadOptions, Source, Steps, discover};
+pub(super) use include::IncludedEnvironment;
 
 /// Limits the size of all files together. Files that include two others each, which do the same, would
 /// otherwise grow without end.
@@ -52,9 +53,8 @@ pub(super) struct Assembler<'a> {
     extended_files: BTreeMap<PathBuf, Rc<Map>>,
     /// The files being included, outermost first.
     including: Vec<PathBuf>,
-    /// Values of variables for secrets and configs of included projects, by the span of the variable's
-    /// name.
-    pub(super) included_values: BTreeMap<Span, String>,
+    /// The variables of included projects; a project comes before the one that includes it.
+    pub(super) included_environments: Vec<IncludedEnvironment>,
     /// Directories of fetched files.
     fetched_directories: Vec<PathBuf>,
     /// The size of the files read so far.
@@ -90,7 +90,7 @@ impl<'a> Assembler<'a> {
             file_count: 0,
             extended_files: BTreeMap::new(),
             including: Vec::new(),
-            included_values: BTreeMap::new(),
+            included_environments: Vec::new(),
             fetched_directories: options.fetched.clone(),
             total_bytes: 0,
             has_merge_tags: false,
@@ -256,8 +256,9 @@ impl<'a> Assembler<'a> {
         if let Some(include) = include {
             let mut included = Node::map([], include.key);
             for entry in include.node.items() {
-                if let Some(project) = self.include(entry, scope) {
+                if let Some(mut project) = self.include(entry, scope) {
                     self.report_conflicts(&included, &project, entry);
+                    remove_repeated(&included, &mut project);
                     included = merge(&FILE, included, project);
                 }
             }
@@ -355,4 +356,25 @@ impl<'a> Assembler<'a> {
         };
         None
     }
+}
+
+/// Removes what an earlier included project already defines, such as the content of a file that both include.
+/// Merging a definition with itself would repeat the items of its lists.
+fn remove_repeated(earlier: &Node, later: &mut Node) {
+    let Some(sections) = later.as_map_mut() else {
+        return;
+    };
+    let is_repeated = |parent: &Node, key: &str, node: &Node| {
+        let entry = parent.as_map().and_then(|entries| entries.get(key));
+        entry.is_some_and(|entry| entry.node.has_same_content(node))
+    };
+    sections.retain(|section, entry| {
+        if section.starts_with("x-") {
+            return !is_repeated(earlier, section, &entry.node);
+        }
+        if let (Some(defined), Some(entries)) = (earlier.get(section), entry.node.as_map_mut()) {
+            entries.retain(|name, entry| !is_repeated(defined, name, &entry.node));
+        }
+        true
+    });
 }

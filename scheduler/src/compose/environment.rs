@@ -7,16 +7,16 @@ use super::Files;
 use super::diagnostic::{Problems, Span};
 use super::document::{Entry, Map, Node, Tag, Value};
 use super::dotenv::{self, Format};
+use super::normalize::LoadContext;
 
 /// Merges `env_file` into `environment`, and gives names without a value the value of the project's
 /// variable. Names that the project does not have either stay null, which removes them from the container.
 pub(super) fn resolve_environment(
     service: &mut Node,
-    directory: &Path,
-    variables: &BTreeMap<String, String>,
-    files: &dyn Files,
+    context: &LoadContext<'_>,
     problems: &mut Problems,
 ) {
+    let files = context.files;
     let mut from_files: BTreeMap<String, (String, Span)> = BTreeMap::new();
     if let Some(entry) = service.remove("env_file") {
         for item in entry.node.items() {
@@ -26,7 +26,8 @@ pub(super) fn resolve_environment(
             else {
                 continue;
             };
-            let path = directory.join(path);
+            let path = context.directory.join(path);
+            let variables = context.variables_at(span);
             if item.get_bool("required") == Some(false) && !files.exists(&path) {
                 continue;
             }
@@ -60,7 +61,7 @@ pub(super) fn resolve_environment(
             own.insert(name.into(), Entry { key: span, node });
         }
     }
-    fill_missing_values(&mut own, variables);
+    fill_missing_values(&mut own, context.environment);
     if !own.is_empty() {
         service.set("environment", Node::new(Value::Map(own), span));
     }

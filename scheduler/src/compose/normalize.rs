@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::assemble::IncludedEnvironment;
 use super::diagnostic::{Problems, Span};
 use super::document::{Entry, Map, Node, Value};
 use super::environment;
@@ -19,11 +20,19 @@ pub(super) struct LoadContext<'a> {
     pub(super) name: &'a str,
     pub(super) directory: &'a Path,
     pub(super) environment: &'a BTreeMap<String, String>,
-    /// Values of variables for secrets and configs of included projects, by the span of the variable's
-    /// name.
-    pub(super) included_values: &'a BTreeMap<Span, String>,
+    pub(super) included_environments: &'a [IncludedEnvironment],
     pub(super) files: &'a dyn Files,
     pub(super) steps: Steps,
+}
+
+impl LoadContext<'_> {
+    /// The variables of the project, perhaps an included one, whose file contains the span.
+    pub(super) fn variables_at(&self, span: Span) -> &BTreeMap<String, String> {
+        let mut included = self.included_environments.iter();
+        included
+            .find(|project| project.files.contains(&span.file))
+            .map_or(self.environment, |project| &project.variables)
+    }
 }
 
 /// The services excluded by profiles or by the names on the command line.
@@ -189,13 +198,7 @@ pub(super) fn normalize(model: &mut Node, context: &LoadContext<'_>, problems: &
         for entry in services.values_mut() {
             let service = &mut entry.node;
             if context.steps.resolve_environment && context.steps.interpolate {
-                environment::resolve_environment(
-                    service,
-                    context.directory,
-                    context.environment,
-                    context.files,
-                    problems,
-                );
+                environment::resolve_environment(service, context, problems);
                 environment::resolve_labels(service, context.directory, context.files, problems);
             }
             complete_dependencies(service);

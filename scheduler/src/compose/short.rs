@@ -278,6 +278,23 @@ pub(super) fn external(_: &mut Checker<'_>, mut node: Node) -> Node {
     node
 }
 
+/// Expands a top-level volume, and makes the `device` of a bind-mounted directory absolute.
+pub(super) fn volume_definition(checker: &mut Checker<'_>, node: Node) -> Node {
+    let mut node = external(checker, node);
+    if matches!(node.get_str("driver"), None | Some("local"))
+        && let Some(options) = node.get_mut("driver_opts")
+        && let Some(flags) = options.get_str("o")
+        && flags
+            .split(',')
+            .any(|flag| matches!(flag, "bind" | "rbind"))
+        && let Some(device) = options.get_mut("device")
+        && let Some(path) = device.as_str().filter(|path| !path.is_empty())
+    {
+        device.value = Value::Text(checker.absolute(path).into());
+    }
+    node
+}
+
 /// Turns a duration into a number of microseconds.
 pub(super) fn microseconds(_: &mut Checker<'_>, node: Node) -> Node {
     let Some(text) = node.as_str() else {

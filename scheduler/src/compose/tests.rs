@@ -5,6 +5,7 @@ mod canonical;
 mod discovery;
 mod errors;
 mod grammar;
+mod included;
 mod laws;
 mod lints;
 mod merging;

@@ -1,12 +1,21 @@
 //! `include`: loads another project with its own directory and variables, and adds it to this one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 
 use super::{Assembler, MAX_CHAIN_LEN, Scope};
-use crate::compose::document::Node;
+use crate::compose::document::{Map, Node};
 use crate::compose::dotenv::{self, Format};
+use crate::compose::schema::Schema;
 use crate::compose::{Source, environment};
+
+/// The variables of an included project, for the values that are resolved after all files are merged.
+pub(in crate::compose) struct IncludedEnvironment {
+    /// The numbers of the project's files, as in their spans.
+    pub(in crate::compose) files: Range<u32>,
+    pub(in crate::compose) variables: BTreeMap<String, String>,
+}
 
 impl Assembler<'_> {
     /// Loads the project that an entry of `include` refers to.
@@ -59,23 +68,25 @@ impl Assembler<'_> {
         if self.steps.resolve_environment && self.steps.interpolate {
             environment::fill_from_project(&mut model, &included_scope.environment);
         }
-        self.record_values(&model, &included_scope.environment);
+        self.set_default_contexts(&mut model, &included_scope);
+        self.included_environments.push(IncludedEnvironment {
+            files: first_file..self.problems.source_count(),
+            variables: included_scope.environment,
+        });
         model.remove("name");
         Some(model)
     }
 
-    /// Records the values of secrets and configs with `environment`, whose variables only the included
-    /// project has.
-    fn record_values(&mut self, model: &Node, variables: &BTreeMap<String, String>) {
-        for section in ["secrets", "configs"] {
-            for (_, entry) in model.get(section).into_iter().flat_map(Node::entries) {
-                let name = entry.node.get("environment");
-                let value = name.and_then(|name| variables.get(name.as_str()?));
-                if let (Some(name), Some(value)) = (name, value) {
-                    // A project that this one includes has already recorded its own.
-                    let recorded = self.included_values.entry(name.span);
-                    recorded.or_insert_with(|| value.clone());
-                }
+    /// Makes the included project's directory the context of its builds that name none.
+    fn set_default_contexts(&mut self, model: &mut Node, scope: &Scope) {
+        let services = model.get_mut("services").and_then(Node::as_map_mut);
+        for service in services.into_iter().flat_map(Map::values_mut) {
+            if let Some(build) = service.node.get_mut("build")
+                && build.get("context").is_none()
+            {
+                let here = Node::text(".", build.span);
+                let context = self.check(&Schema::Path, here, &scope.directory, scope, Vec::new());
+                build.set("context", context);
             }
         }
     }

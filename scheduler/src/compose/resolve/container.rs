@@ -101,7 +101,7 @@ impl Resolver<'_> {
     pub(super) fn variables(&self, node: &Node) -> BTreeMap<String, Option<String>> {
         let mut variables = environment(node);
         for (name, value) in variables.iter_mut().filter(|(_, value)| value.is_none()) {
-            *value = self.context.environment.get(name).cloned();
+            *value = self.context.variables_at(node.span).get(name).cloned();
         }
         variables
     }

@@ -78,8 +78,7 @@ impl Resolver<'_> {
             }
         } else if let Some(variable) = node.get("environment") {
             let name = variable.as_str()?;
-            let included = self.context.included_values.get(&variable.span);
-            let Some(value) = included.or_else(|| self.context.environment.get(name)) else {
+            let Some(value) = self.context.variables_at(variable.span).get(name) else {
                 let title = format!("{singular} `{key}`: the variable `{name}` is not set");
                 self.problems
                     .error(variable.span, title)

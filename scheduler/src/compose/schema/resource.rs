@@ -59,7 +59,7 @@ fn subnet(node: &Node) -> Option<String> {
 }
 
 pub(in crate::compose) static VOLUME: Schema = Schema::ShortSyntax(ShortSyntax {
-    expand: short::external,
+    expand: short::volume_definition,
     long: &Schema::Object(&[
         supported("name", &Schema::Text),
         supported("driver", &Schema::Text),

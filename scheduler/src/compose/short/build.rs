@@ -56,9 +56,9 @@ fn context(checker: &Checker<'_>, text: &str) -> String {
     }
 }
 
-/// Turns a mapping into a list of `default` and `ID=PATH`.
+/// Turns a mapping into a list of `default` and `ID=PATH`, and makes the paths absolute.
 pub(in crate::compose) fn ssh(checker: &mut Checker<'_>, node: Node) -> Node {
-    let items = match &node.value {
+    let mut items: Vec<Node> = match &node.value {
         Value::Seq(items) => {
             let has_no_path = |item: &&Node| {
                 let text = item.as_str().unwrap_or("default");
@@ -70,7 +70,7 @@ pub(in crate::compose) fn ssh(checker: &mut Checker<'_>, node: Node) -> Node {
                 let help = format!("write `{id}=PATH`; only `default` needs no path");
                 checker.problems.error(item.span, title).set_help(help);
             }
-            return node;
+            items.clone()
         }
         Value::Map(map) => map
             .iter()
@@ -84,6 +84,14 @@ pub(in crate::compose) fn ssh(checker: &mut Checker<'_>, node: Node) -> Node {
             .collect(),
         _ => return node,
     };
+    for item in &mut items {
+        if let Some((id, paths)) = item.as_str().and_then(|text| text.split_once('='))
+            && !paths.is_empty()
+        {
+            let paths = Vec::from_iter(paths.split(',').map(|path| checker.absolute(path)));
+            item.value = Value::Text(format!("{id}={}", paths.join(",")).into());
+        }
+    }
     Node {
         value: Value::Seq(items),
         ..node
