@@ -4,7 +4,7 @@ use super::{
     Attribute, COUNT, LABELS, ListMerge, Schema, ShortSyntax, TEXT_MAP, TEXTS, ignored, supported,
     unsupported,
 };
-use crate::compose::document::Node;
+use crate::compose::document::{Node, Value};
 use crate::compose::merge::merge_items;
 use crate::compose::short;
 
@@ -49,8 +49,17 @@ static POOL: Schema = Schema::Object(&[
     supported("aux_addresses", &TEXT_MAP),
 ]);
 
-/// Merges the entries of two files for one subnet.
-fn merge_pools(base: Node, over: Node) -> Node {
+/// Merges the entries of two files for one subnet. A network has one subnet of each address family, so a
+/// different subnet replaces the earlier one of its family.
+fn merge_pools(mut base: Node, over: Node) -> Node {
+    let later: Vec<String> = over.items().iter().filter_map(subnet).collect();
+    let is_ipv6 = |subnet: &str| subnet.contains(':');
+    let is_replaced = |earlier: String| {
+        !later.contains(&earlier) && later.iter().any(|it| is_ipv6(it) == is_ipv6(&earlier))
+    };
+    if let Value::Seq(pools) = &mut base.value {
+        pools.retain(|pool| !subnet(pool).is_some_and(is_replaced));
+    }
     merge_items(&POOL, subnet, base, over)
 }
 

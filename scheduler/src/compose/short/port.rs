@@ -1,11 +1,12 @@
 //! Expands the [port mappings](crate::notation::port) of a service.
 
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use crate::compose::check::Checker;
 use crate::compose::document::{Node, Value};
 use crate::model::container::{Protocol, PublishedPort};
-use crate::notation::port::{format_range, parse_container_ports, parse_mapping};
+use crate::notation::port::{format_range, parse_address, parse_container_ports, parse_mapping};
 
 /// Limits the ports of all files together; a host has 65,535.
 const MAX_PORTS: usize = 100_000;
@@ -47,13 +48,17 @@ pub(in crate::compose) fn ports(checker: &mut Checker<'_>, node: Node) -> Node {
     }
 }
 
-/// The key by which two entries are duplicates.
+/// The key by which two entries are duplicates. As in Docker Compose, no address and `0.0.0.0` are the same here.
 pub(in crate::compose) fn identity(node: &Node) -> Option<String> {
     let target = node.get_int("target")?;
     let text = |key| node.get_str(key).unwrap_or_default();
+    let address = match parse_address(text("host_ip")) {
+        Ok(Some(address)) if address != Ipv4Addr::UNSPECIFIED => address.to_string(),
+        Ok(_) => String::new(),
+        Err(_) => text("host_ip").to_owned(),
+    };
     Some(format!(
-        "{}:{}:{target}/{}",
-        text("host_ip"),
+        "{address}:{}:{target}/{}",
         text("published"),
         text("protocol")
     ))

@@ -17,6 +17,41 @@ fn check(files: &str, expected: &str) {
 }
 
 #[test]
+fn a_later_subnet_replaces_the_earlier_one_of_its_family() {
+    let project = Case::new(
+        "=== compose.yaml
+services: {a: {image: x}}
+networks:
+  default:
+    enable_ipv6: true
+    ipam: {config: [{subnet: 10.81.0.0/24, gateway: 10.81.0.9}, {subnet: 'fd00:1::/64'}]}
+=== compose.override.yaml
+networks: {default: {ipam: {config: [{subnet: 10.82.0.0/24}]}}}
+",
+    )
+    .project();
+    let text = project.canonical().to_yaml();
+    assert!(text.contains("10.82.0.0/24") && text.contains("fd00:1::/64"));
+    assert!(!text.contains("10.81."), "{text}");
+}
+
+#[test]
+fn a_port_that_an_override_repeats_with_a_wildcard_address_is_published_once() {
+    let check = |earlier: &str, later: &str, expected: &str| {
+        let project = Case::new(&format!(
+            "=== compose.yaml\nservices: {{a: {{image: x, ports: ['{earlier}']}}}}
+=== compose.override.yaml\nservices: {{a: {{ports: ['{later}']}}}}\n"
+        ))
+        .project();
+        let ports = &project.stack.services["a"].container.ports;
+        assert_eq!(Vec::from_iter(ports.iter().map(|it| it.key())), [expected]);
+    };
+    check("8080:80", "0.0.0.0:8080:80", "0.0.0.0:8080:80/tcp");
+    check("0.0.0.0:8080:80", "8080:80", "8080:80/tcp");
+    check("8080:80", "[::]:8080:80", "8080:80/tcp");
+}
+
+#[test]
 fn later_files_win_and_lists_are_concatenated() {
     check(
         "=== compose.yaml
