@@ -1,4 +1,6 @@
 //! Reads files for the loader of Compose files: local ones of limited size, and fetched ones.
+//!
+//! The kernel keeps the paths of a fetched project below its directory (`openat2`, `RESOLVE_BENEATH`).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -6,12 +8,17 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use scheduler::compose::{FetchError, Fetched, Files, Remote};
 
 use crate::remote;
 
 /// Far more than a Compose file needs: a device such as `/dev/zero` or a film may be named by mistake.
 const MAX_FILE_BYTES: u64 = 16 << 20;
+
+/// `RESOLVE_BENEATH` fails with `EAGAIN` if any file of the host is renamed while it resolves `..`.
+const OPEN_TRIES: usize = 32;
 
 pub(crate) struct Disk {
     environment: BTreeMap<String, String>,
@@ -32,24 +39,44 @@ impl Disk {
             fetched: Mutex::default(),
         }
     }
+
+    /// Fails if the path is in a fetched directory and leads out of it. Fetched files never change, so the
+    /// answer also holds for those that a build opens later.
+    pub(crate) fn check_confined(&self, path: &Path) -> io::Result<()> {
+        match self.open_fetched(path, OFlag::O_PATH) {
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn open(&self, path: &Path) -> io::Result<File> {
+        self.open_fetched(path, OFlag::O_RDONLY)
+            .unwrap_or_else(|| File::open(path))
+    }
+
+    /// Returns `None` for a path that is not in a fetched directory.
+    fn open_fetched(&self, path: &Path, flags: OFlag) -> Option<io::Result<File>> {
+        let all_fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        all_fetched.iter().find_map(|(_, Fetched { root, .. })| {
+            Some(open_beneath(root, path.strip_prefix(root).ok()?, flags))
+        })
+    }
 }
 
 impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        if !remote::is_readable(path, &self.environment) {
-            let why = "it is a symbolic link that leads out of the fetched directory";
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
-        }
-        read(File::open(path)?)
+        read(self.open(path)?)
     }
 
     fn head(&self, path: &Path) -> Vec<u8> {
         // Pipes, devices and files of `/proc` have no length, and reading them may block.
         let length = path.metadata().map_or(0, |metadata| metadata.len());
         let mut head = Vec::new();
-        if length > 0 && remote::is_readable(path, &self.environment) {
+        if length > 0 {
             // A file that cannot be read has no head.
-            let _ = File::open(path).and_then(|file| file.take(4096).read_to_end(&mut head));
+            let _ = self
+                .open(path)
+                .and_then(|file| file.take(4096).read_to_end(&mut head));
         }
         head
     }
@@ -69,6 +96,25 @@ impl Files for Disk {
     }
 }
 
+fn open_beneath(root: &Path, path: &Path, flags: OFlag) -> io::Result<File> {
+    let root = File::open(root)?;
+    let path = Path::new(".").join(path);
+    let how = OpenHow::new()
+        .flags(flags | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+    for _ in 0..OPEN_TRIES {
+        match openat2(&root, &path, how) {
+            Err(Errno::EAGAIN) => {}
+            Err(Errno::EXDEV) => {
+                let why = "it leads outside the fetched project";
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+            }
+            opened => return Ok(opened?.into()),
+        }
+    }
+    Err(Errno::EAGAIN.into())
+}
+
 /// Reads everything up to the size limit.
 pub(crate) fn read(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
@@ -84,4 +130,42 @@ pub(crate) fn read(source: impl Read) -> io::Result<Vec<u8>> {
 pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
     let not_text = |_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8 text");
     String::from_utf8(read(source)?).map_err(not_text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn no_path_leads_out_of_a_fetched_directory() {
+        let cache = tempfile::tempdir().unwrap();
+        let (root, marker) = (cache.path().join("c0"), cache.path().join("marker"));
+        fs::create_dir_all(root.join("sub")).unwrap();
+        fs::write(root.join("own"), "own").unwrap();
+        fs::write(&marker, "marker").unwrap();
+        symlink("../own", root.join("sub/inside")).unwrap();
+        symlink(&marker, root.join("absolute")).unwrap();
+        symlink("..", root.join("up")).unwrap();
+        let fetched = Fetched {
+            file: root.join("own"),
+            root: root.clone(),
+        };
+        let disk = Disk {
+            environment: BTreeMap::new(),
+            fetched: Mutex::new(vec![(Remote::Artifact("app".to_owned()), fetched)]),
+        };
+        assert_eq!(disk.read(&root.join("sub/inside")).unwrap(), b"own");
+        assert_eq!(disk.read(&marker).unwrap(), b"marker");
+        assert!(disk.check_confined(&root).is_ok());
+        assert!(disk.check_confined(&root.join("missing")).is_ok());
+        for name in ["absolute", "up/marker", "../marker", "up/c0/absolute"] {
+            let path = root.join(name);
+            assert!(disk.read(&path).is_err(), "{name}");
+            assert!(disk.head(&path).is_empty(), "{name}");
+            assert!(disk.check_confined(&path).is_err(), "{name}");
+        }
+    }
 }

@@ -438,6 +438,12 @@ impl Context {
         self.load(ServiceSelection::ALL, steps, Warnings::Hidden)
     }
 
+    /// Fails if a path of a fetched project leads out of that project.
+    pub(crate) fn check_confined(&self, path: &Path) -> Result<(), CliError> {
+        let checked = self.disk.check_confined(path);
+        Ok(checked.with_context(|| format!("{} cannot be read", path.display()))?)
+    }
+
     /// True if a directory of the project comes from a registry: nothing can be built there.
     pub(crate) fn is_of_artifact(&self, directory: &Path) -> bool {
         remote::is_of_artifact(directory, &self.environment)

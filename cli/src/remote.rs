@@ -46,23 +46,6 @@ pub(crate) fn fetch(
     }
 }
 
-/// True if a file may be read: a symbolic link in a fetched directory must not lead out of it.
-pub(crate) fn is_readable(path: &Path, environment: &BTreeMap<String, String>) -> bool {
-    let Some(cache) = cache_directory(environment) else {
-        return true;
-    };
-    let Ok(inside) = path.strip_prefix(&cache) else {
-        return true;
-    };
-    // `git/COMMIT` or `oci/DIGEST`.
-    let root = cache.join(inside.components().take(2).collect::<PathBuf>());
-    match (fs::canonicalize(path), fs::canonicalize(root)) {
-        (Ok(real), Ok(root)) => real.starts_with(root),
-        // The file does not exist.
-        _ => true,
-    }
-}
-
 /// True for a directory of a project from a registry, which has Compose files and env files only.
 pub(crate) fn is_of_artifact(path: &Path, environment: &BTreeMap<String, String>) -> bool {
     let cache = cache_directory(environment);

@@ -67,7 +67,8 @@ use document::Node;
 
 /// Access to files: the cli reads the disk, tests read a map.
 pub trait Files {
-    /// Reads the whole content of a file.
+    /// Reads the whole content of a file. A path that begins with a fetched directory must not leave it, whether by
+    /// `..` or by a symbolic link.
     ///
     /// # Errors
     ///

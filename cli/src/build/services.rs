@@ -1,10 +1,11 @@
 //! Builds the images of services, those first that others are based on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use agent::build::{BuildRequest, TemporaryContext};
 use futures::future::try_join_all;
-use scheduler::compose::{Project, ServiceBuild};
+use scheduler::compose::{Dockerfile, Project, ServiceBuild};
 use scheduler::model::container::Resources;
 
 use super::order::built_bases;
@@ -90,6 +91,9 @@ pub(crate) async fn fetched_request(
     context: &Context,
     build: &ServiceBuild,
 ) -> Result<(BuildRequest, Option<TemporaryContext>), CliError> {
+    for path in local_inputs(build) {
+        context.check_confined(&path)?;
+    }
     let files = match &build.remote_context {
         Some(url) => Some(fetch_context(url).await?),
         None => None,
@@ -101,6 +105,16 @@ pub(crate) async fn fetched_request(
         error
     })?;
     Ok((request, files))
+}
+
+/// The paths that a build opens on this host; it does not follow the links below a context.
+fn local_inputs(build: &ServiceBuild) -> Vec<PathBuf> {
+    let mut paths = vec![build.context.clone(), build.context.join(".dockerignore")];
+    if let Dockerfile::File(path) = &build.dockerfile {
+        paths.extend([path.clone(), path.with_added_extension("dockerignore")]);
+    }
+    paths.extend(build.contexts.values().map(PathBuf::from));
+    paths
 }
 
 fn not_published(image: &str) -> CliError {

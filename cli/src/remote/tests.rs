@@ -42,20 +42,3 @@ fn a_variable_disables_fetching() {
     );
     check("1", "there is no cache directory");
 }
-
-#[test]
-fn symbolic_links_must_not_lead_out_of_a_fetched_directory() {
-    let home = tempfile::tempdir().unwrap();
-    let environment = variables(&[("XDG_CACHE_HOME", home.path().to_str().unwrap())]);
-    let root = home.path().join("wharfie/git/c0");
-    fs::create_dir_all(&root).unwrap();
-    fs::write(root.join("a"), "").unwrap();
-    fs::write(home.path().join("wharfie/git/secret"), "").unwrap();
-    std::os::unix::fs::symlink("a", root.join("inside")).unwrap();
-    std::os::unix::fs::symlink("../secret", root.join("beside")).unwrap();
-    std::os::unix::fs::symlink("/etc/passwd", root.join("outside")).unwrap();
-    let readable = |name: &str| is_readable(&root.join(name), &environment);
-    assert!(readable("a") && readable("inside") && readable("missing"));
-    assert!(!readable("beside") && !readable("outside"));
-    assert!(is_readable(Path::new("/etc/passwd"), &environment));
-}

@@ -11,6 +11,7 @@ use crate::compose::check::clean;
 use crate::compose::diagnostic::Span;
 use crate::compose::document::Node;
 use crate::compose::remote::{FetchError, Remote};
+use crate::notation::option::SecurityOption;
 
 impl Assembler<'_> {
     /// Returns the local path of a file that a checked tree refers to, after fetching a remote one. Returns
@@ -54,7 +55,8 @@ impl Assembler<'_> {
     }
 
     /// True if the file that refers to `path` may read it. Local files may read everything, fetched ones
-    /// only their own directory.
+    /// only their own directory. The path must begin with that directory as it is written, because
+    /// [`Files::read`](crate::compose::Files::read) confines exactly those paths.
     pub(super) fn can_read(&self, path: &Path, reference: Span) -> bool {
         if self.fetched_directories.is_empty() {
             return true;
@@ -64,7 +66,8 @@ impl Assembler<'_> {
         };
         let directories = &self.fetched_directories;
         let directory = directories.iter().find(|root| file.starts_with(root));
-        directory.is_none_or(|root| clean(path).starts_with(root) || path == Path::new("/dev/null"))
+        let is_below = |root: &PathBuf| path.starts_with(root) && clean(path).starts_with(root);
+        directory.is_none_or(is_below) || path == Path::new("/dev/null")
     }
 
     /// Checks all files that loading a document reads.
@@ -94,6 +97,18 @@ impl Assembler<'_> {
         for item in items("label_file") {
             self.check_path_node(Some(item));
         }
+        for item in items("security_opt") {
+            let option = item.as_str().map(SecurityOption::parse);
+            if let Some(Ok(SecurityOption::SeccompProfile(path))) = option {
+                self.check_path(&self.resolve_path(path), item.span);
+            }
+        }
+        // A relative one is below the build context, which `config` shows.
+        let dockerfile = service
+            .get("build")
+            .and_then(|build| build.get("dockerfile"));
+        let is_absolute = |node: &&Node| node.as_str().is_some_and(|path| path.starts_with('/'));
+        self.check_path_node(dockerfile.filter(is_absolute));
     }
 
     fn check_path_node(&mut self, node: Option<&Node>) {

@@ -65,3 +65,20 @@ services:
     let db = &services["db"].container;
     assert_eq!((db.post_start.len(), db.group_add.len()), (1, 1));
 }
+
+#[test]
+fn a_fetched_project_names_no_file_outside_its_directory() {
+    for attribute in [
+        "env_file: /fetched/../fetched/app/link",
+        "label_file: /fetched/app/../../marker",
+        "security_opt: [seccomp=/marker]",
+        "build: {dockerfile: /marker}",
+    ] {
+        let case = Case::new(&format!(
+            "=== compose.yaml\ninclude: ['oci://app']
+=== /fetched/app/compose.yaml\nservices: {{a: {{image: x, {attribute}}}}}\n"
+        ));
+        let error = case.load().unwrap_err().to_string();
+        assert!(error.contains("outside the fetched project"), "{error}");
+    }
+}
