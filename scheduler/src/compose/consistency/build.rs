@@ -67,12 +67,11 @@ impl ServiceChecker<'_> {
             let title = format!("`provider` of service `{}` has no `type`", self.name);
             self.problems.error(provider.span, title);
         }
-        for key in ["post_start", "pre_stop", "pre_start"] {
+        // A `pre_start` step without a command runs the image's.
+        for key in ["post_start", "pre_stop"] {
             for hook in self.node.get(key).map(Node::items).unwrap_or_default() {
-                // With another image, the default is that image's command.
-                let has_image = key == "pre_start" && hook.get("image").is_some();
                 let command = hook.get("command").map(Node::items).unwrap_or_default();
-                if !has_image && command.is_empty() {
+                if command.is_empty() {
                     let title = format!(
                         "an entry of `{key}` of service `{}` has no `command`",
                         self.name

@@ -89,49 +89,58 @@ impl Resolver<'_> {
         }
     }
 
-    /// Returns the container of a step: that of the service without the settings that serve clients.
+    /// Returns the container of a step. As in Docker Compose, it shares the networks, mounts and variables of its
+    /// service, but not the service's process settings, limits or privileges.
     fn step_container(&self, main: &ServiceSpec, step: &Node) -> ContainerSpec {
-        let mut container = ContainerSpec::clone(&main.container);
-        container.labels = BTreeMap::from([(DEFINITION.to_owned(), definition(main))]);
-        container.ports.clear();
-        container.expose.clear();
-        container.post_start.clear();
-        container.pre_stop.clear();
-        container.healthcheck = Some(Healthcheck {
-            test: Some(HealthTest::Disabled),
-            ..Healthcheck::default()
-        });
-        if let NetworkMode::Attached(networks) = &mut container.network {
-            for network in networks {
-                *network = NetworkAttachment {
-                    network: std::mem::take(&mut network.network),
-                    priority: network.priority,
-                    gateway_priority: network.gateway_priority,
-                    ..NetworkAttachment::default()
-                };
-            }
-        }
-        // The user, directory and commands belong to the image of the service.
-        if let Some(image) = text(step, "image") {
-            container.image = image;
-            container.user = None;
-            container.working_dir = None;
-            container.entrypoint = None;
-            container.command = None;
-        }
-        if step.get("command").is_some() {
-            container.entrypoint = Some(texts(step, "command"));
-            container.command = None;
-        }
-        container.user = text(step, "user").or(container.user);
-        container.working_dir = text(step, "working_dir").or(container.working_dir);
-        container.privileged |= flag(step, "privileged");
-        // As in Docker Compose, a variable without a value keeps the service's value.
+        let service = ContainerSpec::clone(&main.container);
+        let mut environment = service.environment;
+        // A variable without a value keeps the service's value.
         let variables = self.variables(step).into_iter();
-        let variables = variables.filter(|(_, value)| value.is_some());
-        container.environment.extend(variables);
-        container
+        environment.extend(variables.filter(|(_, value)| value.is_some()));
+        ContainerSpec {
+            image: text(step, "image").unwrap_or(service.image),
+            command: Some(texts(step, "command")).filter(|words| !words.is_empty()),
+            user: text(step, "user"),
+            working_dir: text(step, "working_dir"),
+            privileged: flag(step, "privileged"),
+            environment,
+            labels: BTreeMap::from([(DEFINITION.to_owned(), definition(main))]),
+            healthcheck: Some(Healthcheck {
+                test: Some(HealthTest::Disabled),
+                ..Healthcheck::default()
+            }),
+            platform: service.platform,
+            pull_policy: service.pull_policy,
+            logging: service.logging,
+            network: without_identity(service.network),
+            dns: service.dns,
+            dns_search: service.dns_search,
+            dns_options: service.dns_options,
+            extra_hosts: service.extra_hosts,
+            mounts: service.mounts,
+            volumes_from: service.volumes_from,
+            secrets: service.secrets,
+            configs: service.configs,
+            // The files in the mounts must have the same owners for both.
+            userns: service.userns,
+            ..ContainerSpec::default()
+        }
     }
+}
+
+/// The networks of a service without its aliases and addresses, which clients use to reach it.
+fn without_identity(mut mode: NetworkMode) -> NetworkMode {
+    if let NetworkMode::Attached(networks) = &mut mode {
+        for network in networks {
+            *network = NetworkAttachment {
+                network: std::mem::take(&mut network.network),
+                priority: network.priority,
+                gateway_priority: network.gateway_priority,
+                ..NetworkAttachment::default()
+            };
+        }
+    }
+    mode
 }
 
 /// The name of a service's `pre_start` step; the first one has number 1.

@@ -439,6 +439,19 @@ fn hooks_get_variables_of_the_project() {
 }
 
 #[test]
+fn a_pre_start_step_does_not_get_the_restrictions_of_its_service() {
+    let step = |attributes: &str| {
+        let text = format!("services: {{a: {{image: x, pre_start: [{{}}], {attributes}}}}}");
+        let mut container = (*load_stack(&text).services["a-pre-start-1"].container).clone();
+        container.labels.clear();
+        container
+    };
+    let hardened = "cap_drop: [ALL], read_only: true, mem_limit: 8m, pids_limit: 5, user: u, \
+                    security_opt: [no-new-privileges], working_dir: /w, command: serve, privileged: true";
+    assert_eq!(step(hardened), step("tty: false"));
+}
+
+#[test]
 fn pre_start_steps_become_jobs() {
     let text = |image: &str| {
         format!(
@@ -474,8 +487,11 @@ fn pre_start_steps_become_jobs() {
     );
     assert_eq!(one.pre_start_of.as_deref(), Some("web"));
     assert_eq!(one.container.image, "x");
-    assert_eq!(one.container.entrypoint, Some(vec!["a".into(), "b".into()]));
-    assert_eq!(one.container.user.as_deref(), Some("u"));
+    assert_eq!(one.container.command, Some(vec!["a".into(), "b".into()]));
+    assert_eq!(
+        (&one.container.entrypoint, &one.container.user),
+        (&None, &None)
+    );
     assert_eq!(one.container.environment["A"].as_deref(), Some("1"));
     assert!(one.container.ports.is_empty() && !one.container.labels.contains_key("a"));
     assert_eq!(one.container.mounts, stack.services["web"].container.mounts);
