@@ -647,7 +647,7 @@ pub struct Resources {
     /// Bytes of memory and swap together; `-1` is unlimited.
     pub memory_swap: Option<i64>,
     pub memory_swappiness: Option<u64>,
-    /// `-1` is unlimited; 4096 when absent.
+    /// Unlimited when absent or `-1`.
     pub pids_limit: Option<i64>,
     pub cpu_shares: Option<u64>,
     /// Microseconds.

@@ -129,8 +129,8 @@ fn merge(host: &mut HostConfig, changes: HostConfig) {
     set(&mut host.memory, changes.memory);
     set(&mut host.memory_reservation, changes.memory_reservation);
     set(&mut host.memory_swap, changes.memory_swap);
-    let pids_limit = changes.pids_limit.filter(|limit| *limit != 0);
-    set(&mut host.pids_limit, pids_limit);
+    // This field is null when it is unchanged: zero lifts the limit.
+    set(&mut host.pids_limit, changes.pids_limit);
     if !changes.restart_policy.name.is_empty() {
         host.restart_policy = changes.restart_policy;
     }

@@ -7,8 +7,8 @@
 //! Performs no I/O: data of the host (accounts, devices, volumes, namespaces) is part of the
 //! input. The defaults are Docker's wherever images depend on them: `no_new_privileges` is off
 //! (`sudo`, setgid mailers and file capabilities in images need it off), and the capabilities are Docker's
-//! fourteen. Stricter defaults are: at most 4096 processes, no core dumps, and a soft limit of 1024 open
-//! files.
+//! fourteen. Unless `ulimits` says otherwise, there are no core dumps, and the soft limit of open files is
+//! 1024.
 
 mod command;
 pub(crate) mod confinement;

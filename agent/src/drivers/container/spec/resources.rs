@@ -11,9 +11,6 @@ use crate::drivers::container::oci::{
 };
 use crate::drivers::container::rlimit;
 
-/// Far above the needs of real services. Docker sets no limit, so that a fork bomb can block the host.
-const DEFAULT_PIDS_LIMIT: i64 = 4096;
-
 /// Docker's minimum: with less, no process could start.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
@@ -105,11 +102,7 @@ pub fn changeable_limits(
     warnings: &mut Vec<String>,
 ) -> Result<LinuxResources, SpecError> {
     let limits = &container.resources;
-    let pids = match limits.pids_limit {
-        None => DEFAULT_PIDS_LIMIT,
-        Some(limit) if limit > 0 => limit,
-        Some(_) => -1,
-    };
+    let pids = limits.pids_limit.filter(|limit| *limit > 0).unwrap_or(-1);
     Ok(LinuxResources {
         memory: memory(container)?,
         cpu: cpu(limits, warnings)?,

@@ -185,7 +185,7 @@ fn a_container_with_defaults_is_configured_as_in_docker() {
     allow: false
     type: a
     "#);
-    assert_snapshot!(show("/linux/resources/pids", |_| {}), @"limit: 4096");
+    assert_snapshot!(show("/linux/resources/pids", |_| {}), @"limit: -1");
     assert_snapshot!(show("/process/rlimits", |_| {}), @r#"
     {"hard":0,"soft":0,"type":"RLIMIT_CORE"}
     {"hard":524288,"soft":1024,"type":"RLIMIT_NOFILE"}
