@@ -5,6 +5,7 @@
 //! rest can still be checked.
 
 mod describe;
+mod extension;
 mod hint;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::diagnostic::{Owner, Problems, Span};
 use super::document::{Entry, Map, Node, Tag, Text, Value};
-use super::lint::Rule;
+use super::lint::{Allowances, Rule};
 use super::merge::deduplicate;
 use super::schema::{Attribute, ListMerge, MissingValue, Schema, ShortSyntax, Support};
 use super::value;
@@ -474,6 +475,9 @@ impl Checker<'_> {
             return self.type_error_with(node.span, "a mapping", actual, help);
         };
         map.retain(|key, entry| {
+            if key == Allowances::KEY {
+                self.check_extension(&entry.node);
+            }
             if key.starts_with("x-") {
                 return true;
             }
@@ -513,8 +517,10 @@ impl Checker<'_> {
 
     fn report_unknown_key(&mut self, key: &str, entry: &Entry, attributes: &[Attribute]) {
         let title = format!("unknown key `{key}`{}", self.location());
-        let similar = nearest(key, attributes.iter().map(|attribute| attribute.name));
-        let help = self.help_for_unknown_key(key, attributes);
+        let setting = self.help_for_setting(key);
+        let names = attributes.iter().map(|attribute| attribute.name);
+        let similar = nearest(key, names).filter(|_| setting.is_none());
+        let help = setting.or_else(|| self.help_for_unknown_key(key, attributes));
         let diagnostic = self.problems.error(entry.key, title);
         diagnostic.set_code("unknown-key");
         if let Some(similar) = similar {

@@ -31,6 +31,7 @@ use crate::model::stack::{ContentSpec, Stack};
 use crate::reconcile::own_volumes;
 pub use build::{Dockerfile, ServiceBuild};
 pub(super) use network::link_aliases;
+pub(super) use policy::SERVICE_SETTINGS;
 pub(super) use pre_start::step_name;
 
 /// Resolves the parts of a stack.

@@ -1,19 +1,19 @@
 //! Resolves the settings of `x-wharfie` in a service, which the Compose Specification has no attributes for.
 //!
 //! `allow` belongs to the [lints](crate::compose::lint), `ingress` to [`ingress`](super::ingress), and the last four to
-//! [`schedule`](super::schedule). Unknown keys are errors: a setting with a typing error would have no effect.
+//! [`schedule`](super::schedule). Unknown keys have been reported by [`check`](crate::compose::check).
 
 use std::time::Duration;
 
 use super::{Resolver, deploy};
-use crate::compose::check::nearest;
 use crate::compose::document::Node;
 use crate::compose::lint::Allowances;
 use crate::compose::lint::Rule;
 use crate::compose::value;
 use crate::model::service::{BackupHooks, Canary, ServiceMode, UpdatePolicy};
 
-const KEYS: [&str; 13] = [
+/// The keys of `x-wharfie` in a service.
+pub(in crate::compose) const SERVICE_SETTINGS: [&str; 13] = [
     "allow",
     "backup",
     "canary",
@@ -34,16 +34,6 @@ impl Resolver<'_> {
         let Some(settings) = service.get(Allowances::KEY) else {
             return UpdatePolicy::default();
         };
-        for (name, entry) in settings.entries() {
-            if !KEYS.contains(&name) {
-                let title = format!("`x-wharfie` has no setting `{name}`");
-                let diagnostic = self.problems.error(entry.key, title);
-                match nearest(name, KEYS.into_iter()) {
-                    Some(similar) => diagnostic.suggest(similar),
-                    None => diagnostic.set_help(format!("it has {}", KEYS.join(", "))),
-                };
-            }
-        }
         UpdatePolicy {
             min_healthy: self.policy_duration(settings, "min_healthy"),
             start_timeout: self.policy_duration(settings, "start_timeout"),

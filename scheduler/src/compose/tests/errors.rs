@@ -394,6 +394,33 @@ fn commands_around_a_backup_are_checked() {
 }
 
 #[test]
+fn a_mistake_under_x_wharfie_is_an_error_wherever_it_stands() {
+    for text in [
+        "volumes: {data: {x-wharfie: {nonsense: true}}}",
+        "networks: {n: {x-wharfie: {ingress: a.test}}}",
+        "x-wharfie: {min_healthy: 1s}",
+        "x-wharfie: {allow: {unused: true}}",
+        "services: {a: {image: b, x-wharfie: a.test}}",
+        "services: {a: {image: b, deploy: {x-wharfie: {canary: 1}}}}",
+        "services: {a: {image: b, profiles: [off], x-wharfie: {folow: 1m}}}",
+    ] {
+        let error = Case::new(text).load().unwrap_err().to_string();
+        let names_it = error.contains("`x-wharfie` ") || error.contains("`allow` ");
+        assert!(names_it, "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_setting_of_wharfie_directly_under_a_service_points_to_x_wharfie() {
+    let case = Case::new("services: {a: {image: b, ingress: app.example.com}}");
+    let shown = case
+        .load()
+        .unwrap_err()
+        .render(crate::compose::Color::Plain);
+    assert!(shown.contains("`x-wharfie: {ingress: …}`"), "{shown}");
+}
+
+#[test]
 fn a_misspelled_setting_of_x_wharfie_is_an_error() {
     check(
         "services: {a: {image: b, x-wharfie: {drain_timeuot: 3s, min_healthy: soon}}}",
