@@ -177,6 +177,12 @@ pub(super) static TEXT_MAP: Schema = Schema::Map(&Schema::Text);
 pub(super) static LABELS: Schema = Schema::KeyValues(MissingValue::EmptyString);
 pub(super) static VARIABLES: Schema = Schema::KeyValues(MissingValue::Null);
 
+/// The name of a project or a resource.
+static NAME: Schema = Schema::ShortSyntax(ShortSyntax {
+    expand: short::name,
+    long: &Schema::Text,
+});
+
 /// `HOST=ADDRESS` items.
 pub(super) static HOSTS: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::extra_hosts,
@@ -186,7 +192,7 @@ pub(super) static HOSTS: Schema = Schema::ShortSyntax(ShortSyntax {
 /// A Compose file.
 pub(super) static FILE: Schema = Schema::Object(&[
     obsolete("version"),
-    supported("name", &Schema::Text),
+    supported("name", &NAME),
     supported("include", &INCLUDES),
     supported("services", &Schema::Map(&service::SERVICE)),
     supported("networks", &Schema::Map(&resource::NETWORK)),

@@ -31,6 +31,32 @@ pub(super) fn one_or_more(_: &mut Checker<'_>, node: Node) -> Node {
     Node::new(Value::Seq(items), node.span)
 }
 
+/// Turns a scalar into a list with one item, even an empty string: `dns_search: ""` is not the same as no domains,
+/// which stands for the host's.
+pub(super) fn search_domains(_: &mut Checker<'_>, node: Node) -> Node {
+    if node.as_str().is_none() {
+        return node;
+    }
+    let span = node.span;
+    Node::new(Value::Seq(vec![node]), span)
+}
+
+/// Refuses a name that YAML reads as a number or a boolean, as Docker Compose does.
+pub(super) fn name(checker: &mut Checker<'_>, node: Node) -> Node {
+    let Value::Plain(text) = &node.value else {
+        return node;
+    };
+    let is_number = value::parse_int(text).is_some() || text.parse().is_ok_and(f64::is_finite);
+    let actual = match text.to_ascii_lowercase().as_str() {
+        _ if checker.problems.is_interpolated(node.span) => return node,
+        "true" | "false" => "a boolean",
+        _ if is_number => "a number",
+        _ => return node,
+    };
+    let help = format!("write it in quotes: `\"{text}\"`");
+    checker.type_error_with(node.span, "a string", actual, Some(help))
+}
+
 /// Like [`one_or_more`], but omits items that are empty because a variable is not set.
 pub(super) fn addresses(checker: &mut Checker<'_>, node: Node) -> Node {
     let mut node = one_or_more(checker, node);
@@ -261,7 +287,7 @@ pub(super) fn path(node: &Node) -> Option<String> {
 }
 
 /// Turns the old `external: {name: NAME}` into `external: true` and `name: NAME`.
-pub(super) fn external(_: &mut Checker<'_>, mut node: Node) -> Node {
+pub(super) fn external(checker: &mut Checker<'_>, mut node: Node) -> Node {
     let name = node
         .get("external")
         .and_then(|external| external.get("name"))
@@ -272,6 +298,14 @@ pub(super) fn external(_: &mut Checker<'_>, mut node: Node) -> Node {
     if external.as_map().is_some() {
         external.value = Value::Bool(true);
         if let Some(name) = name {
+            if node
+                .get_str("name")
+                .is_some_and(|own| Some(own) != name.as_str())
+            {
+                let title = format!("{}: `name` and `external.name` differ", checker.describe());
+                let help = "write `external: true` and only `name`";
+                checker.problems.error(name.span, title).set_help(help);
+            }
             node.set("name", name);
         }
     }

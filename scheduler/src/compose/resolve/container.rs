@@ -116,6 +116,12 @@ impl Resolver<'_> {
     }
 
     fn pull_policy(&mut self, service: &Node) -> PullPolicy {
+        if let Some(interval) = service.get("pull_refresh_after")
+            && service.get_str("pull_policy") != Some("refresh")
+        {
+            let title = "`pull_refresh_after` has no effect without `pull_policy: refresh`";
+            self.problems.warn(Rule::NoEffect, interval.span, title);
+        }
         let Some(node) = service.get("pull_policy") else {
             return PullPolicy::Missing;
         };
@@ -126,22 +132,25 @@ impl Resolver<'_> {
             "missing" | "if_not_present" | "build" => PullPolicy::Missing,
             "daily" => PullPolicy::Every(DAY),
             "weekly" => PullPolicy::Every(7 * DAY),
+            "refresh" => match duration(service, "pull_refresh_after") {
+                Some(interval) => PullPolicy::Every(interval),
+                None => {
+                    let title = "the pull policy `refresh` needs `pull_refresh_after`";
+                    let help = "add for example `pull_refresh_after: 12h`";
+                    self.problems.unsupported(node.span, title).set_help(help);
+                    PullPolicy::Missing
+                }
+            },
             other => {
                 let interval = other.strip_prefix("every_").map(value::parse_duration);
                 if let Some(Ok(interval)) = interval {
                     return PullPolicy::Every(interval);
                 }
-                let is_unsupported = other == "refresh";
-                let diagnostic = if is_unsupported {
-                    let title = format!("the pull policy `{other}` is not supported yet");
-                    self.problems.unsupported(node.span, title)
-                } else {
-                    let title = format!("`pull_policy` cannot be `{other}`");
-                    self.problems.error(node.span, title)
-                };
+                let title = format!("`pull_policy` cannot be `{other}`");
+                let diagnostic = self.problems.error(node.span, title);
                 match nearest(other, ["always", "missing", "never", "build"].into_iter()) {
-                    Some(similar) if !is_unsupported => diagnostic.suggest(similar),
-                    _ => diagnostic.set_help(
+                    Some(similar) => diagnostic.suggest(similar),
+                    None => diagnostic.set_help(
                         "write `always`, `missing`, `never`, `build`, `daily`, `weekly` or `every_12h`",
                     ),
                 };

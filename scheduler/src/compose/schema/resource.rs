@@ -1,8 +1,8 @@
 //! The schemas of top-level networks, volumes, secrets, configs and models.
 
 use super::{
-    Attribute, COUNT, LABELS, ListMerge, Schema, ShortSyntax, TEXT_MAP, TEXTS, ignored, supported,
-    unsupported,
+    Attribute, COUNT, LABELS, ListMerge, NAME, Schema, ShortSyntax, TEXT_MAP, TEXTS, ignored,
+    supported, unsupported,
 };
 use crate::compose::document::{Node, Value};
 use crate::compose::merge::merge_items;
@@ -11,7 +11,7 @@ use crate::compose::short;
 pub(in crate::compose) static NETWORK: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::external,
     long: &Schema::Object(&[
-        supported("name", &Schema::Text),
+        supported("name", &NAME),
         supported(
             "driver",
             &Schema::Driver(&["bridge", "overlay", "macvlan", "ipvlan", "default"]),
@@ -70,7 +70,7 @@ fn subnet(node: &Node) -> Option<String> {
 pub(in crate::compose) static VOLUME: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::volume_definition,
     long: &Schema::Object(&[
-        supported("name", &Schema::Text),
+        supported("name", &NAME),
         supported("driver", &Schema::Text),
         supported("driver_opts", &TEXT_MAP),
         supported("external", &Schema::Bool),
@@ -83,7 +83,7 @@ const NO_PLUGINS: &str = "plugins are not supported: use `file`, `environment` o
 pub(in crate::compose) static SECRET: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::external,
     long: &Schema::Object(&[
-        supported("name", &Schema::Text),
+        supported("name", &NAME),
         supported("file", &Schema::Path),
         supported("environment", &Schema::Text),
         supported("external", &Schema::Bool),
@@ -97,7 +97,7 @@ pub(in crate::compose) static SECRET: Schema = Schema::ShortSyntax(ShortSyntax {
 pub(in crate::compose) static CONFIG: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::external,
     long: &Schema::Object(&[
-        supported("name", &Schema::Text),
+        supported("name", &NAME),
         supported("file", &Schema::Path),
         supported("environment", &Schema::Text),
         supported("content", &Schema::Text),
@@ -108,7 +108,7 @@ pub(in crate::compose) static CONFIG: Schema = Schema::ShortSyntax(ShortSyntax {
 });
 
 pub(in crate::compose) static MODEL: Schema = Schema::Object(&[
-    supported("name", &Schema::Text),
+    supported("name", &NAME),
     supported("model", &Schema::Text),
     supported("context_size", &COUNT),
     supported("runtime_flags", &TEXTS),

@@ -83,7 +83,13 @@ pub(in crate::compose) static ATTRIBUTES: &[Attribute] = &[
         }),
     ),
     supported("dns_opt", &ONE_OR_MORE),
-    supported("dns_search", &ONE_OR_MORE),
+    supported(
+        "dns_search",
+        &Schema::ShortSyntax(ShortSyntax {
+            expand: short::search_domains,
+            long: &TEXT_SET,
+        }),
+    ),
     supported("domainname", &Schema::Text),
     supported("entrypoint", &COMMAND),
     unsupported(
@@ -184,6 +190,7 @@ pub(in crate::compose) static ATTRIBUTES: &[Attribute] = &[
             long: &Schema::Text,
         }),
     ),
+    supported("pull_refresh_after", &Schema::Duration),
     supported("read_only", &Schema::Bool),
     supported("restart", &Schema::Text),
     // The resolver checks the name: it accepts some as names of our own runtime.

@@ -1,11 +1,20 @@
 //! Short syntaxes within `build`.
 
 use crate::compose::check::{Checker, is_remote};
-use crate::compose::document::{Entry, Map, Node, Text, Value};
+use crate::compose::document::{Entry, Map, Node, Tag, Text, Value};
 
 /// Turns a string into the `context`, and makes a local context absolute.
 pub(in crate::compose) fn build(checker: &mut Checker<'_>, node: Node) -> Node {
     let mut node = super::wrap(node, "context");
+    // It looks like `--ssh` without a value, but would grant nothing.
+    if let Some(ssh) = node.as_map().and_then(|map| map.get("ssh"))
+        && ssh.node.is_null()
+        && ssh.node.tag == Tag::None
+    {
+        let title = format!("{}: `ssh` is empty", checker.describe());
+        let help = "write `ssh: [default]` to use your SSH agent";
+        checker.problems.error(ssh.key, title).set_help(help);
+    }
     if let Some((text, span)) = node
         .get("context")
         .and_then(|context| Some((context.as_str()?.to_owned(), context.span)))

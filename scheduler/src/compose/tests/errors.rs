@@ -394,6 +394,29 @@ fn commands_around_a_backup_are_checked() {
 }
 
 #[test]
+fn values_that_docker_compose_refuses_are_refused() {
+    let service = |attribute: &str| format!("services: {{a: {{image: b, {attribute}}}}}");
+    for (text, expected) in [
+        ("name: 5".to_owned(), "must be a string, not a number"),
+        ("volumes: {v: {name: true}}".to_owned(), "not a boolean"),
+        (
+            "volumes: {v: {name: b, external: {name: a}}}".to_owned(),
+            "`name` and `external.name` differ",
+        ),
+        (service("build: {ssh: }"), "`ssh` is empty"),
+        (
+            service("volumes: [{type: tmpfs, target: /t, tmpfs: {size: 1.5}}]"),
+            "`1.5` is not a size",
+        ),
+        (service("extra_hosts: ['=1.2.3.4']"), "has no host"),
+        (service("devices: ['/a:/b:r:w']"), "too many colons"),
+    ] {
+        let error = Case::new(&text).load().unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
 fn a_mistake_under_x_wharfie_is_an_error_wherever_it_stands() {
     for text in [
         "volumes: {data: {x-wharfie: {nonsense: true}}}",

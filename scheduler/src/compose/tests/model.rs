@@ -423,6 +423,19 @@ fn volumes_of_other_containers_and_of_images() {
 }
 
 #[test]
+fn pull_refresh_after_is_the_interval_of_the_policy_refresh() {
+    assert_eq!(
+        service("pull_policy: refresh, pull_refresh_after: 12h").container,
+        service("pull_policy: every_12h").container
+    );
+}
+
+#[test]
+fn an_empty_dns_search_is_not_the_default() {
+    assert_eq!(service("dns_search: ''").container.dns_search, [""]);
+}
+
+#[test]
 fn hooks_get_variables_of_the_project() {
     let spec = service("post_start: [{command: a 'b c', environment: [SET, GONE, X=1]}], pre_stop: [{command: [z], user: root}]").container;
     assert_eq!(spec.post_start[0].command, ["a", "b c"]);
