@@ -49,6 +49,7 @@ mod names;
 mod network_isolation;
 mod node;
 mod node_identity;
+mod notations;
 mod options;
 mod order;
 mod partitions;

@@ -1,0 +1,85 @@
+//! A setting means the same in a Compose file, on the command line and in the Engine API.
+
+use std::fs;
+
+use crate::support::Host;
+
+#[test]
+fn a_variable_without_a_value_comes_from_the_project_or_is_removed() {
+    let host = Host::new();
+    host.import("busybox", "env:1", &["--change", "ENV MODE=image"]);
+    let text = "
+services:
+  app:
+    image: env:1
+    init: true
+    command: sleep 1000000
+    environment: [MODE, OWN=service]
+";
+    let dotenv = host.project("app", text).with_file_name(".env");
+    fs::write(dotenv, "TOKEN=abc\n").expect("a file beside the project");
+    host.compose("app", text, "up -d").succeeds();
+    host.compose("app", text, "exec -T app env")
+        .says("OWN=service")
+        .never_says("MODE=");
+    for command in ["run --rm", "exec"] {
+        host.compose(
+            "app",
+            text,
+            &format!("{command} -T -e TOKEN -e OWN app env"),
+        )
+        .succeeds()
+        .says("TOKEN=abc")
+        .never_says("OWN=");
+    }
+    host.compose("app", text, "down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_container_gets_the_addresses_sizes_and_limits_that_it_gets_from_docker() {
+    let host = Host::new();
+    host.wharfie(
+        "container run -d --name web --init -p 0.0.0.0:8201:80 --log-opt max-size=1.5m \
+         --tmpfs /t:size=10% --pids-limit 0 busybox:1.35 httpd -f -h /etc",
+    )
+    .succeeds();
+    let ports = host.wharfie("container port web").succeeds().stdout;
+    assert_eq!(ports, "80/tcp -> 0.0.0.0:8201\n");
+    assert!(host.get("http://[::1]:8201/hostname").is_err());
+    let look = "cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max 2>/dev/null; grep ' /t ' /proc/mounts";
+    host.wharfie_with(&["container", "exec", "web", "sh", "-c", look])
+        .says("max\n")
+        .says("size=");
+    host.wharfie("container rm -f web").succeeds();
+}
+
+#[test]
+fn a_pre_start_step_runs_its_entrypoint_without_the_restrictions_of_its_service() {
+    let host = Host::new();
+    host.import(
+        "busybox",
+        "chown:1",
+        &["--change", r#"ENTRYPOINT ["chown"]"#],
+    );
+    host.resolv_conf("search corp.example\n");
+    let text = "
+services:
+  app:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    user: '1000'
+    cap_drop: [ALL]
+    dns_search: ''
+    volumes: ['data:/data']
+    pre_start: [{image: 'chown:1', command: ['1000', /data]}]
+volumes: {data: }
+";
+    host.compose("app", text, "up -d --wait").succeeds();
+    host.exec("app", "app", "touch /data/file && cat /etc/resolv.conf")
+        .succeeds()
+        .never_says("corp.example");
+    host.compose("app", text, "down -v").succeeds();
+    host.leaves_nothing();
+}
