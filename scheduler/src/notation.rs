@@ -10,6 +10,7 @@
 //! | tmpfs | `/run:size=10%,exec` | [`tmpfs`] |
 //! | device | `/dev/sda:/dev/disk:r` | [`device`] |
 //! | extra host, ulimit, security option, log rotation | `db=10.0.0.2`, `nofile=1024:2048` | [`option`] |
+//! | signal | `SIGTERM`, `15` | [`signal`] |
 //! | variable, label | `NAME`, `NAME=VALUE` | [`variable`] |
 //! | size, duration | `1.5g`, `1m30s` | [`parse_bytes`](crate::compose::parse_bytes), [`parse_duration`](crate::compose::parse_duration) |
 //! | command line | `sh -c 'echo hi'` | [`split_command`](crate::compose::split_command) |
@@ -19,6 +20,7 @@
 pub mod device;
 pub mod option;
 pub mod port;
+pub mod signal;
 pub mod tmpfs;
 pub mod variable;
 pub mod volume;

@@ -522,7 +522,7 @@ pub(super) fn resources(host: &HostConfig) -> Result<Resources, EngineError> {
     }
     let non_zero = |number: u64| Some(number).filter(|number| *number > 0);
     Ok(Resources {
-        cpu_limit_millis: non_zero(host.nano_cpus / 1_000_000),
+        cpu_limit_millis: non_zero(host.nano_cpus).map(|nanos| (nanos / 1_000_000).max(1)),
         cpu_reservation_millis: None,
         memory_limit: non_zero(host.memory),
         // As in Docker, a soft limit alone: it may exceed the memory of the host.

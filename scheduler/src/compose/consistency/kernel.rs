@@ -7,12 +7,7 @@ use crate::compose::check::nearest;
 use crate::compose::document::Node;
 use crate::compose::short::device::PERMISSIONS_HELP;
 use crate::notation::device::is_permissions;
-
-const SIGNALS: &[&str] = &[
-    "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL",
-    "PIPE", "POLL", "PROF", "PWR", "QUIT", "SEGV", "STKFLT", "STOP", "SYS", "TERM", "TRAP", "TSTP",
-    "TTIN", "TTOU", "URG", "USR1", "USR2", "VTALRM", "WINCH", "XCPU", "XFSZ", "RTMIN", "RTMAX",
-];
+use crate::notation::signal;
 
 const CAPABILITIES: &[&str] = &[
     "ALL",
@@ -117,19 +112,13 @@ impl ServiceChecker<'_> {
         let text = node.as_str().unwrap_or_default();
         let upper = text.to_ascii_uppercase();
         let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-        let base = name.split(['+', '-']).next().unwrap_or(name);
-        let real_time = matches!(base, "RTMIN" | "RTMAX");
-        let known = SIGNALS.contains(&name) || (real_time && SIGNALS.contains(&base));
-        let is_number = text
-            .parse::<u8>()
-            .is_ok_and(|number| (1..=64).contains(&number));
-        if known || is_number || text.is_empty() || text.contains('$') {
+        if signal::parse(text).is_some() || text.is_empty() || text.contains('$') {
             return;
         }
         let diagnostic = self
             .problems
             .error(node.span, format!("`{text}` is not a signal"));
-        match nearest(name, SIGNALS.iter().copied()) {
+        match nearest(name, signal::NAMES.into_iter()) {
             Some(similar) => diagnostic.suggest(&format!("SIG{similar}")),
             None => diagnostic.set_help("write a name such as `SIGTERM`, or a number from 1 to 64"),
         };

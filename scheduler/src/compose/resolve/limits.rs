@@ -23,7 +23,8 @@ impl Resolver<'_> {
         let reservations = at(service, "deploy.resources.reservations");
         let millis = |node: Option<&Node>| {
             let cpus = node?.get_float("cpus")?;
-            Some((cpus * 1000.0).round() as u64)
+            // A tiny share must not become zero, which is no limit.
+            Some(((cpus * 1000.0).round() as u64).max(u64::from(cpus > 0.0)))
         };
         let weight = at(service, "blkio_config.weight");
         let blkio_weight = match weight.map(|weight| (&weight.value, weight.span)) {

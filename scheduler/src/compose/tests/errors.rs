@@ -408,6 +408,7 @@ fn values_that_docker_compose_refuses_are_refused() {
             service("volumes: [{type: tmpfs, target: /t, tmpfs: {size: 1.5}}]"),
             "`1.5` is not a size",
         ),
+        (service("stop_signal: RTMIN+99"), "is not a signal"),
         (service("extra_hosts: ['=1.2.3.4']"), "has no host"),
         (service("devices: ['/a:/b:r:w']"), "too many colons"),
     ] {

@@ -431,6 +431,12 @@ fn pull_refresh_after_is_the_interval_of_the_policy_refresh() {
 }
 
 #[test]
+fn a_tiny_cpu_limit_is_still_a_limit() {
+    let limit = |text: &str| service(text).container.resources.cpu_limit_millis;
+    assert_eq!((limit("cpus: 0.0001"), limit("cpus: 0")), (Some(1), None));
+}
+
+#[test]
 fn an_empty_dns_search_is_not_the_default() {
     assert_eq!(service("dns_search: ''").container.dns_search, [""]);
 }

@@ -16,6 +16,7 @@ use crate::dockerfile::instruction::{CommandLine, Healthcheck, Instruction, Kind
 use crate::dockerfile::problem::{Check, Problem};
 use crate::dockerfile::reader::Heredoc;
 use crate::dockerfile::{Dockerfile, Stage};
+use crate::notation::signal;
 
 /// The variables that an instruction sees. Arguments without a value are `None`: using them is no mistake.
 pub(super) type Environment = IndexMap<String, Option<String>>;
@@ -440,7 +441,7 @@ impl<'a> Stages<'a> {
             }
             Kind::StopSignal(signal) => {
                 let text = self.expand(signal, &env);
-                if !is_signal(&text) {
+                if signal::parse(&text).is_none() {
                     let title = format!("invalid signal: {text}");
                     self.errors
                         .push(Problem::error(signal.range.clone(), title));
@@ -764,23 +765,6 @@ fn exposed(text: &str) -> Option<Vec<String>> {
         .map(|port| format!("{port}/{protocol}"))
         .collect();
     (is_known && first <= last).then_some(ports)
-}
-
-fn is_signal(text: &str) -> bool {
-    const NAMES: [&str; 33] = [
-        "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "IOT", "BUS", "FPE", "KILL", "USR1", "SEGV",
-        "USR2", "PIPE", "ALRM", "TERM", "STKFLT", "CHLD", "CLD", "CONT", "STOP", "TSTP", "TTIN",
-        "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "POLL", "PWR",
-    ];
-    let upper = text.to_ascii_uppercase();
-    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let real_time = name.strip_prefix("RTMIN").or(name.strip_prefix("RTMAX"));
-    NAMES.contains(&name)
-        || name == "SYS"
-        || real_time.is_some()
-        || text
-            .parse::<u8>()
-            .is_ok_and(|number| (1..=64).contains(&number))
 }
 
 fn healthcheck(check: Option<&Healthcheck>) -> HealthcheckSettings {

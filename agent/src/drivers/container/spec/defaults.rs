@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use scheduler::model::container::{ContainerSpec, HealthTest, Healthcheck};
+use scheduler::notation::signal;
 
 use super::{ImageDefaults, SpecError};
 use crate::drivers::container::health::HealthCheck;
@@ -75,52 +76,13 @@ pub fn stop_grace(container: &ContainerSpec) -> Duration {
     container.stop_grace.unwrap_or(Duration::from_secs(10))
 }
 
-/// Signal names by number, starting at 1. Source: signal(7), x86 and ARM.
-const SIGNALS: [&str; 31] = [
-    "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2",
-    "PIPE", "ALRM", "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG",
-    "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
-];
-
 /// Parses `SIGTERM`, `term`, `15`, `SIGRTMIN+3` or `RTMAX-1`.
 ///
 /// # Errors
 ///
 /// Returns [`SpecError::Signal`] for an unknown name, and for a number that is not 1 to 64.
 pub fn parse_signal(text: &str) -> Result<i32, SpecError> {
-    let invalid = || SpecError::Signal {
+    signal::parse(text).ok_or_else(|| SpecError::Signal {
         text: text.to_owned(),
-    };
-    let upper = text.trim().to_ascii_uppercase();
-    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    let number = if let Some(at) = SIGNALS.iter().position(|known| *known == name) {
-        at as i32 + 1
-    } else if let Some(offset) = name.strip_prefix("RTMIN") {
-        34 + offset_of(offset, '+').ok_or_else(invalid)?
-    } else if let Some(offset) = name.strip_prefix("RTMAX") {
-        64 - offset_of(offset, '-').ok_or_else(invalid)?
-    } else {
-        match name {
-            "IOT" => libc::SIGABRT,
-            "POLL" => libc::SIGIO,
-            "CLD" => libc::SIGCHLD,
-            _ => text.trim().parse().map_err(|_| invalid())?,
-        }
-    };
-    if (1..=64).contains(&number) {
-        Ok(number)
-    } else {
-        Err(invalid())
-    }
-}
-
-/// Parses the offset of a real-time signal, e.g. `+3` for the sign `+`; empty means zero.
-fn offset_of(text: &str, sign: char) -> Option<i32> {
-    if text.is_empty() {
-        return Some(0);
-    }
-    text.strip_prefix(sign)?
-        .parse()
-        .ok()
-        .filter(|offset| (0..=30).contains(offset))
+    })
 }
