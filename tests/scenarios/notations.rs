@@ -80,6 +80,12 @@ volumes: {data: }
     host.exec("app", "app", "touch /data/file && cat /etc/resolv.conf")
         .succeeds()
         .never_says("corp.example");
+    host.wharfie(
+        "container run --rm --network host --dns-search . --add-host db=192.0.2.7 \
+         busybox:1.35 cat /etc/resolv.conf /etc/hosts",
+    )
+    .says("192.0.2.7\tdb")
+    .never_says("corp.example");
     host.compose("app", text, "down -v").succeeds();
     host.leaves_nothing();
 }

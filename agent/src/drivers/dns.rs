@@ -48,7 +48,7 @@ mod zones;
 pub use client::NameServers;
 pub use process::run;
 pub use queries::Queries;
-pub use resolv_conf::resolv_conf;
+pub use resolv_conf::{host_network_resolv_conf, resolv_conf};
 
 /// The `argv[0]` by which the program knows that it is to serve names.
 const PROCESS: &str = "wharfie-dns";

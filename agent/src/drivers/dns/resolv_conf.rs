@@ -8,6 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use scheduler::model::container::ContainerSpec;
+
 /// As in glibc (MAXNS in resolv.h).
 const MAX_SERVERS: usize = 3;
 
@@ -62,6 +64,28 @@ impl HostResolvers {
 pub fn resolv_conf(search: &[String], options: &[String]) -> String {
     let host = fs::read_to_string(Path::new("/etc/resolv.conf")).unwrap_or_default();
     container_file(&host, search, options)
+}
+
+/// Generates the file of a container on the host's network: the host's, with the container's own settings in
+/// place of the corresponding lines.
+pub fn host_network_resolv_conf(host: &str, spec: &ContainerSpec) -> String {
+    let is_replaced = |line: &&str| match line.split_ascii_whitespace().next() {
+        Some("nameserver") => !spec.dns.is_empty(),
+        Some("search" | "domain") => !spec.dns_search.is_empty(),
+        Some("options") => !spec.dns_options.is_empty(),
+        _ => false,
+    };
+    let kept = host.lines().filter(|line| !is_replaced(line));
+    let mut lines: Vec<String> = kept.map(str::to_owned).collect();
+    lines.extend(spec.dns.iter().map(|server| format!("nameserver {server}")));
+    for (keyword, words) in [("search", &spec.dns_search), ("options", &spec.dns_options)] {
+        let words = words.iter().map(String::as_str);
+        let words: Vec<&str> = words.filter(|word| is_word(word) && *word != ".").collect();
+        if !words.is_empty() {
+            lines.push(format!("{keyword} {}", words.join(" ")));
+        }
+    }
+    lines.into_iter().map(|line| line + "\n").collect()
 }
 
 fn container_file(host: &str, search: &[String], options: &[String]) -> String {
@@ -132,6 +156,17 @@ mod tests {
         let text = "# nameserver 1.1.1.1\nnameserver 127.0.0.53\nsearch a b\n nameserver ::1 x\nnameserver bad\noptions edns0\n";
         let expected: [IpAddr; 2] = ["127.0.0.53".parse().unwrap(), "::1".parse().unwrap()];
         assert_eq!(nameservers(text), expected);
+    }
+
+    #[test]
+    fn a_container_on_the_host_network_gets_its_own_dns_settings() {
+        let host = "nameserver 192.0.2.1\nsearch corp.example\noptions rotate\n";
+        let mut spec = ContainerSpec::default();
+        assert_eq!(host_network_resolv_conf(host, &spec), host);
+        spec.dns = vec!["192.0.2.9".parse().unwrap()];
+        spec.dns_search = words(&[""]);
+        let expected = "options rotate\nnameserver 192.0.2.9\n";
+        assert_eq!(host_network_resolv_conf(host, &spec), expected);
     }
 
     #[test]

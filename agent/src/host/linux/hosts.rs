@@ -1,7 +1,7 @@
 //! The text of a container's `/etc/hosts`, as Docker writes it.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use scheduler::model::container::HostAddress;
 
@@ -47,6 +47,21 @@ pub(super) fn hosts(
     text
 }
 
+/// Builds the file of a container on the host's network: the host's own file, and the extra hosts.
+pub(super) fn on_host_network(mut text: String, extra: &[(String, HostAddress)]) -> String {
+    if !text.is_empty() && !text.ends_with('\n') {
+        text.push('\n');
+    }
+    for (name, address) in extra {
+        let address = match address {
+            HostAddress::Address(address) => *address,
+            HostAddress::Gateway => Ipv4Addr::LOCALHOST.into(),
+        };
+        let _ = writeln!(text, "{address}\t{name}");
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,6 +84,13 @@ mod tests {
             text.strip_prefix(LOOPBACK).unwrap(),
             "10.9.9.9\tdb\n10.0.0.1\thost.docker.internal\n10.0.0.2\tweb.example.org web\nfd00::2\tweb.example.org web\n"
         );
+    }
+
+    #[test]
+    fn a_container_on_the_host_network_gets_its_extra_hosts() {
+        let extra = [("gw".to_owned(), HostAddress::Gateway)];
+        let text = on_host_network("::1 a".to_owned(), &extra);
+        assert_eq!(text, "::1 a\n127.0.0.1\tgw\n");
     }
 
     #[test]

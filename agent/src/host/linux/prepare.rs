@@ -498,9 +498,10 @@ pub(super) async fn etc_files(
     let directory = &containers.directory(&run.task.container);
     let host_network = matches!(spec.network, NetworkMode::Host);
     let (hosts_text, resolv) = if host_network {
+        let resolv = host_network::resolv_conf(read_or_empty("/etc/resolv.conf").await);
         (
-            read_or_empty("/etc/hosts").await,
-            host_network::resolv_conf(read_or_empty("/etc/resolv.conf").await),
+            hosts::on_host_network(read_or_empty("/etc/hosts").await, &spec.extra_hosts),
+            dns::host_network_resolv_conf(&resolv, spec),
         )
     } else {
         let own: Vec<_> = run
