@@ -1,6 +1,6 @@
 //! Address leases: the addresses of a removed container or service, kept for the next one with the same name.
 //!
-//! A lease is stored with an object that outlives its holder: the network, or a volume that the container wrote to.
+//! A lease is stored with an object that outlives its holder: a network, or a volume that the container wrote to.
 //! It is a preference, not a reservation: a static address or a full subnet takes precedence.
 
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,6 +17,9 @@ const MAX_LEASES: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub holder: LeaseHolder,
+    /// The network aliases of a standalone container: the next one may have only these in common with it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     /// The name of the network, which may have been removed and created again since.
     pub network: String,
     /// One subnet per address family.
@@ -48,7 +51,7 @@ impl Leases {
         self.0.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Lease> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Lease> {
         self.0.iter()
     }
 
@@ -62,5 +65,13 @@ impl Leases {
             self.0.remove(0);
         }
         self.0.push(lease);
+    }
+}
+
+impl Extend<Lease> for Leases {
+    fn extend<T: IntoIterator<Item = Lease>>(&mut self, leases: T) {
+        for lease in leases {
+            self.insert(lease);
+        }
     }
 }

@@ -89,6 +89,7 @@ fn attach(
     let mut task = Arc::unwrap_or_clone(task);
     task.attachments = attachments;
     reuse::detach_predecessors(draft, &task);
+    spare::yield_to(draft, service, &task);
     let task = Arc::new(task);
     draft.push(Change::SetTask(task.clone()));
     Ok(task)
@@ -138,10 +139,12 @@ pub fn reconnect(draft: &mut Draft<'_>, service: &Service, task: &Task) -> Resul
             None => new_attachment(draft.state(), &mut pool, &network, request, task)?,
         });
     }
-    draft.set_task(Task {
+    let task = Task {
         attachments,
         ..task.clone()
-    });
+    };
+    spare::yield_to(draft, service, &task);
+    draft.set_task(task);
     for (network, address) in pool.into_cursors() {
         draft.push(Change::SetAddressCursor(network, address));
     }

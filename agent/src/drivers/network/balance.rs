@@ -8,7 +8,7 @@
 //!
 //! The same happens to packets that the container forwards for others, as a VPN gateway or a nested container engine does.
 //!
-//! IPv4 and IPv6 have a table each, which exists only while it has services. Each service has a chain, with a rule for
+//! IPv4 and IPv6 have a table each, which exists only while it has services. A service with one container is one rule. Any other has a chain, with a rule for
 //! each container: the first of three takes one connection in three, the second one in two of the rest, the last one all.
 //!
 //! A connection stays with its container also when that gets no new ones any more: it is about to stop, or ill for a
@@ -137,20 +137,28 @@ fn change_table(family: Family, before: &Services, after: &Services) -> Vec<Batc
         vec![table.flush_chain(SERVICES), table.flush_chain(REFUSE)]
     };
     for (address, backends) in after {
-        let chain = chain_of(*address);
-        if before.get(address) != Some(backends) {
-            messages.extend(round_robin(table, &chain, backends));
-        }
         let matching = Rule::default().destination_is(*address);
-        if backends.is_empty() {
-            let tcp = matching.clone().protocol_is(libc::IPPROTO_TCP);
-            messages.push(table.append(REFUSE, tcp.reject_with_reset()));
-            messages.push(table.append(REFUSE, matching.reject_with_icmp(port_unreachable)));
-        } else {
-            messages.push(table.append(SERVICES, matching.goto(&chain)));
+        match backends[..] {
+            [] => {
+                let tcp = matching.clone().protocol_is(libc::IPPROTO_TCP);
+                messages.push(table.append(REFUSE, tcp.reject_with_reset()));
+                messages.push(table.append(REFUSE, matching.reject_with_icmp(port_unreachable)));
+            }
+            [only] => messages.push(table.append(SERVICES, matching.dnat(only))),
+            _ => {
+                let chain = chain_of(*address);
+                if before.get(address) != Some(backends) {
+                    messages.extend(round_robin(table, &chain, backends));
+                }
+                messages.push(table.append(SERVICES, matching.goto(&chain)));
+            }
         }
     }
-    let removed = before.keys().filter(|address| !after.contains_key(address));
+    let has_chain = |services: &Services, address: &IpAddr| {
+        services.get(address).is_some_and(|all| all.len() > 1)
+    };
+    let removed =
+        (before.keys()).filter(|address| has_chain(before, address) && !has_chain(after, address));
     messages.extend(removed.map(|address| table.delete_chain(&chain_of(*address))));
     messages
 }

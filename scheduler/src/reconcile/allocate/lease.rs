@@ -2,12 +2,14 @@
 //!
 //! | stored with | lease | example |
 //! |---|---|---|
-//! | the network | a container with a name that the user chose; a virtual IP | `docker rm app`, `docker run --name app` |
+//! | the network | a container, unless it has a generated name and no alias; a virtual IP | `docker rm app`, `docker run --name app` |
 //! | each writable named volume | the container, and the virtual IP of its service | Redis Cluster after `down` and `up` |
+//! | the default network, which is never removed | the same for a container with a writable bind mount | the same with `./data` |
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+use super::{requested_attachments, subnet};
 use crate::assignment::build::spec_of;
 use crate::model::container::MountSource;
 use crate::model::id::NetworkId;
@@ -15,11 +17,10 @@ use crate::model::lease::{Lease, LeaseHolder};
 use crate::model::network::Network;
 use crate::model::service::Service;
 use crate::model::task::Task;
-use crate::model::volume::Volume;
 use crate::reconcile::{network_users, own_volumes};
 use crate::state::{Change, Draft, State, is_generated_container_name};
 
-/// If replicas share their volumes, only this many get leases: each lease rewrites the row of the volume.
+/// Only this many replicas get leases in a network or a volume that they share: each lease rewrites its row.
 const MAX_SHARING_REPLICAS: u32 = 32;
 
 /// All leases.
@@ -31,13 +32,35 @@ pub(super) fn all(state: &State) -> impl Iterator<Item = &Lease> {
 /// The latest lease of a holder on a network.
 pub(super) fn find<'a>(
     state: &'a State,
-    network: &'a Network,
+    network: &Network,
     holder: &LeaseHolder,
 ) -> Option<&'a Lease> {
-    let of_volumes = (state.volumes.values()).flat_map(|volume| volume.leases.iter());
-    (network.leases.iter().chain(of_volumes))
+    all(state)
         .filter(|lease| lease.holder == *holder && lease.network == network.spec.name)
         .max_by_key(|lease| lease.released_at)
+}
+
+/// The latest lease for a container: by its name, or else by one of its aliases.
+pub(super) fn find_for_container<'a>(
+    state: &'a State,
+    network: &'a Network,
+    task: &Task,
+) -> Option<&'a Lease> {
+    find(state, network, &LeaseHolder::Container(task.name.clone())).or_else(|| {
+        let aliases = standalone_aliases(state.service_of(task)?, &network.spec.name);
+        let mut leases = network.leases.iter();
+        leases.rfind(|lease| {
+            lease.network == network.spec.name
+                && aliases.iter().any(|alias| lease.aliases.contains(alias))
+        })
+    })
+}
+
+/// The aliases of a service's containers resolve to its virtual IP instead.
+fn standalone_aliases<'a>(service: &'a Service, network: &str) -> &'a [String] {
+    let mut requested = requested_attachments(service).iter();
+    let request = requested.find(|request| service.is_standalone() && request.network == network);
+    request.map_or(&[], |request| &request.aliases)
 }
 
 /// Records the addresses of a container that is being removed or renamed, unless it has a successor.
@@ -48,23 +71,26 @@ pub fn record_container(draft: &mut Draft<'_>, task: &Task) {
         return;
     };
     let has_successor = last.is_some_and(|last| last.container != task.container);
-    if has_successor || service.is_one_off() || is_generated_container_name(&task.name) {
+    if has_successor || service.is_one_off() {
         return;
     }
     let own: Vec<Lease> = (task.attachments.iter())
         .filter_map(|attachment| {
             let holder = LeaseHolder::Container(task.name.clone());
             let addresses = (attachment.address, attachment.ipv6);
-            new_lease(draft, holder, &attachment.network, addresses)
+            let mut lease = new_lease(draft, holder, &attachment.network, addresses)?;
+            lease.aliases = standalone_aliases(service, &lease.network).to_vec();
+            Some(lease)
         })
+        .filter(|lease| !lease.aliases.is_empty() || !is_generated_container_name(&task.name))
         .collect();
     let service = service.clone();
-    if service.spec.container_name.is_some() {
+    if task.slot <= MAX_SHARING_REPLICAS {
         store_with_networks(draft, &service, &own);
     }
     if task.slot <= MAX_SHARING_REPLICAS || !service.spec.volume_templates.is_empty() {
         let leases = [own, of_service(draft, &service)].concat();
-        store_with_volumes(draft, task, &leases);
+        store_with_data(draft, task, &leases);
     }
 }
 
@@ -92,6 +118,7 @@ fn new_lease(
     let network = draft.state().networks.get(network)?;
     Some(Lease {
         holder,
+        aliases: Vec::new(),
         network: network.spec.name.clone(),
         subnets: network.subnets().collect(),
         address,
@@ -121,27 +148,32 @@ fn outlives(state: &State, network: &Network, service: &Service) -> bool {
     })
 }
 
-fn store_with_volumes(draft: &mut Draft<'_>, task: &Task, leases: &[Lease]) {
+fn store_with_data(draft: &mut Draft<'_>, task: &Task, leases: &[Lease]) {
     let state = draft.state();
     let Some(spec) = spec_of(state, task).filter(|_| !leases.is_empty()) else {
         return;
     };
     let spec = own_volumes::with_names(state, spec, task);
-    let writable = (spec.container.mounts.iter()).filter(|mount| !mount.read_only);
-    let volumes: Vec<Arc<Volume>> = writable
-        .filter_map(|mount| match &mount.source {
-            MountSource::Volume { name, .. } => state.volumes.get(name).cloned(),
+    let (mut volumes, mut default_network) = (Vec::new(), None);
+    for mount in (spec.container.mounts.iter()).filter(|mount| !mount.read_only) {
+        match &mount.source {
+            MountSource::Volume { name, .. } => volumes.extend(state.volumes.get(name).cloned()),
+            MountSource::Bind { .. } => {
+                default_network = state.network_named(subnet::FIRST).cloned()
+            }
             MountSource::Anonymous { .. }
             | MountSource::Image { .. }
-            | MountSource::Bind { .. }
-            | MountSource::Tmpfs { .. } => None,
-        })
-        .collect();
+            | MountSource::Tmpfs { .. } => {}
+        }
+    }
     for volume in volumes {
         let mut volume = Arc::unwrap_or_clone(volume);
-        for lease in leases {
-            volume.leases.insert(lease.clone());
-        }
+        volume.leases.extend(leases.iter().cloned());
         draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+    if let Some(network) = default_network {
+        let mut network = Arc::unwrap_or_clone(network);
+        network.leases.extend(leases.iter().cloned());
+        draft.push(Change::SetNetwork(Arc::new(network)));
     }
 }

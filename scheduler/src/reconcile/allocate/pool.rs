@@ -43,6 +43,8 @@ struct Used {
     idle: BTreeSet<(NetworkId, IpAddr)>,
     /// Those of the idle addresses whose containers are prepared: they start without another allocation.
     prepared: BTreeSet<(NetworkId, IpAddr)>,
+    /// The spare addresses of slots: only a static address takes precedence.
+    spare: BTreeMap<(NetworkId, IpAddr), Holder>,
     /// Leased addresses, by network name: others get them only if nothing else is free.
     leased: BTreeSet<(String, IpAddr)>,
 }
@@ -106,13 +108,17 @@ impl Pool {
         Ok((main, self.allocate_ipv6(state, network, main)?))
     }
 
-    /// Allocates a virtual IP from the end of the range, so that containers get the same addresses as in Docker.
+    /// Allocates a virtual IP, downwards from three quarters of the range. Containers get its first addresses, as in Docker,
+    /// and users choose its last ones as static addresses.
     pub(super) fn allocate_virtual(
         &mut self,
         state: &State,
         network: &Network,
     ) -> Result<Addresses, String> {
-        let start = self.virtual_cursors.get(&network.id).copied().map(bits);
+        let range = network.range_for(network.gateway);
+        let (first, last) = (bits(range.network()), bits(range.broadcast()));
+        let cursor = self.virtual_cursors.get(&network.id).copied();
+        let start = Some(cursor.map_or(first + (last - first) / 4 * 3 + 2, bits));
         let main = self.allocate_from(state, network, network.subnet, start, Direction::Down)?;
         self.virtual_cursors.insert(network.id.clone(), main);
         Ok((main, self.allocate_ipv6(state, network, main)?))
@@ -290,11 +296,12 @@ impl Used {
             }
         }
         let mut reserved = BTreeSet::new();
+        let mut spare = BTreeMap::new();
         for service in state.services.values() {
-            for (slot, spare) in service.all_spare_attachments() {
-                for address in spare.addresses() {
-                    let holder = allocated.entry((spare.network.clone(), address));
-                    holder.or_insert_with(|| (service.id.clone(), slot));
+            for (slot, attachment) in service.all_spare_attachments() {
+                for address in attachment.addresses() {
+                    let key = (attachment.network.clone(), address);
+                    spare.insert(key, (service.id.clone(), slot));
                 }
             }
             for (network, address) in service.all_virtual_addresses() {
@@ -315,6 +322,7 @@ impl Used {
             reserved,
             idle,
             prepared,
+            spare,
             leased: leased.collect(),
         }
     }
@@ -327,6 +335,7 @@ impl Used {
             && network.reserved_use(address).is_none()
             && !(self.reserved).contains(&(network.spec.name.clone(), address))
             && !self.prepared.contains(&key)
+            && self.spare.get(&key).is_none_or(|known| known == holder)
             && self.allocated.get(&key).is_none_or(|known| known == holder);
         if is_available {
             self.allocated.insert(key, (ServiceId::new(""), VIRTUAL));
@@ -342,6 +351,7 @@ impl Used {
             && !excluded.any(|excluded| *excluded == address)
             && !self.allocated.contains_key(&key)
             && !self.idle.contains(&key)
+            && !self.spare.contains_key(&key)
             && !self
                 .reserved
                 .contains(&(network.spec.name.clone(), address))

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use super::pool::{Addresses, Pool};
 use super::{lease, requested_attachments};
-use crate::model::lease::LeaseHolder;
 use crate::model::network::{Attachment, Network, mac_of};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::slot;
@@ -76,7 +75,7 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
     if let Some((_, attachment)) = attached.max_by_key(|(has_run, _)| *has_run) {
         return Some((attachment.address, attachment.ipv6));
     }
-    let lease = lease::find(state, network, &LeaseHolder::Container(task.name.clone()))?;
+    let lease = lease::find_for_container(state, network, task)?;
     Some((lease.address, lease.ipv6))
 }
 

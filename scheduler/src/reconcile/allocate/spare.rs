@@ -10,8 +10,11 @@
 use std::sync::Arc;
 
 use super::pool::Addresses;
+use super::requested_attachments;
 use super::reuse::predecessors;
-use crate::model::network::Network;
+use crate::model::container::NetworkAttachment;
+use crate::model::network::{Attachment, Network};
+use crate::model::service::Service;
 use crate::model::task::Task;
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
@@ -40,6 +43,29 @@ pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
     if !spare.is_empty() {
         let mut service = (**service).clone();
         service.spare_attachments.insert(task.slot, spare);
+        draft.push(Change::SetService(Arc::new(service)));
+    }
+}
+
+/// Gives up the spare addresses that a container has got as static ones.
+pub(super) fn yield_to(draft: &mut Draft<'_>, service: &Service, task: &Task) {
+    if !(requested_attachments(service).iter()).any(NetworkAttachment::has_fixed_address) {
+        return;
+    }
+    let is_taken = |spare: &Attachment| {
+        let attachments = (task.attachments.iter()).filter(|own| own.network == spare.network);
+        let mut addresses = attachments.flat_map(Attachment::addresses);
+        addresses.any(|own| spare.addresses().any(|address| address == own))
+    };
+    let losers: Vec<Arc<Service>> = (draft.state().services.values())
+        .filter(|other| (other.all_spare_attachments()).any(|(_, spare)| is_taken(spare)))
+        .cloned()
+        .collect();
+    for service in losers {
+        let mut service = Arc::unwrap_or_clone(service);
+        for spare in service.spare_attachments.values_mut() {
+            spare.retain(|spare| !is_taken(spare));
+        }
         draft.push(Change::SetService(Arc::new(service)));
     }
 }

@@ -19,7 +19,7 @@ use crate::sha256::Sha256;
 use crate::state::State;
 
 /// The network that is created with the first node of every cluster.
-const FIRST: &str = "bridge";
+pub(super) const FIRST: &str = "bridge";
 
 /// The subnet of the network's leases, or else the first candidate that overlaps nothing known. The subnets of other leases
 /// come last.

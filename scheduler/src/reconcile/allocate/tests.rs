@@ -40,7 +40,7 @@ fn a_restarted_container_keeps_its_address() {
 }
 
 #[test]
-fn a_virtual_ip_comes_from_the_end_of_the_subnet() {
+fn a_virtual_ip_takes_no_address_that_containers_would_get() {
     let mut world = World::new();
     world.up("web v1 x2").unwrap();
     world.settle();
@@ -55,7 +55,7 @@ fn a_virtual_ip_comes_from_the_end_of_the_subnet() {
         .values()
         .map(ToString::to_string)
         .collect();
-    assert_eq!(shared, ["172.18.255.254"]);
+    assert_eq!(shared, ["172.18.191.254"]);
 }
 
 /// Deploys a stack whose service `fixed` has a static address.
@@ -172,7 +172,7 @@ fn allocates_both_families_on_a_dual_stack_network() {
     let names = &network.names["web"];
     assert_eq!(
         names.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        ["172.18.255.253", "fd00:5::fffd"]
+        ["172.18.191.253", "fd00:5::bffd"]
     );
     let (_, shown) = on_network("ipv6 only fd00:5::/64", NetworkAttachment::default());
     assert_eq!(shown, "shop-db-1 fd00:5::2, shop-web-1 fd00:5::3");

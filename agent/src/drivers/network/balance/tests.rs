@@ -94,8 +94,7 @@ fn connections_go_to_one_backend_after_the_other() {
             FORWARDED,
             HAIRPIN,
             "refuse:",
-            "services: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 goto to_10_1_0_10",
-            "to_10_1_0_10: dnat to 10.1.0.5",
+            "services: ip daddr 10.1.0.9 goto to_10_1_0_9; ip daddr 10.1.0.10 dnat to 10.1.0.5",
             "to_10_1_0_9: numgen inc mod 3 0 dnat to 10.1.0.2; numgen inc mod 2 0 dnat to 10.1.0.3; dnat to 10.1.0.4",
         ]
     );
@@ -105,17 +104,7 @@ fn connections_go_to_one_backend_after_the_other() {
 fn a_service_without_backends_refuses() {
     let chains = after(&[(&[], &[("10.1.0.9", &[])])]);
     let refuse = "refuse: ip daddr 10.1.0.9 reject with tcp reset; ip daddr 10.1.0.9 reject";
-    assert_eq!(
-        chains,
-        [
-            BALANCE,
-            FORWARDED,
-            HAIRPIN,
-            refuse,
-            "services:",
-            "to_10_1_0_9:"
-        ]
-    );
+    assert_eq!(chains, [BALANCE, FORWARDED, HAIRPIN, refuse, "services:"]);
 }
 
 /// The last numbers of the addresses whose flows are deleted, UDP only and all, when containers run and the service
@@ -178,9 +167,7 @@ fn ipv6_has_a_table_of_its_own() {
             FORWARDED,
             HAIRPIN,
             "refuse: ip6 daddr fd00:1::a reject with tcp reset; ip6 daddr fd00:1::a reject",
-            "services: ip6 daddr fd00:1::9 goto to_fd00_1__9",
-            "to_fd00_1__9: dnat to fd00:1::2",
-            "to_fd00_1__a:",
+            "services: ip6 daddr fd00:1::9 dnat to fd00:1::2",
         ]
     );
 }

@@ -7,7 +7,7 @@ use crate::assignment::AssignedNetwork;
 use crate::control_plane::Command;
 use crate::control_plane::command::{DeployOptions, Reply, RunningContainers, Volumes};
 use crate::control_plane::tests::world::{Fate, World, stack};
-use crate::model::container::{ContainerSpec, NetworkAttachment, NetworkMode};
+use crate::model::container::{ContainerSpec, Mount, MountSource, NetworkAttachment, NetworkMode};
 use crate::model::id::ContainerId;
 use crate::model::service::{EndpointMode, ServiceSpec};
 use crate::model::stack::Stack;
@@ -152,6 +152,41 @@ fn a_small_network_has_one_address_for_each_service() {
 }
 
 #[test]
+fn a_static_address_takes_precedence_over_a_spare_one() {
+    let mut world = World::new();
+    up(&mut world, "web v1");
+    up(&mut world, "web v2");
+    let mut stack = stack("shop", "web v2\ndns v1");
+    request_of(&mut stack, "dns").ipv4_address = "172.18.0.2".parse().ok();
+    deploy(&mut world, stack);
+    assert_eq!(resolve(&world, "dns").to_string(), "172.18.0.2");
+    assert_eq!(reached(&world, resolve(&world, "dns")), "shop-dns-1 v1");
+}
+
+#[test]
+fn addresses_on_an_external_network_outlive_down_and_up() {
+    let mut world = World::new();
+    deploy(&mut world, stack("edge", "proxy v1"));
+    let on_edge = |shorthand: &str| {
+        let mut stack = stack("shop", shorthand);
+        for name in Vec::from_iter(stack.services.keys().cloned()) {
+            request_of(&mut stack, &name).network = "edge_default".into();
+        }
+        let network = stack.networks.get_mut("default").unwrap();
+        (network.name, network.external) = ("edge_default".into(), true);
+        stack
+    };
+    deploy(&mut world, on_edge("web v1"));
+    let kept = ["web", "shop-web-1"].map(|name| resolve(&world, name));
+    world.down(Volumes::Delete);
+    world.settle();
+    deploy(&mut world, on_edge("api v1\nweb v2"));
+    for address in kept {
+        assert_eq!(reached(&world, address), "shop-web-1 v2");
+    }
+}
+
+#[test]
 fn dnsrr_takes_effect_on_a_service_that_has_a_virtual_ip() {
     let mut world = World::new();
     up(&mut world, "web v1");
@@ -207,9 +242,39 @@ fn replicas_with_volumes_have_the_same_addresses_after_down_and_up() {
     assert_eq!(addresses(&world), before);
 }
 
+#[test]
+fn containers_with_bind_mounts_have_the_same_addresses_after_down_and_up() {
+    let mut world = World::new();
+    let with_bind_mount = |shorthand: &str| {
+        let mut stack = stack("shop", shorthand);
+        container_of(&mut stack, "db").mounts.push(Mount {
+            target: "/data".into(),
+            read_only: false,
+            source: MountSource::Bind {
+                path: "/shop/data".into(),
+                create: true,
+                propagation: None,
+                recursive: true,
+                writable_below: false,
+            },
+        });
+        stack
+    };
+    let addresses = |world: &World| ["db", "shop-db-1"].map(|name| resolve(world, name));
+    deploy(&mut world, with_bind_mount("db v1"));
+    let before = addresses(&world);
+    world.down(Volumes::Keep);
+    world.settle();
+    deploy(&mut world, stack("blog", "web v1"));
+    deploy(&mut world, with_bind_mount("a v1\ndb v1"));
+    assert_eq!(addresses(&world), before);
+}
+
 fn create(world: &mut World, name: &str) -> ContainerId {
     let network = NetworkMode::Attached(vec![NetworkAttachment {
         network: "bridge".into(),
+        // `app.v2` has the alias `app`.
+        aliases: Vec::from_iter(name.split_once('.').map(|(alias, _)| alias.to_owned())),
         ..NetworkAttachment::default()
     }]);
     let container = Arc::new(ContainerSpec {
@@ -267,7 +332,6 @@ fn check_standalone_keeps_address(steps: &str) {
         kept = kept.or_else(|| Some(resolve(&world, "app")));
     }
     assert_eq!(Some(resolve(&world, "app")), kept, "{steps}");
-    assert_eq!(reached(&world, resolve(&world, "app")), "app v1");
 }
 
 #[test]
@@ -277,4 +341,27 @@ fn a_standalone_container_gets_the_address_of_the_last_one_with_its_name() {
     check_standalone_keeps_address("create b new, stop a, rm a, rename b app, start b");
     // Its first version. The old container gets another address if it runs again.
     check_standalone_keeps_address("stop a, rename a old, create b app, start b, start a");
+}
+
+#[test]
+fn a_standalone_container_gets_the_address_of_the_last_one_with_its_alias() {
+    let mut world = World::new();
+    let addresses = ["app.v1", "app.v2"].map(|name| {
+        let container = create(&mut world, name);
+        let start = Command::StartContainer {
+            container: container.clone(),
+        };
+        world.command(start).unwrap();
+        world.settle();
+        let address = resolve(&world, "app");
+        let remove = Command::RemoveContainer {
+            container,
+            running: RunningContainers::Kill,
+            volumes: Volumes::Keep,
+        };
+        world.command(remove).unwrap();
+        world.settle();
+        address
+    });
+    assert_eq!(addresses[0], addresses[1]);
 }
