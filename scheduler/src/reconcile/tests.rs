@@ -381,6 +381,21 @@ fn replaces_the_containers_of_a_removed_node() {
     assert_eq!(fleet.shown(), "n2: db.1 web.1 web.2");
 }
 
+/// Often only the agent is down, and the container still serves.
+#[test]
+fn a_virtual_ip_keeps_its_only_container_while_the_node_is_down() {
+    use crate::assignment::build::AssignmentInputs;
+    use crate::model::id::NodeId;
+
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 volume data\nweb v1 x2");
+    fleet.down("n1");
+    let assignment = AssignmentInputs::read(&fleet.state).assignment(&NodeId::new("n2"), 0);
+    let mut services = assignment.networks[0].virtual_addresses.iter();
+    let db = services.find(|service| service.service == "db").unwrap();
+    assert_eq!(db.backends.len(), 1);
+}
+
 #[test]
 fn assigns_tunnels_to_endpoints_on_other_nodes() {
     let mut fleet = Fleet::new("n1 at=10.0.0.1\nn2 at=10.0.0.2\nn3 at=10.0.0.3");

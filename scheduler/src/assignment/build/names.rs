@@ -51,8 +51,8 @@ struct Members<'a> {
     /// Running and not being stopped.
     available: Vec<&'a Attachment>,
     running: Vec<&'a Attachment>,
-    /// About to run.
-    starting: Vec<&'a Attachment>,
+    /// About to run, or on a node that is down but may still carry traffic.
+    unconfirmed: Vec<&'a Attachment>,
     aliases: BTreeSet<&'a str>,
 }
 
@@ -61,9 +61,9 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
     let mut tables: BTreeMap<NetworkId, ServiceNames> = BTreeMap::new();
     let mut members: BTreeMap<&NetworkId, Members<'_>> = BTreeMap::new();
     for task in state.service_tasks(&service.id) {
-        let is_running = task.status.state == TaskState::Running;
-        let is_starting = slot::is_live(task) && task.desired == DesiredState::Running;
-        if !(is_running || is_starting) || is_on_lost_node(state, task) {
+        let is_running = task.status.state == TaskState::Running && !is_on_lost_node(state, task);
+        let may_run = slot::is_live(task) && task.desired == DesiredState::Running;
+        if !is_running && !may_run {
             continue;
         }
         let Some(spec) = spec_of(state, task) else {
@@ -72,7 +72,7 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
         for attachment in &task.attachments {
             let members = members.entry(&attachment.network).or_default();
             if !is_running {
-                members.starting.push(attachment);
+                members.unconfirmed.push(attachment);
                 continue;
             }
             members.add_running(task, attachment);
@@ -235,7 +235,7 @@ impl<'a> Members<'a> {
             &self.serving,
             &self.available,
             &self.running,
-            &self.starting,
+            &self.unconfirmed,
         ]);
         best.get(..1).unwrap_or_default()
     }
