@@ -26,7 +26,7 @@ use tracing::{info, warn};
 use self::order::AcmeError;
 use self::renewal::RenewalTimes;
 use crate::cluster::manager::ManagerHandle;
-use crate::system::clock::Clock;
+use crate::system::clock::wall_time;
 use crate::system::error_chain::ErrorChain;
 
 const ORDER_TIMEOUT: Duration = Duration::from_secs(3 * 60);
@@ -47,7 +47,7 @@ pub struct AcmeConfig {
 }
 
 /// Runs on every manager; only the leader orders certificates.
-pub(crate) async fn run(manager: ManagerHandle, config: AcmeConfig, clock: Clock) {
+pub(crate) async fn run(manager: ManagerHandle, config: AcmeConfig) {
     let mut states = manager.states();
     let mut renewals = RenewalTimes::default();
     loop {
@@ -60,20 +60,20 @@ pub(crate) async fn run(manager: ManagerHandle, config: AcmeConfig, clock: Clock
         let state = manager.state();
         let is_leader = manager.raft_status().borrow().is_leader;
         if is_leader {
-            for host in due::unused(&state, clock.now()) {
+            for host in due::unused(&state, wall_time()) {
                 let _ = manager.command(Command::RemoveCertificate { host }).await;
             }
-            renewals.update(&manager, &config, clock).await;
+            renewals.update(&manager, &config).await;
             let due: Vec<String> = due::hosts(&state)
-                .filter(|host| due::is_due(state.certificates.get(*host), &renewals, clock.now()))
+                .filter(|host| due::is_due(state.certificates.get(*host), &renewals, wall_time()))
                 .cloned()
                 .collect();
             for host in due {
-                obtain(&manager, &config, clock, &host).await;
+                obtain(&manager, &config, &host).await;
             }
         }
         let state = manager.state();
-        let next = due::next(&state, &renewals, clock.now()).filter(|_| is_leader);
+        let next = due::next(&state, &renewals, wall_time()).filter(|_| is_leader);
         let pause = next.map_or(MAX_PAUSE, |next| next.min(MAX_PAUSE));
         let known: Vec<String> = due::hosts(&state).cloned().collect();
         let has_changed = |state: &State| !due::hosts(state).eq(&known);
@@ -86,7 +86,7 @@ pub(crate) async fn run(manager: ManagerHandle, config: AcmeConfig, clock: Clock
 }
 
 /// Orders a certificate, and records the result.
-async fn obtain(manager: &ManagerHandle, config: &AcmeConfig, clock: Clock, host: &str) {
+async fn obtain(manager: &ManagerHandle, config: &AcmeConfig, host: &str) {
     let known = manager.state().certificates.get(host).cloned();
     let known = known.map_or_else(
         || HostCertificate {
@@ -114,7 +114,7 @@ async fn obtain(manager: &ManagerHandle, config: &AcmeConfig, clock: Clock, host
                 failure: Some(AcmeFailure {
                     reason,
                     attempts,
-                    retry_at: clock.now().plus(pause),
+                    retry_at: wall_time().plus(pause),
                 }),
                 ..known
             }

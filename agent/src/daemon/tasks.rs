@@ -205,7 +205,7 @@ impl Tasks {
         if let Some((registry, listener)) = config.registry {
             background.spawn(registry.serve(listener, config.shutdown.clone()).boxed());
         }
-        let certificates = acme::run(manager.clone(), config.acme, config.clock);
+        let certificates = acme::run(manager.clone(), config.acme);
         background.spawn(host_network::run(certificates));
         background.spawn(wireguard_keys.boxed());
         background

@@ -23,7 +23,7 @@ use tracing::debug;
 
 use super::{AcmeConfig, due, order};
 use crate::cluster::manager::ManagerHandle;
-use crate::system::clock::Clock;
+use crate::system::clock::wall_time;
 use crate::system::error_chain::ErrorChain;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,14 +54,9 @@ impl RenewalTimes {
     }
 
     /// Asks about the certificates whose answers are missing or old.
-    pub(super) async fn update(
-        &mut self,
-        manager: &ManagerHandle,
-        config: &AcmeConfig,
-        clock: Clock,
-    ) {
+    pub(super) async fn update(&mut self, manager: &ManagerHandle, config: &AcmeConfig) {
         let state = manager.state();
-        let outdated = self.outdated(&state, clock.now());
+        let outdated = self.outdated(&state, wall_time());
         if outdated.is_empty() {
             return;
         }
@@ -79,7 +74,7 @@ impl RenewalTimes {
             let time = RenewalTime {
                 not_before: known.not_before,
                 renew_at,
-                ask_at: clock.now().plus(interval),
+                ask_at: wall_time().plus(interval),
             };
             self.0.insert(known.host.clone(), time);
         }
