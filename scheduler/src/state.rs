@@ -29,7 +29,7 @@ use crate::model::deployment::Deployment;
 use crate::model::http_route::{AcmeAccount, HostCertificate};
 use crate::model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::model::network::Network;
-use crate::model::node::Node;
+use crate::model::node::{Node, NodeState};
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::{StackRecord, StoredContent};
 use crate::model::task::{Task, TaskState, TaskStatus};
@@ -201,6 +201,13 @@ impl State {
     /// Tasks of a service, oldest first.
     pub fn service_tasks(&self, id: &ServiceId) -> impl DoubleEndedIterator<Item = &Arc<Task>> {
         self.tasks_of(id).values()
+    }
+
+    /// True if the task's node is down or not responding, so that its reported status is out of date.
+    pub fn is_status_stale(&self, task: &Task) -> bool {
+        let node = task.node.as_ref().and_then(|id| self.nodes.get(id));
+        !task.status.state.is_terminal()
+            && node.is_some_and(|node| node.state() != NodeState::Ready)
     }
 
     /// The ended tasks that a service has had before its current ones, with the specs that they ran.

@@ -127,6 +127,9 @@ pub struct ContainerStatus {
     /// Set if it cannot change before a node returns: `for node b to return: …`.
     #[serde(default)]
     pub waits_for_node: Option<String>,
+    /// Its node is down or not responding: the other fields are from the node's last report.
+    #[serde(default)]
+    pub is_stale: bool,
     /// Settings that its node cannot apply.
     #[serde(default)]
     pub warnings: Vec<String>,

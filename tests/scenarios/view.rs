@@ -262,7 +262,9 @@ fn a_container_on_a_node_that_is_down_is_said_to_be_there_and_out_of_reach() {
         .host(0)
         .wharfie("-p app ps")
         .succeeds()
+        .says("Unknown (node is not responding)")
         .says("app-db-1: node node1 is down since");
+    cluster.host(0).wharfie("ls").succeeds().says("unknown(");
     cluster
         .host(0)
         .wharfie("-p app why db")

@@ -196,7 +196,10 @@ fn list(context: &Context) -> ApiResult {
             containers: BTreeMap::new(),
         });
         let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
-        let phase = Phase::of(runs, FreezerState::Thawed).as_str();
+        let phase = match Phase::of(runs, FreezerState::Thawed) {
+            phase if phase.has_processes() && state.is_status_stale(&container.task) => "unknown",
+            phase => phase.as_str(),
+        };
         *summary.containers.entry(phase.to_owned()).or_default() += 1;
     }
     response::json(&stacks.into_values().collect::<Vec<_>>())

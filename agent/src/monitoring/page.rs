@@ -457,10 +457,7 @@ fn write_cluster(page: &mut PageWriter, state: &State) {
         "Containers that run, and are healthy if they have a health check.",
         &|service| {
             let tasks = state.service_tasks(&service.id);
-            let known = tasks.filter(|task| {
-                let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
-                node.is_some_and(|node| node.state() == NodeState::Ready)
-            });
+            let known = tasks.filter(|task| !state.is_status_stale(task));
             known.filter(|task| slot::is_serving(task)).count()
         },
     );

@@ -68,7 +68,7 @@ impl Args {
             });
         }
         if !self.all {
-            let runs = |state: &str| matches!(state, "running" | "restarting" | "paused");
+            let runs = |state: &str| matches!(state, "running" | "restarting" | "paused" | "unknown");
             for stack in &mut stacks {
                 stack.containers.retain(|state, _| runs(state));
             }

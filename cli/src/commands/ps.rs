@@ -123,7 +123,7 @@ impl Args {
                     .is_none_or(|services| services.contains(container.service()))
         });
         for container in &mut containers {
-            qualify_status(container, &stack, &nodes);
+            mark_version(container, &stack);
         }
         self.print(&containers, &nodes)?;
         print_stale_containers(&containers, &nodes);
@@ -202,12 +202,8 @@ impl Listing {
     }
 }
 
-/// Adds to the status in the table what only the cluster knows: that it is out of date, and which of a service's two
-/// versions the container runs.
-fn qualify_status(container: &mut Container, stack: &StackStatus, nodes: &KnownNodes) {
-    if container.state == "running" && nodes.down_node(&container.node).is_some() {
-        container.status = "Unknown".to_owned();
-    }
+/// Adds to the status in the table which of a service's two versions the container runs.
+fn mark_version(container: &mut Container, stack: &StackStatus) {
     let mut services = stack.services.iter();
     let Some(service) = services.find(|service| service.name == container.service()) else {
         return;

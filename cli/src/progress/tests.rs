@@ -107,6 +107,7 @@ fn container(service: &str, shorthand: &str) -> ContainerStatus {
         next_attempt: None,
         fault: None,
         waits_for_node: None,
+        is_stale: false,
         start_error: None,
         unhealthy_reason: None,
         warnings: Vec::new(),

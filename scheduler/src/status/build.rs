@@ -220,6 +220,7 @@ fn container_status(state: &State, service: &Service, task: &Task) -> ContainerS
             .map(|run| run.status.reason.clone()),
         next_attempt: restart::pending_restart(state, task).map(|restart| restart.at),
         waits_for_node: unavailable_data(state, service, task),
+        is_stale: state.is_status_stale(task),
         warnings: task.status.warnings.to_vec(),
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::control_plane::history;
-use crate::model::node::NodeState;
 use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task, TaskState};
@@ -108,10 +107,9 @@ pub(super) fn of(state: &State, service: &Service) -> Option<RolloutStatus> {
 /// What is left of the previous version after a failed update, as the end of a sentence.
 fn still_serving(state: &State, service: &Service) -> String {
     let is_serving = |task: &Task| {
-        let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
         task.desired == DesiredState::Running
             && slot::is_serving(task)
-            && node.is_some_and(|node| node.state() == NodeState::Ready)
+            && !state.is_status_stale(task)
     };
     let tasks = state.service_tasks(&service.id);
     let old = tasks.filter(|task| task.version != service.version && is_serving(task));

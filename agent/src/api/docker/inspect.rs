@@ -97,6 +97,11 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
     } else {
         Vec::new()
     };
+    let status = if view.phase.has_processes() && view.state.is_status_stale(task) {
+        "Unknown (node is not responding)".to_owned()
+    } else {
+        view.phase.status_text(task, last_ended_run, view.now)
+    };
     json!({
         "Id": view.container.id.as_str(),
         "Names": [format!("/{}", task.name)],
@@ -108,7 +113,7 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
         "Ports": ports,
         "Labels": view.labels,
         "State": view.phase.as_str(),
-        "Status": view.phase.status_text(task, last_ended_run, view.now),
+        "Status": status,
         "HostConfig": { "NetworkMode": host_config(view).network_mode, "Annotations": spec.annotations },
         "Health": {
             "Status": health.map_or("none", |health| health_name(health.status)),

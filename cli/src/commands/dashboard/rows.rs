@@ -86,12 +86,16 @@ pub(super) fn of<'a>(
 
 fn service_row(service: &ServiceView) -> Row<'_> {
     let status = &service.status;
-    let is_running = |container: &&ContainerStatus| container.state == TaskState::Running;
+    let is_running =
+        |container: &&ContainerStatus| container.state == TaskState::Running && !container.is_stale;
     let running = status.containers.iter().filter(is_running).count();
     let is_unhealthy = |container| health(container) == Some(HealthStatus::Unhealthy);
     let (condition, word) = match status.phase {
         ServicePhase::Settled if status.containers.iter().any(is_unhealthy) => {
             (Condition::Failed, "unhealthy")
+        }
+        ServicePhase::Settled if status.containers.iter().any(|container| container.is_stale) => {
+            (Condition::Failed, "node is down")
         }
         ServicePhase::Settled if running > 0 => (Condition::Good, "running"),
         ServicePhase::Settled if status.job.is_some() => (Condition::Idle, "scheduled"),
@@ -145,6 +149,10 @@ fn rollout_row(service: &ServiceView) -> Option<Row<'_>> {
 fn container_row(container: &ContainerStatus) -> Row<'_> {
     let reason = || container.reason.clone();
     let (condition, state) = match (container.state, health(container)) {
+        _ if container.is_stale => (
+            Condition::Failed,
+            "unknown: its node is not responding".to_owned(),
+        ),
         (TaskState::Running, None) => (Condition::Good, "running".to_owned()),
         (TaskState::Running, Some(HealthStatus::Healthy)) => {
             (Condition::Good, "running (healthy)".to_owned())

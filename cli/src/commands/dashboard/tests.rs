@@ -44,6 +44,17 @@ fn screen(model: &Model, width: u16, height: u16) -> String {
 }
 
 #[test]
+fn a_container_on_a_dead_node_does_not_count_as_running() {
+    let mut model = Model::default();
+    show(&mut model, "web:running");
+    assert!(screen(&model, 100, 10).contains("1/1"));
+    for service in model.services.values_mut() {
+        service.status.containers[0].is_stale = true;
+    }
+    assert!(screen(&model, 100, 10).contains("0/1"));
+}
+
+#[test]
 fn a_read_only_token_is_offered_no_change() {
     let mut model = Model::default();
     model.is_read_only = true;
