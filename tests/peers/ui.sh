@@ -32,7 +32,8 @@ ln -s busybox "$dir/root/bin/sleep"
 tar -C "$dir/root" -cf "$dir/busybox.tar" .
 cat >"$dir/shop/compose.yaml" <<'FILE'
 services:
-  web: {image: 'busybox:1', init: true, command: sleep 1000000}
+  web: {image: 'busybox:1', init: true, command: sleep 1000000, ports: ['8080:80'], volumes: ['data:/data']}
+volumes: {data: {}}
 FILE
 
 PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/peers/support python3 - <<'PYTHON'
@@ -99,6 +100,13 @@ def check_scale_dialog():
     print("ok     a plan that is out of date is made again")
 
 
+def check_details():
+    """The panel of a healthy service says where it is."""
+    page.evaluate("location.hash = '#/service/shop/web'")
+    page.wait("/busybox:1.*8080:80.*shop_data:.data/.test(document.querySelector('.details')?.textContent)")
+    print("ok     the panel has the image, the ports and the mounts")
+
+
 def check_single_containers():
     """A program that ends at once is a problem, and a container that was only created is none."""
     quiet = {"stdout": subprocess.DEVNULL, "check": True}
@@ -123,6 +131,7 @@ with Browser() as page:
     page.wait("document.getElementById('connection').className === 'ok'", 20)
     passed &= check("the same after a restart of the node", scale(5))
     check_scale_dialog()
+    check_details()
     check_single_containers()
 view.kill()
 

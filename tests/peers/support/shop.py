@@ -68,7 +68,7 @@ def shop():
     for row in web["containers"][:3]:
         row["at"] = ago(40 + 20 * row["slot"])
     web["containers"][3].update(state="starting", health=None, current=True, at=ago(2), reason="starting")
-    search = service("shop", "search", "opensearch:2.18", [d, None], phase="progressing", reason="no node can run it: 4 with too little memory")
+    search = service("shop", "search", "opensearch:2.18", [d, None], phase="progressing", reason="no node can run it: 4 with too little memory (needs 6 GiB, 3.1 GiB free)")
     search["containers"][1].update(state="pending", health=None, at=ago(310), reason=search["reason"])
     mail = service("shop", "mail", "registry.shop.example/mail:1.3.2", [c], phase="failed", reason="container shop-mail-1 exited (78): the file /etc/mail.conf is missing")
     mail["containers"][0].update(state="failed", health=None, desired="shutdown", exit_code=78, at=ago(130), restarts=5, reason="exit code 78")
@@ -141,9 +141,10 @@ def why(stack, name):
     row = next(row for row in SERVICES if (row["stack"], row["name"]) == (stack, name))
     waiting = [dict(one, since=one["at"], for_service=False) for one in row["containers"] if one["state"] != "running"]
     failures = [dict(one, reason="exit code 78") for one in row["containers"] if one["state"] == "failed"]
-    nodes = [{"node": host["hostname"], "ineligible_reason": "6 GB of memory are wanted, 3.1 GB are free", "running": 0} for host in NODES]
+    nodes = [{"node": host["hostname"], "ineligible_reason": "needs 6 GiB of memory, 3.1 GiB free", "running": 0} for host in NODES]
     return {"stack": stack, "service": name, "wanted": row["wanted"], "running": 1, "phase": row["phase"], "reason": row["reason"],
-            "waiting": waiting, "nodes": nodes, "unschedulable": None, "failures": failures, "unreachable_peers": [], "unhealthy": [], "warnings": []}
+            "waiting": waiting, "nodes": nodes, "unschedulable": None, "failures": failures, "unreachable_peers": [], "unhealthy": [], "warnings": [],
+            "details": {"urls": [f"https://{name}.example.com/"], "ports": [], "mounts": [f"{stack}_{name}:/data"]}}
 
 
 def plan(stack, action, body):
