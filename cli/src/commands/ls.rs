@@ -68,7 +68,8 @@ impl Args {
             });
         }
         if !self.all {
-            let runs = |state: &str| matches!(state, "running" | "restarting" | "paused" | "unknown");
+            let runs =
+                |state: &str| matches!(state, "running" | "restarting" | "paused" | "unknown");
             for stack in &mut stacks {
                 stack.containers.retain(|state, _| runs(state));
             }

@@ -85,6 +85,7 @@ impl IneligibleReason {
         match self {
             Self::ConstraintNotMet { constraint } => format!("does not match `{constraint}`"),
             Self::OtherPlatform { platform } => format!("platform is not {platform}"),
+            Self::MissingData { data } => format!("does not have the data of {data}"),
             Self::MaxReplicasReached { max } => format!("at `max_replicas_per_node` ({max})"),
             Self::TooFewCpus(Shortage { needed, free }) => {
                 format!("needs {}, {} free", Cpus(*needed), Cpus(*free))

@@ -10,6 +10,7 @@ use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Role};
+use crate::model::node_health::Handover;
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::volume::VolumeSpec;
@@ -174,6 +175,21 @@ fn plan_and_why_name_the_data_of_a_container() {
         assert!(lost.services[0].warnings[0].ends_with("is only on n1"));
         let why = why::of(&state, "shop", "db").unwrap();
         assert!(why.data[0].ends_with("is on n1"), "{why:?}");
+    }
+}
+
+#[test]
+fn neither_a_full_disk_nor_a_shutdown_moves_a_container_away_from_its_data() {
+    for kind in KINDS {
+        let mut fleet = with_db(kind);
+        fleet.rejecting.insert("n1", "No space left on device");
+        up(&mut fleet, &format!("db v2 {kind}"), "");
+        fleet.node("n1", |node| {
+            node.health.handover = Some(Handover::InProgress)
+        });
+        fleet.run(60);
+        assert!(fleet.shown().ends_with("| n2: | n3:"), "{}", fleet.shown());
+        assert_eq!(fleet.serving("db"), "1:v1", "{kind}");
     }
 }
 
