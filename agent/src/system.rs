@@ -13,6 +13,7 @@ pub(crate) mod host_paths;
 pub(crate) mod http_client;
 pub(crate) mod interface_counters;
 pub(crate) mod listener;
+pub(crate) mod metadata;
 pub(crate) mod mount_table;
 pub(crate) mod namespace;
 pub(crate) mod nfnetlink;

@@ -98,6 +98,15 @@ fn etc_keeps_the_owner_and_mode_that_a_step_gave_it() {
 }
 
 #[test]
+fn a_step_sees_etc_as_the_previous_step_left_it() {
+    let host = Host::new();
+    let dockerfile = "FROM busybox:1.35\nRUN echo one >/etc/hostname && touch -d @5 /etc\n\
+                      RUN echo two >>/etc/hostname\nRUN (cat /etc/hostname; stat -c %Y /etc) >/seen\n";
+    build(&host, "", dockerfile).succeeds();
+    assert_eq!(output(&host, "cat /seen"), "one\ntwo\n5\n");
+}
+
+#[test]
 fn a_copy_runs_again_when_any_copied_property_changes() {
     let host = host_with_tools();
     let show = "cd /to; /tools/getfattr -d -m '^(user|system|security.capability)' *; stat -c %h a";

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
 use super::health::HealthRecord;
 use super::log::{FormerContainer, FormerLogs};
+use super::overlay::Purpose;
 use super::protocol::{Reply, Request};
 use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
 use super::session::{self, AttachInput, AttachOutput, ExecSession};
@@ -53,6 +54,7 @@ pub struct Containers {
     creating: Mutex<BTreeSet<ContainerId>>,
     /// Of exit codes and writable layers.
     pub(super) durability: Durability,
+    purpose: Purpose,
 }
 
 impl Containers {
@@ -78,24 +80,24 @@ impl Containers {
         let copied =
             blocking(move || memfd_exe::copy(&program).map_err(io_error("copy", &program)));
         let spawner = Arc::new(Spawner::new(copied.await?));
-        Self::open_below(root, exec_root, spawner, Durability::Synced).await
+        Self::open_below(root, exec_root, spawner, Purpose::Run).await
     }
 
-    /// Opens containers below other directories, whose files and exit codes may get lost with the power. The shims have the same
+    /// Opens containers for build steps below other directories. Their files and exit codes may get lost with the power. The shims have the same
     /// spawner.
     pub(crate) async fn beside(
         &self,
         root: &Path,
         exec_root: &Path,
     ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
-        Self::open_below(root, exec_root, self.spawner.clone(), Durability::Atomic).await
+        Self::open_below(root, exec_root, self.spawner.clone(), Purpose::Build).await
     }
 
     async fn open_below(
         root: &Path,
         exec_root: &Path,
         spawner: Arc<Spawner>,
-        durability: Durability,
+        purpose: Purpose,
     ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
         let (exit_tx, exit_rx) = mpsc::channel(EXIT_EVENT_QUEUE_LEN);
         let (root, exec_root) = (root.to_owned(), exec_root.to_owned());
@@ -103,7 +105,8 @@ impl Containers {
             make_directory(&root)?;
             make_directory(&exec_root)?;
             let init_layer = root.join(INIT_LAYER);
-            overlay::make_init_layer(&init_layer).map_err(io_error("create", &init_layer))?;
+            overlay::make_init_layer(&init_layer, purpose)
+                .map_err(io_error("create", &init_layer))?;
             Ok(Arc::new(Self {
                 root,
                 exec_root,
@@ -111,7 +114,11 @@ impl Containers {
                 exit_tx,
                 freezer_tx: tokio::sync::watch::Sender::new(()),
                 creating: Mutex::default(),
-                durability,
+                durability: match purpose {
+                    Purpose::Run => Durability::Synced,
+                    Purpose::Build => Durability::Atomic,
+                },
+                purpose,
             }))
         })
         .await?;
@@ -158,10 +165,10 @@ impl Containers {
 
     /// Writes the bundle to disk. Replaces an earlier one; the writable layer is kept.
     pub async fn prepare(&self, id: &ContainerId, bundle: Bundle) -> Result<(), ContainerError> {
-        let directory = self.directory(id);
+        let (directory, purpose) = (self.directory(id), self.purpose);
         blocking(move || {
             make_directory(&directory)?;
-            overlay::inherit_etc(&directory, &bundle.layers)
+            overlay::inherit_etc(&directory, &bundle.layers, purpose)
                 .map_err(io_error("create /etc in", &directory))?;
             let record = BundleRecord {
                 image: bundle.image,

@@ -8,12 +8,10 @@
 //! the engine creates device nodes. The overlay is mounted inside the container's mount namespace: no mount
 //! is left on the host, even if the shim is killed.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, PermissionsExt, chown, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{OFlag, open};
@@ -26,7 +24,15 @@ use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user::layers::{OverlayEntry, look_up};
 use crate::system::durable::Durability;
+use crate::system::metadata::copy_metadata;
 use crate::system::xattrs::{self, overlay_options};
+
+/// What containers are for. A build step must see its image as it is, because what it copies up becomes a layer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Run,
+    Build,
+}
 
 /// The directories of one container's root.
 #[derive(Clone, Debug)]
@@ -166,9 +172,14 @@ fn open_directory(path: &Path) -> Result<OwnedFd, RuntimeError> {
 }
 
 /// Gives `/etc` the owner, mode and extended attributes that it has in the image, if the init layer would hide them.
+/// In a build, the modification time counts too.
 ///
 /// Does nothing once the container in `directory` has a writable layer.
-pub(super) fn inherit_etc(directory: &Path, layers: &[PathBuf]) -> io::Result<()> {
+pub(super) fn inherit_etc(
+    directory: &Path,
+    layers: &[PathBuf],
+    purpose: Purpose,
+) -> io::Result<()> {
     let Some(OverlayEntry::Directory(merged)) = look_up(layers, &"etc".into()) else {
         return Ok(());
     };
@@ -178,26 +189,35 @@ pub(super) fn inherit_etc(directory: &Path, layers: &[PathBuf]) -> io::Result<()
     };
     let (metadata, attributes) = (fs::symlink_metadata(of_image)?, xattrs::of_path(of_image)?);
     let (uid, gid, mode) = (metadata.uid(), metadata.gid(), metadata.mode() & 0o7777);
-    if (uid, gid, mode) == (0, 0, 0o755) && attributes.is_empty() {
+    if purpose == Purpose::Run && (uid, gid, mode) == (0, 0, 0o755) && attributes.is_empty() {
         return Ok(());
     }
     // Created under another name and renamed, so that an incomplete directory is never used.
     let making = upper.with_extension("new");
     let etc = making.join("etc");
     fs::create_dir_all(&etc)?;
-    chown(&etc, Some(uid), Some(gid))?;
-    fs::set_permissions(&etc, fs::Permissions::from_mode(mode))?;
-    for (name, value) in &attributes {
-        xattr::set(&etc, OsStr::from_bytes(name), value)?;
-    }
-    fs::File::open(&etc)?.set_modified(metadata.modified()?)?;
+    copy_metadata(of_image, &etc)?;
     fs::rename(making, upper)
 }
 
-/// Creates the init layer at `path`, unless it exists.
-///
+/// Creates the init layer at `path`, unless it exists. As in BuildKit, a build gets only the mount points.
+pub(super) fn make_init_layer(path: &Path, purpose: Purpose) -> io::Result<()> {
+    if !path.exists() {
+        create_init_layer(path)?;
+    }
+    if purpose == Purpose::Build {
+        for file in ["etc/hostname", "etc/mtab", ".dockerenv"] {
+            match fs::remove_file(path.join(file)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Source: moby `daemon/initlayer/setup_unix.go`.
-pub(super) fn make_init_layer(path: &Path) -> io::Result<()> {
+fn create_init_layer(path: &Path) -> io::Result<()> {
     const DIRECTORIES: [&str; 6] = ["dev", "dev/pts", "dev/shm", "etc", "proc", "sys"];
     const FILES: [&str; 5] = [
         "dev/console",
@@ -206,9 +226,6 @@ pub(super) fn make_init_layer(path: &Path) -> io::Result<()> {
         "etc/resolv.conf",
         ".dockerenv",
     ];
-    if path.exists() {
-        return Ok(());
-    }
     // Created under another name and renamed, so that an incomplete layer is never used.
     let making = path.with_extension("new");
     let _ = fs::remove_dir_all(&making);
