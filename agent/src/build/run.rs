@@ -36,10 +36,13 @@ use crate::drivers::image::Platform;
 use crate::drivers::secret::SecretFile;
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
+use crate::system::metadata::copy_metadata;
 use crate::system::tasks::blocking;
 
 /// As in BuildKit: some scripts look for it.
 const HOSTNAME: &str = "buildkitsandbox";
+/// The name of the directory with the changes to a writable mount.
+const UPPER: &str = "upper";
 
 /// Everything that is mounted for one run, and what must live as long.
 #[derive(Default)]
@@ -529,10 +532,18 @@ fn bind(
     match access {
         Access::Writable if is_file => {
             let file = files.remove(0);
-            fs::copy(&file, scratch).map_err(|error| io_error(scratch, &error))?;
+            let copied = fs::copy(&file, scratch).and_then(|_| copy_metadata(&file, scratch));
+            copied.map_err(|error| io_error(scratch, &error))?;
             Ok(host_mount(target, scratch.to_owned(), access))
         }
-        Access::Writable => overlay(target, files, scratch),
+        Access::Writable => {
+            let top = files.first().cloned();
+            let mount = overlay(target, files, scratch)?;
+            // The top of an overlay has the metadata of its upper directory.
+            let copied = top.map_or(Ok(()), |top| copy_metadata(&top, &scratch.join(UPPER)));
+            copied.map_err(|error| io_error(scratch, &error))?;
+            Ok(mount)
+        }
         Access::ReadOnly if is_single => Ok(host_mount(target, files.remove(0), access)),
         Access::ReadOnly => Ok(ResolvedMount {
             target: target.to_owned(),
@@ -548,7 +559,7 @@ fn overlay(
     layers: Vec<PathBuf>,
     changes: &Path,
 ) -> Result<ResolvedMount, BuildError> {
-    let (upper, work) = (changes.join("upper"), changes.join("work"));
+    let (upper, work) = (changes.join(UPPER), changes.join("work"));
     for directory in [&upper, &work] {
         fs::create_dir_all(directory).map_err(|error| io_error(directory, &error))?;
     }
