@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::Host;
+use crate::support::{Host, eventually};
 
 #[test]
 fn a_variable_without_a_value_comes_from_the_project_or_is_removed() {
@@ -52,6 +52,22 @@ fn a_container_gets_the_addresses_sizes_and_limits_that_it_gets_from_docker() {
         .says("max\n")
         .says("size=");
     host.wharfie("container rm -f web").succeeds();
+}
+
+#[test]
+fn a_port_of_a_file_is_published_on_ipv6_alone() {
+    let host = Host::new();
+    let text = "
+services:
+  web: {image: 'busybox:1.35', init: true, command: httpd -f -h /etc, ports: ['[::]:8202:80']}
+";
+    host.compose("app", text, "up -d --wait").succeeds();
+    eventually("the port answers on IPv6", || {
+        host.get("http://[::1]:8202/hostname")
+    });
+    assert!(host.get("http://127.0.0.1:8202/hostname").is_err());
+    host.compose("app", text, "down").succeeds();
+    host.leaves_nothing();
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Resolver<'_> {
         }
     }
 
-    /// A port on an IPv6 address of the host needs a container with an IPv6 address.
+    /// A UDP port on an IPv6 address of the host needs a container with an IPv6 address: only TCP has a proxy.
     pub(super) fn check_ports(&mut self, service: &Node) {
         let declared = self.model.get("networks");
         let mut networks = service
@@ -75,8 +75,11 @@ impl Resolver<'_> {
         }
         for port in service.get("ports").map(Node::items).unwrap_or_default() {
             let address = port.get_str("host_ip").and_then(|text| text.parse().ok());
-            if let Some(address @ IpAddr::V6(_)) = address {
-                let title = format!("the container has no IPv6 address for the port on {address}");
+            if let Some(address @ IpAddr::V6(_)) = address
+                && port.get_str("protocol") == Some("udp")
+            {
+                let title =
+                    format!("the container has no IPv6 address for the UDP port on {address}");
                 let help = "set `enable_ipv6: true` on one of its networks";
                 self.problems.unsupported(port.span, title).set_help(help);
             }
