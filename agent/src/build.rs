@@ -110,8 +110,9 @@ mod vacant;
 
 pub use attestation::{AttestationOptions, ProvenanceMode};
 pub(crate) use cache_mount::CacheMount;
-pub use context::{TemporaryContext, read_dockerfile, unpack_files};
+pub use context::{ContextOptions, TemporaryContext, read_dockerfile, unpack_files};
 pub use error::{BuildError, ProgramExit};
+pub use fetch::SourceCredentials;
 pub(crate) use limits::requested_limits;
 pub use limits::set_limit;
 pub use prune::{CacheUsage, PruneSelection};

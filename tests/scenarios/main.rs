@@ -14,6 +14,7 @@ mod build;
 mod build_cache;
 mod build_layers;
 mod build_outputs;
+mod build_sources;
 mod ca_rotation;
 mod clients;
 mod commands;

@@ -7,7 +7,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`grpc`], [`fields`] | calls over HTTP/2, and their messages |
-//! | [`session`], [`tunnel`], [`file_sync`], [`known_files`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | what the client offers to a build |
+//! | [`session`], [`tunnel`], [`file_sync`], [`known_files`], [`secrets`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | what the client offers to a build |
 //! | [`output`], [`file_send`] | results that go to the client |
 //! | [`control`], [`job`] | the calls of clients, and the builds that they talk about |
 //! | [`definition`], [`local_build`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](crate::build::BuildRequest) |
@@ -31,6 +31,7 @@ mod known_files;
 mod local_build;
 mod output;
 mod progress;
+mod secrets;
 mod session;
 mod ssh;
 mod target_input;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use scheduler::dockerfile::plan::{Operation, ParameterKind};
+use scheduler::dockerfile::redact_urls;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -155,12 +156,12 @@ fn provenance(
     );
     if mode == ProvenanceMode::Max {
         let given = request.args.iter();
-        args.extend(given.map(|(name, value)| (format!("build-arg:{name}"), value.clone())));
+        args.extend(given.map(|(name, value)| (format!("build-arg:{name}"), redact_urls(value))));
     }
     let path = request.dockerfile.file_name().unwrap_or_default();
     let mut internal = json!({ "builderPlatform": Platform::host().to_string() });
     if mode == ProvenanceMode::Max {
-        internal["dockerfile"] = json!(request.text);
+        internal["dockerfile"] = json!(redact_urls(&request.text));
     }
     let started = solved
         .created

@@ -6,14 +6,16 @@
 //!
 //! Source: Docker's command line reference, `docker buildx build`, "Build context".
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use scheduler::dockerfile::SourceUrl;
 use scheduler::dockerfile::plan::{RemoteSource, parse_remote};
 use tempfile::TempDir;
 
-use super::{BuildError, fetch};
+use super::{BuildError, SourceCredentials, fetch};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::unpack::{UnpackOptions, unpack_with};
@@ -29,10 +31,35 @@ pub struct TemporaryContext {
     _temporary: TempDir,
 }
 
+/// Options for fetching a context.
+#[derive(Clone, Debug, Default)]
+pub struct ContextOptions {
+    pub credentials: SourceCredentials,
+    pub keep_git_dir: bool,
+}
+
+impl ContextOptions {
+    /// True if the build arguments ask for the `.git` directory of the main context.
+    pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
+        let value = args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
+        value.is_some_and(|value| matches!(value.to_lowercase().as_str(), "1" | "t" | "true"))
+    }
+}
+
 impl TemporaryContext {
     /// The directory to build.
     pub fn files(&self) -> &Path {
         &self.files
+    }
+
+    /// The URL of a context. `github.com/OWNER/REPOSITORY` is Docker's short form of a Git URL.
+    pub fn url(text: &str) -> SourceUrl {
+        let Some(path) = text.strip_prefix("github.com/") else {
+            return SourceUrl::new(text);
+        };
+        let (repository, rest) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
+        let repository = repository.trim_end_matches(".git");
+        SourceUrl::new(&format!("https://github.com/{repository}.git{rest}"))
     }
 
     /// Fetches what a URL means, into an empty directory.
@@ -40,16 +67,16 @@ impl TemporaryContext {
     /// # Errors
     ///
     /// [`BuildError`] if it is no URL of a context, or cannot be fetched.
-    pub async fn fetch(url: &str, directory: TempDir) -> Result<Self, BuildError> {
-        // Docker's short form.
-        let short = url.strip_prefix("github.com/").map(|path| {
-            let (repository, rest) = path.split_once('#').unwrap_or((path, ""));
-            let repository = repository.trim_end_matches(".git");
-            format!("https://github.com/{repository}.git#{rest}")
-        });
-        match parse_remote(short.as_deref().unwrap_or(url)) {
-            Some(RemoteSource::Git(source)) => {
-                let files = fetch::clone(&source, directory.path()).await?;
+    pub async fn fetch(
+        url: &SourceUrl,
+        options: &ContextOptions,
+        directory: TempDir,
+    ) -> Result<Self, BuildError> {
+        let remote = parse_remote(url.reveal());
+        match remote.map_err(|error| BuildError::Other(error.to_string()))? {
+            Some(RemoteSource::Git(mut source)) => {
+                source.keep_git_dir |= options.keep_git_dir;
+                let files = fetch::clone(&source, &options.credentials, directory.path()).await?;
                 Ok(Self {
                     files,
                     _temporary: directory,
@@ -59,7 +86,7 @@ impl TemporaryContext {
                 let received = directory.path().join("received");
                 std::fs::create_dir(&received).map_err(|error| failed(&error))?;
                 let file = received.join("context");
-                fetch::fetch(&url, None, &file).await?;
+                fetch::download(&url, None, &options.credentials, &file).await?;
                 let content = File::open(file).map_err(|error| failed(&error))?;
                 let context = Self::receive(content, directory).await;
                 let _ = std::fs::remove_dir_all(received);

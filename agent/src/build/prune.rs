@@ -1,4 +1,4 @@
-//! The size of the build cache, and `builder prune`. The cache has three parts: see [`CachePart`].
+//! The size of the build cache, and `builder prune`. The cache has four parts: see [`CachePart`].
 
 use std::time::Duration;
 
@@ -20,18 +20,20 @@ pub struct CacheUsage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CachePart {
     Contexts,
+    Downloads,
     Layers,
     Mounts,
 }
 
 impl CachePart {
     /// The cheapest to make again comes first.
-    const ALL: [Self; 3] = [Self::Contexts, Self::Layers, Self::Mounts];
+    const ALL: [Self; 4] = [Self::Contexts, Self::Downloads, Self::Layers, Self::Mounts];
 
     /// Its id, its type in BuildKit, and its description.
     fn names(self) -> [&'static str; 3] {
         match self {
             Self::Contexts => ["contexts", "source.local", "files of clients"],
+            Self::Downloads => ["downloads", "source.http", "downloads of ADD"],
             Self::Layers => ["layers", "regular", "layers of steps"],
             Self::Mounts => ["mounts", "exec.cachemount", "caches of RUN"],
         }
@@ -81,10 +83,17 @@ impl Builder {
     /// The parts of the build cache that are not empty.
     pub async fn cache_usage(&self) -> Vec<CacheUsage> {
         let sandboxes = self.sandboxes.clone();
-        let sizes = move || (sandboxes.client_files.size(), sandboxes.caches.size());
-        let (files, mounts) = tasks::spawn_blocking(sizes).await.unwrap_or_default();
+        let sizes = move || {
+            [
+                &sandboxes.client_files,
+                &sandboxes.downloads.entries,
+                &sandboxes.caches,
+            ]
+            .map(|part| part.size())
+        };
+        let [files, downloads, mounts] = tasks::spawn_blocking(sizes).await.unwrap_or_default();
         (CachePart::ALL.into_iter())
-            .zip([files, self.images.cached_bytes(), mounts])
+            .zip([files, downloads, self.images.cached_bytes(), mounts])
             .filter(|(_, size)| *size > 0)
             .map(|(part, size)| {
                 let [id, kind, description] = part.names();
@@ -118,6 +127,10 @@ impl Builder {
                 _ if selection.spared.contains(&part) => 0,
                 CachePart::Contexts => {
                     tasks::spawn_blocking(move || sandboxes.client_files.expire(age, enough))
+                        .await?
+                }
+                CachePart::Downloads => {
+                    tasks::spawn_blocking(move || sandboxes.downloads.entries.expire(age, enough))
                         .await?
                 }
                 CachePart::Layers => self.images.prune_steps(age, enough).await?,

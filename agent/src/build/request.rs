@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use scheduler::compose::Color;
-use scheduler::dockerfile::Dockerfile;
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::plan::{BuildOptions, BuildPlatform, NamedContext, NetworkKind};
-use scheduler::dockerfile::subrequest::{Answer, Subrequest, base_images};
+use scheduler::dockerfile::subrequest::{Answer, Subrequest, base_images, source_urls};
+use scheduler::dockerfile::{Dockerfile, SourceUrl};
 use scheduler::model::container::{HostAddress, Resources, Ulimit};
 use scheduler::model::stack::SecretBytes;
 use serde::{Deserialize, Serialize};
 
 use super::cache_option::{CacheStore, CacheTarget};
 use super::error::invalid;
-use super::{AttestationOptions, BuildError};
+use super::{AttestationOptions, BuildError, SourceCredentials};
 use crate::drivers::image::annotations::Annotations;
 use crate::drivers::image::{Credentials, Image, ImageError, Platform, Reference};
 
@@ -94,6 +94,21 @@ impl BuildRequest {
             .chain(self.hostname().map(|name| format!("hostname {name}")))
             .chain(self.shm_size.map(|bytes| format!("shm {bytes}")))
             .collect()
+    }
+
+    /// The credentials for the URLs of `ADD` and of contexts.
+    pub fn source_credentials(&self) -> SourceCredentials {
+        SourceCredentials {
+            secrets: self.secrets.clone(),
+            ssh_agent: self.ssh.get(SourceCredentials::SSH_AGENT_ID).cloned(),
+        }
+    }
+
+    /// The URLs that `ADD` will fetch.
+    pub(crate) fn source_urls(&self) -> Vec<SourceUrl> {
+        let file = Dockerfile::parse(self.dockerfile.clone(), &self.text);
+        // The build reports invalid options.
+        source_urls(&file, &options(self).unwrap_or_default())
     }
 
     /// A request for each platform.

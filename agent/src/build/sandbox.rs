@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
 
 use super::cache_mount::CacheMounts;
+use super::fetch::DownloadCache;
 use super::step_network::StepNetwork;
 use crate::drivers::container::files::Root;
 use crate::drivers::container::spec::BuiltSpec;
@@ -39,6 +40,7 @@ pub struct Sandboxes {
     pub(super) caches: CacheMounts,
     /// The files that clients have sent, each directory by itself.
     pub(super) client_files: CacheMounts,
+    pub(super) downloads: DownloadCache,
     pub(super) defaults: ContainerDefaults,
     temporary: PathBuf,
     /// Those who wait for the end of a step.
@@ -87,6 +89,7 @@ impl Sandboxes {
             secrets: Secrets::new(&exec_root),
             caches: CacheMounts::new(root.join("cache")),
             client_files: CacheMounts::new(root.join("contexts")),
+            downloads: DownloadCache::new(root.join("downloads")),
             defaults: config.defaults,
             exits: Mutex::default(),
         });

@@ -6,13 +6,13 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use agent::build::{BuildRequest, TemporaryContext};
+use agent::build::{BuildRequest, ContextOptions, TemporaryContext};
 use scheduler::compose::is_remote;
 use serde_json::{Value, json};
 use tokio_util::io::SyncIoBridge;
 
 use super::context::BUFFER_BYTES;
-use super::fetch_context;
+use super::request::fetch_with;
 use crate::connect::{Client, body_of};
 use crate::docker::ProgressLine;
 use crate::error::CliError;
@@ -25,13 +25,17 @@ pub(super) async fn resolve(
     request: &mut BuildRequest,
 ) -> Result<Vec<TemporaryContext>, CliError> {
     let mut fetched = Vec::new();
+    let options = ContextOptions {
+        credentials: request.source_credentials(),
+        keep_git_dir: false,
+    };
     for (name, context) in &mut request.contexts {
         let failed = |error: CliError| error.context(format!("failed to get build context {name}"));
         if let Some(reference) = context.strip_prefix("oci-layout://") {
             let id = load_layout(client, reference).await.map_err(failed)?;
             *context = format!("{IMAGE}{id}");
         } else if is_remote(context) && !context.starts_with(IMAGE) {
-            let files = fetch_context(context).await.map_err(failed)?;
+            let files = fetch_with(context, &options).await.map_err(failed)?;
             *context = files.files().display().to_string();
             fetched.push(files);
         }

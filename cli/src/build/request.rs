@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use agent::build::cache_option::{CacheStore, CacheTarget};
-use agent::build::{BuildRequest, TemporaryContext};
+use agent::build::{BuildRequest, ContextOptions, TemporaryContext};
 use scheduler::compose::{Dockerfile, ServiceBuild};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::model::stack::SecretBytes;
@@ -97,9 +97,25 @@ pub(crate) fn fetched_dockerfile(
     Ok((path.to_owned(), text, ignore))
 }
 
-/// Fetches a context that is no directory of this host.
-pub(crate) async fn fetch_context(url: &str) -> Result<TemporaryContext, CliError> {
-    let fetched = TemporaryContext::fetch(url, temporary_directory()?).await;
+/// Fetches the main context of a build from a URL, with the secrets and build arguments of its request.
+pub(crate) async fn fetch_context(
+    url: &str,
+    request: &BuildRequest,
+) -> Result<TemporaryContext, CliError> {
+    let options = ContextOptions {
+        credentials: request.source_credentials(),
+        keep_git_dir: ContextOptions::keeps_git_dir(&request.args),
+    };
+    fetch_with(url, &options).await
+}
+
+/// Fetches any context from a URL.
+pub(super) async fn fetch_with(
+    url: &str,
+    options: &ContextOptions,
+) -> Result<TemporaryContext, CliError> {
+    let url = TemporaryContext::url(url);
+    let fetched = TemporaryContext::fetch(&url, options, temporary_directory()?).await;
     fetched.map_err(|error| CliError::new(error.to_string()))
 }
 

@@ -10,7 +10,7 @@ use scheduler::model::container::Resources;
 
 use super::order::built_bases;
 use super::progress::BuildProgress;
-use super::{Built, SentContexts, build, fetch_context, service_request};
+use super::{Built, SentContexts, add_ssh, build, fetch_context, service_request};
 use crate::args::ProgressMode;
 use crate::commands::pull;
 use crate::connect::{Client, escape};
@@ -95,7 +95,17 @@ pub(crate) async fn fetched_request(
         context.check_confined(&path)?;
     }
     let files = match &build.remote_context {
-        Some(url) => Some(fetch_context(url).await?),
+        Some(url) => {
+            let mut options = BuildRequest {
+                args: build.args.clone(),
+                secrets: build.secrets.clone(),
+                ..BuildRequest::default()
+            };
+            for ssh in &build.ssh {
+                add_ssh(&mut options, ssh).map_err(CliError::new)?;
+            }
+            Some(fetch_context(url, &options).await?)
+        }
         None => None,
     };
     let request = service_request(build, files.as_ref()).map_err(|error| {

@@ -306,11 +306,21 @@ impl Args {
                 "invalid argument: can't use stdin for both build context and dockerfile",
             ));
         }
+        // A remote context is fetched with these.
+        let mut options = BuildRequest::default();
+        let shell = |name: &str| std::env::var(name).ok();
+        apply_arguments(&mut options.args, &self.build_arg, &shell)?;
+        for secret in &self.secret {
+            add_secret(&mut options, secret).map_err(invalid)?;
+        }
+        for ssh in &self.ssh {
+            add_ssh(&mut options, ssh).map_err(invalid)?;
+        }
         let url = self.path.to_string_lossy();
         let temporary = match &self.path {
             path if is_stdin(path) => Some(receive_context().await?),
             path if path.is_dir() => None,
-            _ if scheduler::compose::is_remote(&url) => Some(fetch_context(&url).await?),
+            _ if scheduler::compose::is_remote(&url) => Some(fetch_context(&url, &options).await?),
             _ => None,
         };
         let directory = temporary
@@ -338,7 +348,7 @@ impl Args {
             .and_then(Path::to_str)
             .filter(|file| scheduler::compose::is_remote(file))
         {
-            let fetched = fetch_context(url).await?;
+            let fetched = fetch_context(url, &options).await?;
             let name = PathBuf::from("Dockerfile");
             let text = read_dockerfile(&fetched.files().join(&name))?;
             let ignore = read_ignore(&directory, &name)?;
@@ -364,14 +374,12 @@ impl Args {
             no_cache: self.no_cache,
             no_cache_filter: self.no_cache_filter.clone(),
             pull: self.pull,
-            ..BuildRequest::default()
+            ..options
         };
         // As in Docker, the option for all steps is its own permission.
         request
             .allowed
             .extend((self.network.as_deref() == Some("host")).then(|| "network.host".into()));
-        let shell = |name: &str| std::env::var(name).ok();
-        apply_arguments(&mut request.args, &self.build_arg, &shell)?;
         let labels = self.label.iter().map(|label| variable::parse_label(label));
         request.labels.extend(labels);
         for text in &self.annotation {
@@ -402,12 +410,6 @@ impl Args {
                 }
             };
             request.contexts.insert(name.to_owned(), value);
-        }
-        for secret in &self.secret {
-            add_secret(&mut request, secret).map_err(invalid)?;
-        }
-        for ssh in &self.ssh {
-            add_ssh(&mut request, ssh).map_err(invalid)?;
         }
         for text in &self.attest {
             request.attestations.add(text).map_err(invalid)?;

@@ -1,7 +1,7 @@
 //! Fetches a commit of a Git repository with the `git` program, which knows the user's keys, proxies and
 //! credential helpers.
 //!
-//!     ls-remote URL REF ─► commit ─► in the cache? ─no─► init, fetch --depth 1, checkout
+//!     ls-remote URL REF ─► commit ─► in the cache? ─no─► init, fetch --depth 1, checkout, submodules
 //!
 //! `git` never prompts, and uses no transport that could run a program named in the URL.
 
@@ -90,6 +90,10 @@ async fn check_out(url: &str, commit: &str, root: &Path) -> Result<(), FetchErro
         .await?,
     )?;
     check_success(git(directory, &["checkout", "--quiet", "--detach", commit]).await?)?;
+    if staging.path().join(".gitmodules").exists() {
+        let update = ["submodule", "--quiet", "update", "--init", "--recursive"];
+        check_success(git(directory, &update).await?)?;
+    }
     staging
         .publish()
         .map_err(|cause| io_error("create", root, &cause))

@@ -13,6 +13,7 @@ mod checks;
 mod copy;
 mod mount;
 mod parameter;
+mod remote;
 mod stage;
 mod step;
 mod variables;
@@ -24,8 +25,8 @@ use super::image::{HistoryEntry, ImageDocument, RootFs};
 use super::problem::{Check, Problem};
 use super::{Dockerfile, Stage};
 pub use change::{ChangeError, change_settings};
-pub use copy::{RemoteSource, parse_remote};
 pub use parameter::{Parameter, ParameterKind};
+pub use remote::{InvalidGitQuery, RemoteSource, parse_remote};
 use stage::{StageState, Stages};
 pub use step::{
     BuildGraph, CopyItem, CopyStep, GitSource, Mount, MountKind, NetworkKind, Operation, RunStep,

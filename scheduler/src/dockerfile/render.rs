@@ -46,6 +46,7 @@ pub fn excerpt(file: &Dockerfile, lines: (usize, usize)) -> String {
             } else {
                 "   "
             };
+            let line = super::redact_urls(line);
             out += format!("{number:4} | {mark} {line}").trim_end();
             out.push('\n');
         }

@@ -11,9 +11,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::SourceUrl;
 use super::plan::{
-    BaseImage, BuildOptions, ImageRequest, Parameter, ParameterKind, Plan, Planned, blank_image,
-    plan,
+    BaseImage, BuildOptions, ImageRequest, Operation, Parameter, ParameterKind, Plan, Planned,
+    blank_image, plan,
 };
 use super::problem::{Check, Problem};
 use super::{Dockerfile, diagnostics};
@@ -77,6 +78,21 @@ pub fn base_images(file: &Dockerfile, options: &BuildOptions) -> BTreeSet<String
     // A mistake in the file is reported by the build.
     let _ = plan_on(file, options, &mut images);
     images.into_keys().map(|image| image.reference).collect()
+}
+
+/// The URLs that `ADD` fetches in a build, unless variables of a base image decide them.
+pub fn source_urls(file: &Dockerfile, options: &BuildOptions) -> Vec<SourceUrl> {
+    // A mistake in the file is reported by the build.
+    let Ok(plan) = plan_alone(file, options) else {
+        return Vec::new();
+    };
+    let steps = plan.graph.node_weights();
+    let urls = steps.filter_map(|step| match &step.operation {
+        Operation::Fetch { url, .. } => Some(url),
+        Operation::Git(source) => Some(&source.url),
+        _ => None,
+    });
+    urls.cloned().collect()
 }
 
 fn plan_alone(file: &Dockerfile, options: &BuildOptions) -> Result<Plan, Vec<Problem>> {

@@ -6,13 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio::io::AsyncWriteExt as _;
+use tokio::task::JoinSet;
 use tokio_util::io::SyncIoBridge;
 
 use super::fields::Fields;
 use super::file_sync::{self, Selection};
 use super::grpc::Status;
+use super::local_build::below;
+use super::secrets;
 use super::session::Session;
-use crate::build::{Builder, TemporaryContext, read_dockerfile};
+use crate::build::{Builder, ContextOptions, TemporaryContext, read_dockerfile};
 use crate::drivers::container::files::Root;
 use crate::system::error_chain::ErrorChain;
 
@@ -31,6 +34,8 @@ pub(in crate::api) struct Origin {
     pub(super) archive: Option<Arc<TemporaryContext>>,
     /// The client offers the Dockerfile, though the context is remote.
     pub(super) has_own_dockerfile: bool,
+    /// A Git context keeps its `.git` directory.
+    pub(super) keep_git_dir: bool,
 }
 
 impl Origin {
@@ -63,6 +68,7 @@ impl Origin {
             url: text("context"),
             archive: None,
             has_own_dockerfile: text("dockerfilekey").is_some(),
+            keep_git_dir: ContextOptions::keeps_git_dir(&below(options, "build-arg:")),
         }
     }
 }
@@ -94,7 +100,10 @@ pub(super) async fn receive(
     };
     let policy = format!("{}.rego", origin.dockerfile);
     let remote = match &origin.url {
-        Some(url) => Some(Arc::new(fetch(builder, session, url).await?)),
+        Some(url) => Some(Arc::new(match url.strip_prefix(CLIENT_INPUT) {
+            Some(path) => receive_input(builder, session, path).await?,
+            None => fetch_url(builder, session, url, origin.keep_git_dir).await?,
+        })),
         None => origin.archive.clone(),
     };
     if let Some(fetched) = &remote
@@ -146,16 +155,36 @@ pub(super) async fn receive(
     })
 }
 
-async fn fetch(
+/// Fetches a context, with the client's credentials for its URL.
+pub(super) async fn fetch_url(
     builder: &Builder,
     session: &Session,
     url: &str,
+    keep_git_dir: bool,
+) -> Result<TemporaryContext, Status> {
+    let url = TemporaryContext::url(url);
+    let (sockets, mut listeners) = (
+        builder.temporary_directory().map_err(local)?,
+        JoinSet::new(),
+    );
+    let urls = std::slice::from_ref(&url);
+    let credentials = secrets::source_credentials(session, urls, sockets.path(), &mut listeners);
+    let options = ContextOptions {
+        credentials: credentials.await?,
+        keep_git_dir,
+    };
+    let directory = builder.temporary_directory().map_err(local)?;
+    let fetched = TemporaryContext::fetch(&url, &options, directory).await;
+    fetched.map_err(|error| Status::new(ErrorChain(&error).to_string()))
+}
+
+/// Receives a context that the client reads from its standard input.
+async fn receive_input(
+    builder: &Builder,
+    session: &Session,
+    path: &str,
 ) -> Result<TemporaryContext, Status> {
     let directory = builder.temporary_directory().map_err(local)?;
-    let Some(path) = url.strip_prefix(CLIENT_INPUT) else {
-        let fetched = TemporaryContext::fetch(url, directory).await;
-        return fetched.map_err(|error| Status::new(ErrorChain(&error).to_string()));
-    };
     let path = format!("/{path}");
     let metadata = [("urlpath", path.as_str()), ("urlhost", "buildkit-session")];
     let method = "/moby.upload.v1.Upload/Pull";

@@ -2,7 +2,7 @@
 //!
 //! Source: moby/buildkit, `frontend/dockerui/config.go`; `docs/reference/buildctl.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 use super::definition::{self, Definition, Origin, subdirectory};
-use super::fields::Fields;
 use super::file_sync::{self, Selection};
 use super::grpc::Status;
 use super::job::SolveRequest;
 use super::session::Session;
-use super::ssh;
 use super::target_input::TargetInputs;
+use super::{secrets, ssh};
 use crate::build::large_context::Notice;
 use crate::build::{
-    AttestationOptions, BuildRequest, Builder, CacheMount, TemporaryContext, requested_limits,
+    AttestationOptions, BuildRequest, Builder, CacheMount, SourceCredentials, TemporaryContext,
+    requested_limits,
 };
 
 /// The files and secrets that were received. They are removed with this value.
@@ -46,7 +46,7 @@ pub(in crate::api) struct LocalFiles {
     /// Named contexts that came from a URL.
     fetched: Vec<TemporaryContext>,
     /// They serve the sockets.
-    _listeners: JoinSet<()>,
+    listeners: JoinSet<()>,
 }
 
 impl LocalFiles {
@@ -73,6 +73,21 @@ impl LocalFiles {
             notice,
         };
         file_sync::receive(&session.channel, "context", selection, &self.context).await
+    }
+
+    /// Adds the secrets and the SSH agent that the URLs of `ADD` need.
+    pub(in crate::api) async fn add_source_credentials(
+        &mut self,
+        session: &Session,
+        request: &mut BuildRequest,
+    ) -> Result<(), Status> {
+        let (urls, sockets) = (request.source_urls(), self.directory.path().join("ssh"));
+        let received = secrets::source_credentials(session, &urls, &sockets, &mut self.listeners);
+        let SourceCredentials { secrets, ssh_agent } = received.await?;
+        request.secrets.extend(secrets);
+        let id = SourceCredentials::SSH_AGENT_ID.to_owned();
+        request.ssh.extend(ssh_agent.map(|socket| (id, socket)));
+        Ok(())
     }
 
     /// A directory that is removed with this value.
@@ -117,14 +132,14 @@ pub(in crate::api) async fn receive_files(
         context,
         text,
         ignore,
-        secrets: secrets(session, parsed.mount_ids("secret")).await?,
+        secrets: secrets::receive(session, parsed.mount_ids("secret")).await?,
         ssh,
         policy,
         directory,
         kept: kept.into_iter().collect(),
         remote,
         fetched: Vec::new(),
-        _listeners: listeners,
+        listeners,
     })
 }
 
@@ -145,28 +160,6 @@ async fn directory_for(
 
 fn cannot_store(error: std::io::Error) -> Status {
     Status::new(format!("cannot store the files: {error}"))
-}
-
-/// GetSecretRequest: ID 1; GetSecretResponse: data 1
-async fn secrets(
-    session: &Session,
-    ids: BTreeSet<String>,
-) -> Result<BTreeMap<String, SecretBytes>, Status> {
-    let mut secrets = BTreeMap::new();
-    for id in ids {
-        let request = Fields::default().with_bytes(1, id.as_str()).to_bytes();
-        let method = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
-        match session.channel.call(method, &request).await {
-            Ok(response) => {
-                let content = Fields::parse(&response)?.bytes(1).to_vec();
-                secrets.insert(id, SecretBytes::new(content));
-            }
-            // The step decides whether it can do without.
-            Err(error) if error.is_absence() => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(secrets)
 }
 
 /// The request of a build with these options of the frontend `dockerfile.v0`.
@@ -206,8 +199,7 @@ pub(super) async fn build_request(
                 )));
             }
             None => {
-                let directory = builder.temporary_directory().map_err(cannot_store)?;
-                let fetched = TemporaryContext::fetch(&value, directory).await;
+                let fetched = definition::fetch_url(builder, session, &value, false).await;
                 let fetched =
                     fetched.map_err(|error| Status::new(format!("context {name}: {error}")))?;
                 let path = fetched.files().display().to_string();
@@ -226,7 +218,7 @@ pub(super) async fn build_request(
         .map(|stages| stages.split(',').collect::<Vec<_>>());
     let stages = no_cache.iter().flatten().filter(|stage| !stage.is_empty());
     let stages: Vec<String> = stages.map(ToString::to_string).collect();
-    let request = BuildRequest {
+    let mut request = BuildRequest {
         context: files.context.clone(),
         dockerfile: origin.dockerfile.clone().into(),
         text: files.text.clone(),
@@ -262,6 +254,7 @@ pub(super) async fn build_request(
             .unwrap_or_default(),
         ..BuildRequest::default()
     };
+    files.add_source_credentials(session, &mut request).await?;
     Ok((request, files))
 }
 
@@ -288,7 +281,7 @@ pub(super) async fn answer(
 }
 
 /// The options whose names begin with `prefix`, by the rest of their names.
-fn below(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
+pub(super) fn below(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
     let named = options.iter();
     named
         .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())))

@@ -28,8 +28,8 @@ use crate::api::x::build::{Building, builds, stream_build};
 use crate::api::x::login;
 use crate::build::cache_option::CacheStore;
 use crate::build::{
-    BuildError, BuildEvent, BuildRequest, ProgramExit, PruneSelection, TemporaryContext,
-    read_dockerfile,
+    BuildError, BuildEvent, BuildRequest, ContextOptions, ProgramExit, PruneSelection,
+    TemporaryContext, read_dockerfile,
 };
 use crate::system::clock::wall_time;
 use crate::system::time_format;
@@ -56,7 +56,8 @@ pub(in crate::api) async fn build(context: Arc<Context>, mut request: ApiRequest
         let body = SyncIoBridge::new(Upload::new(request.take_body()));
         TemporaryContext::receive(body, directory).await
     } else {
-        TemporaryContext::fetch(&remote, directory).await
+        let url = TemporaryContext::url(&remote);
+        TemporaryContext::fetch(&url, &ContextOptions::default(), directory).await
     };
     let files = files.map_err(|error| bad_request(error.to_string()))?;
     let dockerfile = dockerfile(&request);
@@ -139,7 +140,7 @@ async fn build_in_session(context: Arc<Context>, request: &ApiRequest, remote: &
         url => Origin::of_url(&dockerfile, url),
     };
     let received = receive_files(&context.builder, &session, &origin);
-    let files = received.await.map_err(failed)?;
+    let mut files = received.await.map_err(failed)?;
     files
         .receive_context(&session, &[String::new()], None)
         .await
@@ -151,6 +152,8 @@ async fn build_in_session(context: Arc<Context>, request: &ApiRequest, remote: &
         ssh: files.ssh.clone(),
         ..build_request(request, &files.context, text, ignore)?
     };
+    let added = files.add_source_credentials(&session, &mut wanted).await;
+    added.map_err(failed)?;
     if !outputs.is_empty() {
         wanted.tags = outputs
             .iter()

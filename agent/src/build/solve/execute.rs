@@ -30,28 +30,41 @@ pub(super) type Reads<'a> = [(Read<'a>, &'a Source)];
 pub(super) struct Changes(Sandbox, DeferredContents);
 
 impl Solver<'_> {
-    /// The files of an operation that has no layer of its own; `None` for all others.
-    async fn source_files(&self, operation: &Operation) -> Result<Option<Files>, BuildError> {
-        match operation {
-            Operation::Image { id } => {
-                let diff_ids = self.layers.of_image(id);
-                Ok(Some(Files::layers(Keys::of(id), diff_ids)))
-            }
-            Operation::Context { name } => Ok(Some(directory(self.context(name.as_deref())?))),
+    /// The files of an operation that has no layer of its own, and true if they come from the cache; `None` for all
+    /// other operations.
+    async fn source_files(
+        &self,
+        operation: &Operation,
+    ) -> Result<Option<(Files, bool)>, BuildError> {
+        let files = match operation {
+            Operation::Image { id } => Files::layers(Keys::of(id), self.layers.of_image(id)),
+            Operation::Context { name } => directory(self.context(name.as_deref())?),
             Operation::Fetch { url, checksum } => {
                 let temporary = self.temporary_directory()?;
                 let path = temporary.path().join(fetch::file_name(url)?);
-                fetch::fetch(url, checksum.as_deref(), &path).await?;
+                let (checksum, credentials) =
+                    (checksum.as_deref(), self.request.source_credentials());
+                let is_cached = if self.request.no_cache {
+                    fetch::download(url, checksum, &credentials, &path).await?;
+                    false
+                } else {
+                    let downloads = &self.builder.sandboxes.downloads;
+                    downloads.fetch(url, checksum, &credentials, &path).await?
+                };
                 let path = temporary.path().to_owned();
-                Ok(Some(fetched(path, temporary)))
+                return Ok(Some((fetched(path, temporary), is_cached)));
             }
             Operation::Git(source) => {
-                let temporary = self.temporary_directory()?;
-                let path = fetch::clone(source, temporary.path()).await?;
-                Ok(Some(fetched(path, temporary)))
+                let (temporary, credentials) = (
+                    self.temporary_directory()?,
+                    self.request.source_credentials(),
+                );
+                let path = fetch::clone(source, &credentials, temporary.path()).await?;
+                fetched(path, temporary)
             }
-            Operation::Run(_) | Operation::Copy(_) | Operation::Workdir { .. } => Ok(None),
-        }
+            Operation::Run(_) | Operation::Copy(_) | Operation::Workdir { .. } => return Ok(None),
+        };
+        Ok(Some((files, false)))
     }
 
     /// Returns the files, and true if they come from the cache.
@@ -63,8 +76,8 @@ impl Solver<'_> {
         tail: &mut Tail,
     ) -> Result<(Files, bool), BuildError> {
         let images = &self.builder.images;
-        if let Some(files) = self.source_files(&step.operation).await? {
-            return Ok((files, false));
+        if let Some(source) = self.source_files(&step.operation).await? {
+            return Ok(source);
         }
         let below = inputs.below()?;
         let mut sources = Vec::new();

@@ -2,20 +2,14 @@
 
 use std::path::Path;
 
+use super::remote::{RemoteSource, parse_remote};
 use super::stage::{Current, Stages, join};
 use super::step::{CopyItem, CopyStep, GitSource, Operation, StepId};
 use crate::dockerfile::expand::{Quotes, Variables};
 use crate::dockerfile::ignore::mistake;
 use crate::dockerfile::instruction::{Copy, Word};
 use crate::dockerfile::problem::Problem;
-use crate::dockerfile::reader;
-
-/// A source that is not among the files of the context.
-#[derive(Clone, Debug, PartialEq)]
-pub enum RemoteSource {
-    Git(GitSource),
-    File(String),
-}
+use crate::dockerfile::{SourceUrl, reader};
 
 impl Stages<'_> {
     pub(super) fn copy(&mut self, current: &mut Current<'_>, copy: &Copy) {
@@ -59,8 +53,15 @@ impl Stages<'_> {
         };
         for word in &copy.sources {
             let path = self.expand(word, &env);
-            shown.push(path.clone());
-            let remote = parse_remote(&path);
+            shown.push(SourceUrl::new(&path).to_string());
+            let remote = match parse_remote(&path) {
+                Ok(remote) => remote,
+                Err(error) => {
+                    let problem = Problem::error(word.range.clone(), error.to_string());
+                    self.errors.push(problem);
+                    return;
+                }
+            };
             if let Some(problem) = misplaced(copy, word, remote.as_ref()) {
                 self.errors.push(problem);
                 return;
@@ -68,8 +69,8 @@ impl Stages<'_> {
             let (step, path, unpack) = match remote {
                 Some(RemoteSource::Git(git)) => {
                     let git = GitSource {
-                        checksum: checksum.clone(),
-                        keep_git_dir: copy.keep_git_dir,
+                        checksum: checksum.clone().or(git.checksum),
+                        keep_git_dir: copy.keep_git_dir || git.keep_git_dir,
                         ..git
                     };
                     let title = format!("[internal] git {}", git.url);
@@ -215,41 +216,4 @@ fn is_mode(text: &str) -> bool {
             who.trim_start_matches(['+', '-', '=', 'r', 'w', 'x', 'X', 's', 't', 'u', 'g', 'o']);
         who.starts_with(['+', '-', '=']) && rest.is_empty()
     })
-}
-
-/// Returns what a URL in `ADD`, or in place of a context, means; `None` for a path.
-pub fn parse_remote(source: &str) -> Option<RemoteSource> {
-    let (scheme, rest) = source.split_once("://").unwrap_or(("", source));
-    let is_http = matches!(scheme, "http" | "https");
-    let (address, fragment) = source.split_once('#').unwrap_or((source, ""));
-    let path = address.split('?').next().unwrap_or(address);
-    let is_git = matches!(scheme, "git" | "ssh")
-        || scheme.is_empty() && rest.starts_with("git@")
-        || is_http && path.ends_with(".git");
-    if !is_git {
-        return is_http.then(|| RemoteSource::File(source.to_owned()));
-    }
-    let (mut reference, mut subdirectory) = match fragment.split_once(':') {
-        Some((reference, directory)) => (text(reference), text(directory)),
-        None => (text(fragment), None),
-    };
-    let query = address.split_once('?').map_or("", |(_, query)| query);
-    for pair in query.split('&') {
-        match pair.split_once('=') {
-            Some(("ref" | "tag" | "branch", value)) => reference = text(value),
-            Some(("subdir", value)) => subdirectory = text(value),
-            _ => {}
-        }
-    }
-    Some(RemoteSource::Git(GitSource {
-        url: path.to_owned(),
-        reference,
-        subdirectory,
-        checksum: None,
-        keep_git_dir: false,
-    }))
-}
-
-fn text(value: &str) -> Option<String> {
-    (!value.is_empty()).then(|| value.to_owned())
 }

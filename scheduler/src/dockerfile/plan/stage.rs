@@ -15,6 +15,7 @@ use crate::dockerfile::image::{Empty, HealthcheckSettings, ImageDocument, ImageS
 use crate::dockerfile::instruction::{CommandLine, Healthcheck, Instruction, Kind, Run, Word};
 use crate::dockerfile::problem::{Check, Problem};
 use crate::dockerfile::reader::Heredoc;
+use crate::dockerfile::redact_urls;
 use crate::dockerfile::{Dockerfile, Stage};
 use crate::notation::signal;
 
@@ -291,7 +292,10 @@ impl<'a> Stages<'a> {
     /// A step that no other one is needed for; equal ones are one.
     pub(super) fn source(&mut self, operation: Operation, title: String) -> StepId {
         let key = format!("{operation:?}");
-        if let Some(known) = self.sources.get(&key) {
+        // URLs that differ only in their credentials have the same key.
+        if let Some(known) = self.sources.get(&key)
+            && self.graph[*known].operation == operation
+        {
             return *known;
         }
         let step = Step {
@@ -368,7 +372,7 @@ impl<'a> Stages<'a> {
             value => value.cloned().flatten(),
         };
         let mut variables = Variables::new(self.file.escape, &lookup);
-        let shown = variables.expand(&text, quotes).unwrap_or(text);
+        let shown = redact_urls(&variables.expand(&text, quotes).unwrap_or(text));
         let trigger = if current.is_trigger { "ONBUILD " } else { "" };
         let keyword = instruction.keyword.text.to_ascii_uppercase();
         format!("{} {trigger}{keyword} {shown}", current.position())

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use petgraph::graph::{DiGraph, NodeIndex};
 use serde::Serialize;
 
+use crate::dockerfile::SourceUrl;
+
 use super::BuildPlatform;
 
 pub type StepId = NodeIndex;
@@ -48,7 +50,7 @@ pub enum Operation {
     },
     /// A file from the network.
     Fetch {
-        url: String,
+        url: SourceUrl,
         checksum: Option<String>,
     },
     Git(GitSource),
@@ -63,11 +65,12 @@ pub enum Operation {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct GitSource {
-    pub url: String,
+    pub url: SourceUrl,
     pub reference: Option<String>,
     pub subdirectory: Option<String>,
     pub checksum: Option<String>,
     pub keep_git_dir: bool,
+    pub submodules: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
