@@ -18,6 +18,7 @@
 //! | [`source_digest`] | identifies the files that a step reads, and notices when they change meanwhile |
 //! | [`file_digests`] | what is known of files that have not changed |
 //! | [`reporter`] | sends the progress, of several platforms as one |
+//! | [`step_output`] | decodes and limits the output of a step |
 //! | [`result_files`] | reads the files of a result |
 //! | [`running_steps`] | lets equal steps of several builds run once |
 //! | [`context`] | fetches contexts that are no directory of the host |
@@ -103,6 +104,7 @@ mod source_date_epoch;
 mod source_digest;
 mod ssh_agent;
 mod step_network;
+mod step_output;
 mod transfer;
 mod unchanged;
 mod unportable;

@@ -106,6 +106,15 @@ fn a_repository_comes_with_its_submodules_and_tag_and_without_its_credentials() 
 }
 
 #[test]
+fn the_output_of_a_step_is_clipped_but_never_garbled() {
+    let host = Host::new();
+    let step = r"RUN yes €€€€€€€€€€ | head -n 200000; echo last words; false";
+    let ran = build(&host, step, "").fails_with(1);
+    assert!(ran.stderr.len() < 4 << 20 && !ran.stderr.contains('\u{fffd}'));
+    assert!(ran.stderr.contains("[output clipped") && ran.stderr.contains("\nlast words\n"));
+}
+
+#[test]
 fn a_download_is_cached_and_its_password_is_never_printed() {
     let host = Host::new();
     let _servers = Servers::on(&host);

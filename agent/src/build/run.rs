@@ -23,8 +23,10 @@ use tokio::task::JoinSet;
 use super::cache_mount::{CacheMount, CacheRequest};
 use super::copy::{self, Source};
 use super::sandbox::{Sandbox, Sandboxes};
+use super::step_output::WholeCharacters;
 use super::{BuildError, BuildRequest, mount_points, ssh_agent, unportable};
 use crate::drivers::container::capability::CapabilitySet;
+use crate::drivers::container::log::Stream;
 use crate::drivers::container::spec::{
     self, BuiltSpec, EtcFiles, ImageDefaults, Namespace, Namespaces, ResolvedMount, ResolvedSource,
     SpecInput,
@@ -124,9 +126,14 @@ pub(super) async fn run(
         }
         Err(error) => return Err(error),
     };
-    while let Some((_, bytes)) = attached.next().await {
-        output(&bytes);
+    let (mut stdout, mut stderr) = (WholeCharacters::default(), WholeCharacters::default());
+    while let Some((stream, bytes)) = attached.next().await {
+        output(&match stream {
+            Stream::Stdout => stdout.push(&bytes),
+            Stream::Stderr => stderr.push(&bytes),
+        });
     }
+    output(&[stdout.finish(), stderr.finish()].concat());
     let exit = exit
         .await
         .map_err(|_| BuildError::Other("the step was stopped".into()))?;

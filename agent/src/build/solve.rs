@@ -9,7 +9,6 @@
 mod copy_first;
 mod execute;
 mod known;
-mod tail;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -25,7 +24,6 @@ use scheduler::dockerfile::plan::{Operation, Plan, Step, StepId, Use};
 use scheduler::dockerfile::{Dockerfile, excerpt};
 
 use self::known::KnownResult;
-use self::tail::Tail;
 use super::buildkit_keys::BuildKitKeys;
 use super::copy::Source;
 use super::key::{Keys, is_independent};
@@ -33,6 +31,7 @@ use super::lookup::Origin;
 use super::remote_cache::Imports;
 use super::reporter::Reporter;
 use super::sandbox::UsedSandboxes;
+use super::step_output::StepOutput;
 use super::{
     BuildError, BuildEvent, BuildRequest, Builder, PlatformBuild, ProgramExit, UsedLayers, key,
 };
@@ -307,10 +306,10 @@ impl<'a> Solver<'a> {
             step: number,
             title,
         });
-        let mut tail = Tail::default();
+        let mut output = StepOutput::default();
         let executed = match known {
             Some(known) => self.reuse(id, step, &inputs, Keys::of(&known.key), &known.step),
-            None => self.execute(id, step, inputs, &mut tail).await,
+            None => self.execute(id, step, inputs, &mut output).await,
         };
         match executed {
             Ok((files, cached)) => {
@@ -323,7 +322,7 @@ impl<'a> Solver<'a> {
             // The build begins again without that cache.
             Err(error @ BuildError::BrokenCache { .. }) => Err(error),
             Err(error) => {
-                let error = self.explain(step, error, &tail);
+                let error = self.explain(step, error, &output);
                 let reason = error.to_string();
                 self.send(BuildEvent::Failed {
                     step: number,
@@ -374,7 +373,7 @@ impl<'a> Solver<'a> {
     }
 
     /// Adds the step's last output and its lines in the Dockerfile.
-    fn explain(&self, step: &Step, error: BuildError, tail: &Tail) -> BuildError {
+    fn explain(&self, step: &Step, error: BuildError, output: &StepOutput) -> BuildError {
         let exit = match (&error, &step.operation) {
             (BuildError::Exit(code), Operation::Run(run)) => Some(ProgramExit {
                 command: run.args.join(" "),
@@ -390,7 +389,7 @@ impl<'a> Solver<'a> {
         };
         BuildError::Step {
             message,
-            output: format!("------\n > {}:\n{}------", step.title, tail.text()),
+            output: format!("------\n > {}:\n{}------", step.title, output.tail()),
             excerpt: step
                 .lines
                 .map(|lines| excerpt(self.file, lines))

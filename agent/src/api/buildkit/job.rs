@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -17,11 +18,14 @@ use super::grpc::Status;
 use super::output::Output;
 use crate::build::BuildEvent;
 use crate::drivers::image::Image;
+use crate::system::tasks;
 
 use super::progress::Progress;
 
 /// Builds that are over stay for clients that ask for their progress late.
 const MAX_JOBS: usize = 64;
+/// Clients stop reading the progress a few seconds after the end of a build.
+const LOG_RETENTION: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Jobs(Mutex<VecDeque<Arc<Job>>>);
@@ -184,9 +188,17 @@ impl Job {
         }
     }
 
-    /// No more progress follows.
-    pub(super) fn finish(&self) {
+    /// Ends the build: no more progress follows, and its messages are soon discarded.
+    pub(super) fn finish(self: &Arc<Self>) {
         self.log.send_modify(|log| log.is_finished = true);
+        // Without a runtime the process ends.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            let job = self.clone();
+            tasks::spawn(async move {
+                tokio::time::sleep(LOG_RETENTION).await;
+                job.log.send_modify(|log| log.messages = Vec::new());
+            });
+        }
     }
 
     fn is_finished(&self) -> bool {

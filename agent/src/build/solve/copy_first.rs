@@ -9,10 +9,10 @@ use scheduler::dockerfile::plan::{Operation, Step, StepId};
 
 use super::Solver;
 use super::execute::{Reads, result_on};
-use super::tail::Tail;
 use crate::build::BuildError;
 use crate::build::copy::Source;
 use crate::build::source_digest::{SourceDigest, SourceVersion};
+use crate::build::step_output::StepOutput;
 use crate::drivers::image::{CachedStep, Digest};
 
 /// A `COPY` that was executed before its key was known.
@@ -57,9 +57,9 @@ impl Solver<'_> {
         let (mut digests, result) = match first.clone() {
             Some(result) => (digests.await?, result),
             None => {
-                let mut tail = Tail::default();
+                let mut output = StepOutput::default();
                 let changes = self
-                    .change_files(id, step, base, sources, &mut tail)
+                    .change_files(id, step, base, sources, &mut output)
                     .await?;
                 let (digests, own) = try_join(digests, self.make_layer(changes)).await?;
                 (digests, first.insert(result_on(base, own)).clone())

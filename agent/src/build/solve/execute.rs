@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use scheduler::dockerfile::plan::{Operation, Step, StepId};
 
-use super::tail::Tail;
 use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
 use crate::build::copy::{self, Source};
 use crate::build::key::{Keys, Read, reads};
 use crate::build::large_context::Notice;
 use crate::build::sandbox::Sandbox;
 use crate::build::source_digest::SourceDigest;
+use crate::build::step_output::StepOutput;
 use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
 use crate::drivers::image::{CachedStep, DeferredContents, Digest, Durability};
 use crate::system::clock::wall_time;
@@ -73,7 +73,7 @@ impl Solver<'_> {
         id: StepId,
         step: &Step,
         inputs: Inputs,
-        tail: &mut Tail,
+        output: &mut StepOutput,
     ) -> Result<(Files, bool), BuildError> {
         let images = &self.builder.images;
         if let Some(source) = self.source_files(&step.operation).await? {
@@ -133,7 +133,7 @@ impl Solver<'_> {
         let (result, is_shared) = match copied {
             Some(copied) => (copied.result, copied.is_shared),
             None => {
-                let changes = self.change_files(id, step, base, &sources, tail).await?;
+                let changes = self.change_files(id, step, base, &sources, output).await?;
                 (result_on(base, self.make_layer(changes).await?), false)
             }
         };
@@ -173,7 +173,7 @@ impl Solver<'_> {
         step: &Step,
         below: &[Digest],
         sources: &[Source],
-        tail: &mut Tail,
+        output: &mut StepOutput,
     ) -> Result<Changes, BuildError> {
         self.used_sandboxes.remove();
         self.fetch_layers(below).await?;
@@ -183,9 +183,9 @@ impl Solver<'_> {
         match &step.operation {
             Operation::Run(run) => {
                 let mut output = |bytes: &[u8]| {
-                    let text = String::from_utf8_lossy(bytes).into_owned();
-                    tail.add(&text);
-                    self.send(BuildEvent::Output { step: number, text });
+                    if let Some(text) = output.add(bytes) {
+                        self.send(BuildEvent::Output { step: number, text });
+                    }
                 };
                 let platform = &step.platform;
                 run::run(
