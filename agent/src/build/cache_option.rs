@@ -46,6 +46,9 @@ pub struct CacheTarget {
     pub has_all_steps: bool,
     /// `image-manifest=false`
     pub is_index: bool,
+    /// The requested compression, unless that is gzip, which is always used.
+    #[serde(default)]
+    pub other_compression: Option<String>,
 }
 
 impl std::fmt::Display for CacheStore {
@@ -121,6 +124,18 @@ impl CacheTarget {
             Some("false") => true,
             Some(other) => return Err(format!("invalid value for image-manifest: {other}")),
         };
+        let other_compression = match attributes.take("compression") {
+            Some(name) if matches!(name.as_str(), "zstd" | "estargz" | "uncompressed") => {
+                Some(name)
+            }
+            Some(name) if name != "gzip" => {
+                return Err(format!("invalid cache compression '{name}'"));
+            }
+            Some(_) | None => None,
+        };
+        if other_compression.is_some() {
+            attributes.take("compression-level");
+        }
         let store = match kind {
             "inline" => None,
             kind => Some(attributes.store(kind, "dest", directory)?),
@@ -130,6 +145,7 @@ impl CacheTarget {
             store,
             has_all_steps,
             is_index,
+            other_compression,
         })
     }
 }
@@ -237,6 +253,7 @@ mod tests {
         check("type=registry,ref=a,image-manifest=false", "is_index: true");
         check("type=local,dest=x", r#"path: "/here/x", name: "latest""#);
         check("type=inline", "store: None");
+        check("type=local,dest=x,compression=zstd", r#"Some("zstd")"#);
         check("type=local,dest=/x,tag=t", r#"path: "/x", name: "t""#);
     }
 
@@ -247,8 +264,8 @@ mod tests {
         check("ref=a", "type required");
         check("type=registry,ref=a,mode=most", "invalid cache mode 'most'");
         check(
-            "type=registry,ref=a,compression=zstd",
-            "does not support compression=zstd",
+            "type=registry,ref=a,registry.insecure=true",
+            "does not support registry.insecure=true",
         );
         check("type=registry,x", "invalid value 'x'");
     }

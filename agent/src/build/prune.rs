@@ -45,12 +45,26 @@ impl CachePart {
 pub struct PruneSelection {
     /// Entries that a build has used more recently stay.
     pub unused_for: Duration,
-    /// The prune ends when the cache has no more than so many bytes.
-    pub keep_bytes: u64,
+    /// Bytes that the cache may keep in any case. Here and below, zero means that there is no such limit.
+    pub reserved_space: u64,
+    /// Bytes that the cache is reduced to.
+    pub max_used_space: u64,
+    /// Bytes that should be free on the disk afterwards.
+    pub min_free_space: u64,
     spared: Vec<CachePart>,
 }
 
 impl PruneSelection {
+    /// The bytes to remove from a cache of `used` bytes, on a disk with `free` bytes.
+    fn excess(&self, used: u64, free: u64) -> u64 {
+        let unreserved = used.saturating_sub(self.reserved_space);
+        let too_large = (self.max_used_space > 0).then(|| used.saturating_sub(self.max_used_space));
+        let too_full = (self.min_free_space > 0).then(|| self.min_free_space.saturating_sub(free));
+        too_large
+            .max(too_full)
+            .map_or(unreserved, |wanted| wanted.min(unreserved))
+    }
+
     /// Applies `--filter key=value`. A key that ends with `!` selects the other parts.
     ///
     /// # Errors
@@ -113,11 +127,15 @@ impl Builder {
     ///
     /// [`ImageError`] if the list of images cannot be written.
     pub async fn prune(&self, selection: &PruneSelection) -> Result<u64, ImageError> {
-        let excess = match selection.keep_bytes {
-            0 => u64::MAX,
-            keep => {
-                let total: u64 = self.cache_usage().await.iter().map(|part| part.size).sum();
-                total.saturating_sub(keep)
+        let excess = match (
+            selection.reserved_space,
+            selection.max_used_space,
+            selection.min_free_space,
+        ) {
+            (0, 0, 0) => u64::MAX,
+            _ => {
+                let used: u64 = self.cache_usage().await.iter().map(|part| part.size).sum();
+                selection.excess(used, self.images.free_space()?)
             }
         };
         let (age, mut freed) = (selection.unused_for, 0);
@@ -140,5 +158,28 @@ impl Builder {
             };
         }
         Ok(freed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prune_meets_both_limits_but_spares_the_reserved_space() {
+        let excess = |reserved_space, max_used_space, min_free_space| {
+            let selection = PruneSelection {
+                reserved_space,
+                max_used_space,
+                min_free_space,
+                ..PruneSelection::default()
+            };
+            selection.excess(100, 50)
+        };
+        assert_eq!(excess(30, 0, 0), 70);
+        assert_eq!(excess(0, 80, 0), 20);
+        assert_eq!(excess(0, 0, 40), 0);
+        assert_eq!(excess(0, 80, 90), 40);
+        assert_eq!(excess(75, 80, 90), 25);
     }
 }

@@ -156,6 +156,10 @@ impl Builder {
                 continue;
             };
             let place = place(store, request)?;
+            if let Some(compression) = &target.other_compression {
+                let text = format!("the cache {store} is compressed with gzip, not {compression}");
+                events.send(BuildEvent::Warning { text });
+            }
             let mut records = Records::default();
             for solved in solved {
                 let mut exported = solved.exported.clone();

@@ -207,12 +207,12 @@ pub(super) fn options(request: &BuildRequest) -> Result<BuildOptions, BuildError
             .map_err(|error| BuildError::Other(format!(".dockerignore, {error}")))?,
         contexts: request.contexts.iter().map(context).collect(),
         network: match request.network.as_deref() {
-            None | Some("" | "default") => NetworkKind::Default,
+            None | Some("" | "default" | "bridge") => NetworkKind::Default,
             Some("none") => NetworkKind::None,
             Some("host") => NetworkKind::Host,
             Some(other) => {
                 return Err(BuildError::Other(format!(
-                    "invalid network mode: {other:?}"
+                    "a build cannot join the network {other:?}: use default, none or host"
                 )));
             }
         },

@@ -538,6 +538,14 @@ impl Images {
         }
     }
 
+    /// The bytes that are available on the store's file system.
+    pub(crate) fn free_space(&self) -> Result<u64, ImageError> {
+        let path = self.layers_root();
+        let disk = nix::sys::statvfs::statvfs(&path);
+        let disk = disk.map_err(|errno| store::failed("measure", &path, errno.into()))?;
+        Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
+    }
+
     /// The size of all unpacked layers, from memory.
     pub fn layer_bytes(&self) -> u64 {
         let view = self.view();

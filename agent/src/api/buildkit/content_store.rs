@@ -5,7 +5,7 @@
 //!
 //! Source: containerd, `api/services/content/v1/content.proto`; moby/buildkit, `session/content`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -29,6 +29,8 @@ const COMMIT: u64 = 2;
 pub(super) struct ClientCaches {
     pub(super) from: Vec<(String, BTreeMap<String, String>)>,
     pub(super) to: Vec<(String, BTreeMap<String, String>)>,
+    /// The types of other caches, which the build does without.
+    pub(super) unsupported: BTreeSet<String>,
 }
 
 /// A cache that is to be copied to a directory of the client after the build.
@@ -49,9 +51,17 @@ impl ClientCaches {
                 .map(|entry| Ok((entry.text(1), entry.map(2)?)));
             entries.collect::<Result<Vec<_>, Status>>()
         };
+        let (mut from, mut to, mut unsupported) = (entries(5)?, entries(4)?, BTreeSet::new());
+        for caches in [&mut from, &mut to] {
+            let others = caches.extract_if(.., |(kind, _)| {
+                !matches!(kind.as_str(), "registry" | "local" | "inline")
+            });
+            unsupported.extend(others.map(|(kind, _)| kind));
+        }
         Ok(Self {
-            from: entries(5)?,
-            to: entries(4)?,
+            from,
+            to,
+            unsupported,
         })
     }
 

@@ -40,7 +40,11 @@ const CAPABILITIES: [&str; 10] = [
 ];
 
 /// The same for builds. Source: moby/buildkit `solver/pb/caps.go`.
-const BUILD_CAPABILITIES: [&str; 13] = [
+const BUILD_CAPABILITIES: [&str; 16] = [
+    // Without these, clients drop such caches silently. The build warns of them.
+    "cache.gha",
+    "cache.s3",
+    "gc.freespacefilter",
     "exporter.image.attestations",
     "exporter.multiple",
     // For questions about a remote context.
@@ -171,7 +175,7 @@ async fn solve(context: &Arc<Context>, request: &Fields) -> Result<Fields, Statu
     let Some(image) = solve_job(context, &job, request).await? else {
         return Ok(Fields::default());
     };
-    let solve = job.request().await;
+    let solve = job.request().await?;
     let session = context.buildkit.sessions.get(&solve.session).await?;
     let names = solve.stored_names();
     let exporting = async {
@@ -229,34 +233,36 @@ async fn solve_job(
     job: &Arc<Job>,
     request: &Fields,
 ) -> Result<Option<String>, Status> {
-    let mut exporters = Vec::new();
+    let solve = job.begin(parse_solve(request))?;
+    if request.text(6).is_empty() {
+        return job.returned().await;
+    }
+    let image = build(context, job, &solve, &request.map(7)?, TargetInputs::new()).await?;
+    Ok(Some(image))
+}
+
+/// Parses the request `Solve`, and refuses what cannot be built.
+fn parse_solve(request: &Fields) -> Result<SolveRequest, Status> {
+    if request.has(2) && request.message(2)?.has(1) {
+        return Err(only_dockerfiles());
+    }
+    let frontend = request.text(6);
+    if !matches!(frontend.as_str(), "" | "dockerfile.v0") {
+        return Err(unknown_frontend(&frontend));
+    }
+    let mut outputs = Vec::new();
     for exporter in request.messages(13)? {
-        exporters.push((exporter.text(1), exporter.map(2)?));
+        outputs.push(Output::new(&exporter.text(1), &exporter.map(2)?)?);
     }
-    if exporters.is_empty() && request.has(3) {
-        exporters.push((request.text(3), request.map(4)?));
+    if outputs.is_empty() && request.has(3) {
+        outputs.push(Output::new(&request.text(3), &request.map(4)?)?);
     }
-    let outputs = exporters
-        .iter()
-        .map(|(kind, attributes)| Output::new(kind, attributes))
-        .collect::<Result<_, _>>()?;
-    let solve = job.begin(SolveRequest {
+    Ok(SolveRequest {
         session: request.text(5),
         entitlements: request.texts(9),
         outputs,
         caches: ClientCaches::parse(&request.message(8)?)?,
-    });
-    if request.has(2) && request.message(2)?.has(1) {
-        return Err(only_dockerfiles());
-    }
-    match request.text(6).as_str() {
-        "" => job.returned().await,
-        "dockerfile.v0" => {
-            let image = build(context, job, &solve, &request.map(7)?, TargetInputs::new()).await?;
-            Ok(Some(image))
-        }
-        frontend => Err(unknown_frontend(frontend)),
-    }
+    })
 }
 
 fn only_dockerfiles() -> Status {
@@ -281,7 +287,7 @@ async fn solve_for_frontend(
         "" => return Err(only_dockerfiles()),
         frontend => return Err(unknown_frontend(frontend)),
     }
-    let solve = job.request().await;
+    let solve = job.request().await?;
     let options = request.map(3)?;
     if let Some(question) = options.get("requestid") {
         return answer_question(context, &solve, &options, question).await;
@@ -370,6 +376,11 @@ async fn build(
             format!("{policy} is not obeyed: wharfie has no policies for the sources of builds");
         job.report(BuildEvent::Warning { text });
     }
+    for kind in &caches.unsupported {
+        let text =
+            format!("ignoring a cache of type {kind}: wharfie supports registry, local and inline");
+        job.report(BuildEvent::Warning { text });
+    }
     let paths = context.builder.context_paths(&mut request).await;
     let paths = paths.map_err(|error| failure(&error))?;
     if !paths.is_empty() {
@@ -450,11 +461,14 @@ fn version() -> Fields {
         .with_bytes(2, PROTOCOL_VERSION)
 }
 
-/// PruneRequest: filter 1 (`type==regular,id~=layers`), keepDuration 3 (ns), reservedSpace 4
+/// PruneRequest: filter 1 (`type==regular,id~=layers`), keepDuration 3 (ns), reservedSpace 4, maxUsedSpace 5,
+/// minFreeSpace 6
 fn prune_selection(request: &Fields) -> Result<PruneSelection, Status> {
     let mut selection = PruneSelection::default();
     selection.unused_for = Duration::from_nanos(request.number(3));
-    selection.keep_bytes = request.number(4);
+    selection.reserved_space = request.number(4);
+    selection.max_used_space = request.number(5);
+    selection.min_free_space = request.number(6);
     for filter in request
         .texts(1)
         .iter()

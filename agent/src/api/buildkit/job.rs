@@ -50,8 +50,8 @@ impl Jobs {
 
 pub(super) struct Job {
     pub(super) id: String,
-    /// The options of the first call, for those that follow.
-    request: watch::Sender<Option<Arc<SolveRequest>>>,
+    /// The options of the first call, or the reason why it was refused, for the calls that follow.
+    request: watch::Sender<Option<Result<Arc<SolveRequest>, Status>>>,
     log: watch::Sender<Log>,
     progress: Mutex<Progress>,
     /// The id of the image that the client has chosen as the result. A client that only asks has none.
@@ -117,20 +117,22 @@ impl Job {
         images.clone()
     }
 
-    pub(super) fn begin(&self, request: SolveRequest) -> Arc<SolveRequest> {
-        let request = Arc::new(request);
+    /// Records the first call. If that is refused, the other calls of the build fail with the same error.
+    pub(super) fn begin(
+        &self,
+        request: Result<SolveRequest, Status>,
+    ) -> Result<Arc<SolveRequest>, Status> {
+        let request = request.map(Arc::new);
         self.request.send_replace(Some(request.clone()));
         request
     }
 
     /// Waits for the first call.
-    pub(super) async fn request(&self) -> Arc<SolveRequest> {
+    pub(super) async fn request(&self) -> Result<Arc<SolveRequest>, Status> {
         let mut requests = self.request.subscribe();
         let request = requests.wait_for(Option::is_some).await;
-        request
-            .ok()
-            .and_then(|request| request.clone())
-            .unwrap_or_default()
+        let request = request.ok().and_then(|request| request.clone());
+        request.unwrap_or_else(|| Err(Status::new("the build has not begun")))
     }
 
     pub(super) fn report(&self, event: BuildEvent) {

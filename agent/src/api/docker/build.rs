@@ -104,19 +104,17 @@ pub(in crate::api) async fn prune(context: &Context, request: &ApiRequest) -> Ap
             selection.filter(key, value).map_err(bad_request)?;
         }
     }
-    for name in ["keep-storage", "reserved-space", "max-used-space"] {
-        let bytes = request.params.number(name)?.unwrap_or(0);
-        selection.keep_bytes = selection.keep_bytes.max(bytes.max(0).unsigned_abs());
-    }
-    if request
-        .params
-        .number("min-free-space")?
-        .is_some_and(|bytes| bytes > 0)
-    {
-        return Err(bad_request(
-            "min-free-space is not supported: use max-used-space",
-        ));
-    }
+    let bytes = |name: &str| -> Result<u64, EngineError> {
+        Ok(request
+            .params
+            .number(name)?
+            .unwrap_or(0)
+            .max(0)
+            .unsigned_abs())
+    };
+    selection.reserved_space = bytes("reserved-space")?.max(bytes("keep-storage")?);
+    selection.max_used_space = bytes("max-used-space")?;
+    selection.min_free_space = bytes("min-free-space")?;
     let reclaimed = context.builder.prune(&selection).await?;
     context.events.pruned(EventType::Builder, reclaimed);
     // Docker's clients expect `null` if there was nothing to delete.
