@@ -6,7 +6,7 @@ use hyper::Method;
 use serde::Deserialize;
 
 use super::CommandResult;
-use super::resource::repository_and_tag;
+use super::resource::new_repository_and_tag;
 use crate::connect::{Client, url};
 use crate::docker;
 use crate::output;
@@ -69,7 +69,10 @@ impl CommitOptions {
         container: &str,
         image: Option<&str>,
     ) -> CommandResult {
-        let (repository, tag) = image.map(repository_and_tag).unwrap_or_default();
+        let (repository, tag) = image
+            .map(new_repository_and_tag)
+            .transpose()?
+            .unwrap_or_default();
         let mut query = vec![
             ("container", container),
             ("author", &self.author),

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::prune::{self, PruneTarget};
-use super::resource::{inspect_all, repository_and_tag};
+use super::resource::{inspect_all, new_repository_and_tag};
 use super::{CommandResult, image_build, pull, push};
 use crate::connect::{Client, body_of, escape, url};
 use crate::deploy;
@@ -175,7 +175,8 @@ impl Args {
                 let client = context.node().await?;
                 let (repository, tag) = reference
                     .as_deref()
-                    .map(repository_and_tag)
+                    .map(new_repository_and_tag)
+                    .transpose()?
                     .unwrap_or_default();
                 let mut query = vec![("fromSrc", "-")];
                 if !repository.is_empty() {
@@ -246,7 +247,7 @@ impl Args {
                 return inspect_all(&client, &images, format.as_ref(), path).await;
             }
             Command::Tag { source, target } => {
-                let (repository, tag) = repository_and_tag(&target);
+                let (repository, tag) = new_repository_and_tag(&target)?;
                 let path = format!("/images/{}/tag", escape_name(&source));
                 let path = url(&path, &[("repo", &repository), ("tag", &tag)]);
                 context.client().await?.call(Method::POST, &path).await?;

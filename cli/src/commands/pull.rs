@@ -148,8 +148,12 @@ pub(super) async fn pull_ahead<'a>(
 
 fn has_tag(image: &Image, name: &str) -> bool {
     let (repository, tag) = repository_and_tag(name);
-    let tag = format!("{repository}:{tag}");
-    image.repo_tags.contains(&tag) || image.repo_digests.iter().any(|digest| digest == name)
+    match name.split_once('@') {
+        Some((_, digest)) => image
+            .repo_digests
+            .contains(&format!("{repository}@{digest}")),
+        None => image.repo_tags.contains(&format!("{repository}:{tag}")),
+    }
 }
 
 /// Pulls images, at most `max_parallel` at a time, and returns the errors.

@@ -177,6 +177,16 @@ pub(super) fn repository_and_tag(reference: &str) -> (String, String) {
     }
 }
 
+/// Splits a name that an image is about to get, like [`repository_and_tag`], but refuses a digest.
+pub(super) fn new_repository_and_tag(reference: &str) -> Result<(String, String), CliError> {
+    if reference.contains('@') {
+        return Err(CliError::new(format!(
+            "refusing to create a tag with a digest reference: {reference}"
+        )));
+    }
+    Ok(repository_and_tag(reference))
+}
+
 /// Labels in a row of a list: `tier=front,zone=a`.
 pub(super) fn label_list(labels: &BTreeMap<String, String>) -> String {
     let labels = labels.iter().map(|(key, value)| format!("{key}={value}"));

@@ -53,11 +53,11 @@ fn no_archive_or_tag_gives_an_image_the_digest_or_the_id_of_another() {
         }
         host.wharfie(&format!("image import {rootfs} {name}"))
             .fails_with(1);
+        host.wharfie(&format!("image tag busybox:1.35 {name}"))
+            .fails_with(1)
+            .says("refusing to create");
         host.wharfie(&format!("image inspect {name}")).fails_with(1);
     }
-    host.wharfie(&format!("image tag busybox:1.35 {other}"))
-        .fails_with(1)
-        .says("ambiguous tag");
     let project = host.project("app", "").with_file_name("");
     fs::write(project.join("Dockerfile"), "FROM busybox:1.35\n").unwrap();
     host.wharfie(&format!("image build -t app@{other} {}", project.display()))
