@@ -23,7 +23,8 @@ use crate::model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder}
 use crate::model::stack::{FORMER_MARK, Stack};
 use crate::model::task::{DesiredState, Task, WaitsFor};
 use crate::model::time::Timestamp;
-use crate::reconcile::{data, rollout, slot};
+use crate::reconcile::data::{self, Access};
+use crate::reconcile::{rollout, slot};
 use crate::sha256::Sha256;
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
@@ -565,13 +566,14 @@ fn renewed_volumes(deployed: &State, service: &Service) -> Option<String> {
     loses_data.then(|| "the data in its anonymous volumes is deleted".to_owned())
 }
 
-/// Warns about the named volumes that only the old definition mounts.
+/// Warns about the named volumes and writable bind mounts that only the old definition has.
 fn left_volumes(old: &Service, new: &Service) -> Vec<String> {
-    let before: BTreeSet<&str> = slot::volumes(&old.spec.container).collect();
-    let after = slot::volumes(&new.spec.container).collect();
-    let left = before.difference(&after);
-    left.map(|name| {
-        format!("the data in volume `{name}` is left behind: the new containers do not mount it")
+    let stack = old.stack.as_deref().unwrap_or_default();
+    let kept = data::mounted(stack, &new.spec.container, Access::Any);
+    let before = data::mounted(stack, &old.spec.container, Access::Write);
+    let left = before.difference(&kept);
+    left.map(|data| {
+        format!("the data in {data} is left behind: the new containers do not mount it")
     })
     .collect()
 }

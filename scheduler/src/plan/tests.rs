@@ -279,6 +279,17 @@ fn foretells_a_restart_and_a_rollback() {
 }
 
 #[test]
+fn warns_about_a_bind_mount_whose_source_has_changed() {
+    let mut world = World::new();
+    world.up("db v1 writes /shop/data").unwrap();
+    world.settle();
+    let next = plan(&world, "db v1 writes /shop/db");
+    assert!(next.services[0].warnings[0].contains("`/shop/data` is left behind"));
+    let next = plan(&world, "db v1 reads /shop/data");
+    assert!(next.services[0].warnings.is_empty());
+}
+
+#[test]
 fn warns_about_data_that_a_service_will_not_have() {
     for db in ["db v1", "db v1 global"] {
         let mut world = World::new();

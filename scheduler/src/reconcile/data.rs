@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use super::{own_volumes, slot};
 use crate::assignment::build::{joined_containers, spec_of};
-use crate::model::container::VOLUMES_OF;
+use crate::model::container::{ContainerSpec, VOLUMES_OF};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
 use crate::model::service::{Service, ServiceSpec};
@@ -41,6 +41,22 @@ pub struct LostData {
     pub data: Data,
     /// The name of the node.
     pub node: String,
+}
+
+/// The bind mounts that count as data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Any,
+    Write,
+}
+
+/// The named volumes and bind mounts in a definition, wherever they are.
+pub fn mounted(stack: &str, container: &ContainerSpec, access: Access) -> BTreeSet<Data> {
+    let volumes = slot::volumes(container).map(|name| Data::Volume { name: name.into() });
+    let paths = host_paths::bind_mounts(container)
+        .filter(|mount| mount.is_writable || access == Access::Any)
+        .map(|mount| host_paths::data(stack, &mount.path));
+    volumes.chain(paths).collect()
 }
 
 /// The data that limits the nodes for a container. Without a task, the answer is for any future container of the service.

@@ -336,7 +336,7 @@ fn mounts_of(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec<Bind
     }
 }
 
-fn data(stack: &str, path: &str) -> Data {
+pub(super) fn data(stack: &str, path: &str) -> Data {
     Data::HostPath {
         stack: stack.to_owned(),
         path: path.to_owned(),
