@@ -63,10 +63,31 @@ fn updates_on_two_hosts_keep_bind_mounts_and_anonymous_volumes() {
     let why = first.wharfie("-p app why bound");
     why.says("/data` is on node");
 
+    let backup = format!("cluster backup --volumes {directory}/backup");
+    let saved = first.wharfie(&backup).succeeds();
+    saved.says("does not contain the anonymous volumes of `app-declared-1`");
+
     first.wharfie("-p app down -t 0").succeeds();
     first.compose("app", &file(3), "up -d bound").succeeds();
     has_data(&cluster, 0, "bound", "v1\nv2\nv3\n");
     first.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn an_anonymous_volume_survives_an_update_whose_container_cannot_be_created() {
+    let host = Host::new();
+    let up = |user: &str| {
+        let service = format!("image: busybox:1.35, {SLEEP}, user: '{user}', volumes: [/data]");
+        host.compose("app", &format!("services: {{db: {{{service}}}}}"), "up -d")
+    };
+    up("root").succeeds();
+    host.exec("app", "db", "echo kept >/data/log").succeeds();
+    for missing in ["nosuch", "neither"] {
+        up(missing).fails_with(1);
+    }
+    up("0").succeeds();
+    assert_eq!(host.exec("app", "db", "cat /data/log").stdout, "kept\n");
+    host.wharfie("-p app down -v -t 0").succeeds();
 }
 
 #[test]

@@ -145,6 +145,7 @@ pub(super) async fn route(
         }
         (_, ["volumes", ..]) => volumes::route(context, request, method, path).await,
         ("GET", ["cluster", "backup"]) => cluster_backup::download(context, &request),
+        ("GET", ["cluster", "backup", "omitted"]) => cluster_backup::omitted(&context),
         ("PUT", ["cluster", "restore"]) => cluster_backup::restore(&context, request).await,
         ("GET", ["images", "files"]) => images::files(&context, &request),
         ("GET", ["images", "archive"]) => images::save(context, &request),

@@ -3,11 +3,12 @@
 //! | request | body → response |
 //! |---|---|
 //! | `GET /x/cluster/backup?volumes=` | → the archive |
+//! | `GET /x/cluster/backup/omitted` | → the [`Data`] that a backup with volumes does not contain |
 //! | `PUT /x/cluster/restore?listen=&advertise=` | the archive, compressed or not → [`Restored`]; the node restarts |
 //!
 //! The state is that of one moment; each volume follows as it is when its turn comes, with its containers quiet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use scheduler::control_plane::restore::worker_with;
 use scheduler::model::data::Data;
+use scheduler::reconcile::data::loss;
 use scheduler::sha256::Sha256;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
@@ -84,6 +86,18 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
     let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
         .chain(stream::once(failure).filter_map(ready));
     Ok(response::archive(request, chunks))
+}
+
+/// `GET /x/cluster/backup/omitted`
+pub(super) fn omitted(context: &Context) -> ApiResult {
+    require_manager(context)?;
+    let state = context.state();
+    let included = volumes_with_data(&state);
+    let omitted: BTreeSet<Data> = (state.nodes.keys())
+        .flat_map(|node| loss::on_node(&state, node))
+        .filter(|data| !matches!(data, Data::Volume { name } if included.contains(name)))
+        .collect();
+    response::json(&omitted)
 }
 
 /// Writes the archive of the whole cluster.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use agent::api::x::cluster_backup::Restored;
+use scheduler::model::data::Data;
 
 use crate::backup::{self, EncryptionArgs, PassphraseArgs};
 use crate::commands::{CommandResult, join, volume};
@@ -30,6 +31,11 @@ impl BackupArgs {
         let volumes = if self.volumes { "1" } else { "0" };
         let path = url("/x/cluster/backup", &[("volumes", volumes)]);
         backup::save(&client, &path, &self.file, &self.encryption).await?;
+        if self.volumes {
+            for data in client.get::<Vec<Data>>("/x/cluster/backup/omitted").await? {
+                output::note(format!("warning: the backup does not contain {data}"));
+            }
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
