@@ -14,6 +14,7 @@
 //! | [`agent`] | the node's end | |
 //! | [`admission`] | the leader's answer to a Hello | yes |
 //! | `ownership` | which process gets the session, if several claim to be the node | yes |
+//! | `table` | the open sessions of a leader | |
 //! | `address_change` | the leader's check of a node's new address | |
 //! | [`dispatcher`] | the leader's end | |
 //!
@@ -29,6 +30,7 @@ pub mod framing;
 pub mod leader_discovery;
 pub mod message;
 mod ownership;
+mod table;
 
 pub use agent::SessionConfig;
 pub use dispatcher::Dispatcher;

@@ -198,13 +198,7 @@ async fn a_clone_stops_its_containers() {
         .manager_link_tx
         .send_replace(ManagerLink::RefusedAsClone);
     // Only a session gets reports.
-    let running = bench.host.log();
-    let acts = async {
-        while bench.host.log() == running {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, acts).await.unwrap();
+    bench.executes(SIGNALLED, 1).await;
     bench.connect(2);
     bench.reports(TaskState::Shutdown).await;
 }

@@ -7,11 +7,9 @@
 //! after a long silence. The dispatcher does not decide that a node is down: it passes the heartbeats on to the control
 //! plane, which does.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -34,8 +32,8 @@ use crate::cluster::peer::{Caller, Peers};
 use crate::cluster::session::address_change;
 use crate::cluster::session::admission::{LeaderInfo, check_hello};
 use crate::cluster::session::connection::{self, Connection};
-use crate::cluster::session::message::{Duplicate, FromNode, Hello, ToNode, Welcome};
-use crate::cluster::session::ownership::{Claimant, Ownership, Verdict};
+use crate::cluster::session::message::{FromNode, Hello, ToNode, Welcome};
+use crate::cluster::session::table::SessionTable;
 use crate::system::body::Body;
 use crate::system::tasks;
 
@@ -53,116 +51,9 @@ const HEARTBEAT_FALLBACK: Duration = Duration::from_millis(1250);
 #[derive(Clone, Debug)]
 pub struct Dispatcher {
     manager: ManagerHandle,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionTable>,
     address_book: Arc<AddressBook>,
     peers: Peers,
-}
-
-/// The open session of each node.
-#[derive(Debug, Default)]
-struct Sessions {
-    last_number: AtomicU64,
-    open: Mutex<BTreeMap<NodeId, SessionEntry>>,
-}
-
-#[derive(Debug)]
-struct SessionEntry {
-    number: u64,
-    replaced: CancellationToken,
-    ownership: Ownership,
-    /// `None` for the leader's own node.
-    last_received_rx: Option<watch::Receiver<Instant>>,
-}
-
-impl SessionEntry {
-    fn is_disconnected(&self) -> bool {
-        (self.last_received_rx.as_ref()).is_some_and(|at| at.has_changed().is_err())
-    }
-}
-
-impl Sessions {
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<NodeId, SessionEntry>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Opens a session and closes the one before, or returns the refusal for a duplicate of the node. `known_address` is
-    /// the one in the replicated state.
-    fn open(
-        &self,
-        hello: &Hello,
-        last_received_rx: Option<watch::Receiver<Instant>>,
-        mut known_address: Option<SocketAddr>,
-        silence_timeout: Duration,
-    ) -> Result<(u64, CancellationToken), ToNode> {
-        let (mut entries, now) = (self.entries(), Instant::now());
-        // The leader's own node always gets its session.
-        let entry = (entries.get_mut(&hello.node)).filter(|entry| !entry.is_disconnected());
-        match entry.filter(|_| last_received_rx.is_some()) {
-            Some(entry) => {
-                let heard_at = (entry.last_received_rx.as_ref()).map_or(now, |at| *at.borrow());
-                match entry.ownership.judge(hello, heard_at, silence_timeout, now) {
-                    Verdict::Replace => {}
-                    // The clone must not take the session back in its turn.
-                    Verdict::TakeBack => known_address = None,
-                    Verdict::Refuse(duplicate) => {
-                        let owner = entry.ownership.owner();
-                        return Err(refuse_duplicate(duplicate, owner.address, hello.address));
-                    }
-                }
-            }
-            None if hello.is_clone => {
-                return Err(refuse_duplicate(
-                    Duplicate::Confirmed,
-                    known_address,
-                    hello.address,
-                ));
-            }
-            None => {}
-        }
-        let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
-        let replaced = CancellationToken::new();
-        let entry = SessionEntry {
-            number,
-            replaced: replaced.clone(),
-            ownership: Ownership::new(Claimant::of(hello), known_address, now),
-            last_received_rx,
-        };
-        if let Some(older) = entries.insert(hello.node.clone(), entry) {
-            older.replaced.cancel();
-        }
-        Ok((number, replaced))
-    }
-
-    fn close(&self, node: &NodeId, number: u64) {
-        let mut entries = self.entries();
-        if (entries.get(node)).is_some_and(|entry| entry.number == number) {
-            entries.remove(node);
-        }
-    }
-
-    /// The address of a clone that still asks for the node's session.
-    fn clone_of(&self, node: &NodeId) -> Option<SocketAddr> {
-        let entries = self.entries();
-        let clone = entries.get(node)?.ownership.active_clone(Instant::now())?;
-        clone.address
-    }
-}
-
-fn refuse_duplicate(
-    duplicate: Duplicate,
-    kept: Option<SocketAddr>,
-    refused: Option<SocketAddr>,
-) -> ToNode {
-    let reason = match (duplicate, kept.zip(refused)) {
-        (Duplicate::Confirmed, Some((kept, refused))) => {
-            NodeConflict::Clone { kept, refused }.to_string()
-        }
-        _ => "another process has the session of this node".to_owned(),
-    };
-    ToNode::Refused {
-        reason,
-        duplicate: Some(duplicate),
-    }
 }
 
 impl Dispatcher {
