@@ -98,23 +98,31 @@ impl Listener {
             };
             let socket = UdpSocket::bind(any).unwrap();
             setsockopt(&socket, sockopt::Priority, &priority).unwrap();
-            for packet in packets {
+            for packet in &packets {
                 // The sender's own firewall may refuse it.
-                let _ = socket.send_to(&packet, tunnel);
+                let _ = socket.send_to(packet, tunnel);
+            }
+            // The same as batches of two, which pass the receiver's input chain as one packet.
+            let length = i32::try_from(packets[0].len()).unwrap();
+            setsockopt(&socket, sockopt::UdpGsoSegment, &length).unwrap();
+            for first in &packets {
+                for second in &packets {
+                    let _ = socket.send_to(&[first.as_slice(), second].concat(), tunnel);
+                }
             }
         });
     }
 
-    /// The markers that arrive before one from the first node's tunnel.
-    fn markers(&self, cluster: &Cluster) -> Vec<String> {
+    /// The markers that arrive before the `last` one, which comes from the first node's tunnel.
+    fn markers(&self, cluster: &Cluster, last: &str) -> Vec<String> {
         let mut markers = Vec::new();
         eventually("the marker of a member of the network arrives", || {
-            self.send(cluster.host(0).pid(), TUNNEL_PRIORITY, "member");
+            self.send(cluster.host(0).pid(), TUNNEL_PRIORITY, last);
             let mut buffer = [0; 64];
             loop {
                 let length = (self.socket.recv(&mut buffer)).map_err(|error| error.to_string())?;
                 match String::from_utf8_lossy(&buffer[..length]).into_owned() {
-                    marker if marker == "member" => return Ok(()),
+                    marker if marker == last => return Ok(()),
                     marker => markers.push(marker),
                 }
             }
@@ -146,16 +154,16 @@ fn only_members_can_send_into_an_internal_or_encrypted_network() {
     for (network, tunnel) in [("a_inner", "10.77.0.2:4789"), ("a_secret", &encrypted)] {
         let listener = Listener::on(&cluster, network, tunnel);
         // The way is open, and WireGuard has its session.
-        listener.markers(&cluster);
-        drop(listener);
-        let listener = Listener::on(&cluster, network, tunnel);
+        listener.markers(&cluster, "first member");
         listener.send(stranger, 0, "container");
         listener.send(stranger, TUNNEL_PRIORITY, "container with NET_RAW");
         listener.send(cluster.host(0).pid(), 0, "user of a member");
         listener.send(cluster.host(1).pid(), 0, "user of the same host");
         listener.send(cluster.host(2).pid(), TUNNEL_PRIORITY, "other node");
         listener.send(cluster.switch().pid(), 0, "other machine");
-        assert_eq!(listener.markers(&cluster), [""; 0], "{network}");
+        let mut markers = listener.markers(&cluster, "member");
+        markers.retain(|marker| marker != "first member");
+        assert_eq!(markers, [""; 0], "{network}");
     }
 }
 

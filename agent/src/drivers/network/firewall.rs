@@ -199,6 +199,7 @@ impl Firewall {
         if let Some(overlay) = &network.overlay {
             self.add_overlay(overlay);
             if let Some(tunnel) = &network.tunnel {
+                self.add_tunnel(tunnel, overlay);
                 self.add_source_preservation(network, overlay, tunnel);
             }
         }

@@ -141,7 +141,9 @@ fn parts(set: Set) -> Option<(&'static [Part], &'static [Part])> {
         | Set::TunnelPorts
         | Set::EncryptedPorts
         | Set::TunnelPeers(_)
-        | Set::IngressPeers(_)
+        | Set::Tunnels
+        | Set::FromMembers
+        | Set::FromIngressNodes
         | Set::NodeMacs
         | Set::TunnelMac
         | Set::TunnelGatewayMac

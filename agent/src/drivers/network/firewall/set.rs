@@ -59,14 +59,18 @@ pub(super) enum Set {
     EntryZone,
     /// All values of `EntryMark`.
     Marks,
-    /// UDP ports of tunnels, which accept packets of `TunnelPeers` and `IngressPeers` only.
+    /// UDP ports of tunnels, which accept packets of `TunnelPeers` only.
     TunnelPorts,
     /// UDP ports of tunnels whose packets may pass only the WireGuard interface.
     EncryptedPorts,
-    /// Tunnel address and VNI of each other node with containers on a network.
+    /// Tunnel address and VNI of each other node on a network → the priority that stands for its access (see `tunnel`).
     TunnelPeers(Family),
-    /// The same for nodes without containers on the network, which may reach `IngressTargets` only.
-    IngressPeers(Family),
+    /// Table `bridge`: our tunnels.
+    Tunnels,
+    /// Table `bridge`: tunnel, and the priority of frames from nodes with containers on its network.
+    FromMembers,
+    /// Table `bridge`: tunnel, and the priority of frames from other nodes, which may reach `IngressTargets` only.
+    FromIngressNodes,
     /// Protocol and port on which a process of the node relays connections to containers; closed to `Internal`.
     RelayedPorts,
     /// Table `bridge`: container address, protocol and port that published ports and host names lead to.
@@ -100,6 +104,7 @@ impl Set {
         match self {
             Self::Veths | Self::Pinned(_) | Self::Advertisable | Self::NodeMacs => "bridge",
             Self::TunnelMac | Self::TunnelGatewayMac | Self::EntryNodes => "bridge",
+            Self::Tunnels | Self::FromMembers | Self::FromIngressNodes => "bridge",
             Self::SubnetsOfBridgeTable(_) | Self::IngressTargets(_) => "bridge",
             Self::MarksOfFamily(family) | Self::EntryAddress(family) => family.keyword(),
             _ => "inet",
@@ -146,7 +151,9 @@ impl Set {
             Self::TunnelPorts => ("tunnel_ports", Family::V4),
             Self::EncryptedPorts => ("encrypted_ports", Family::V4),
             Self::TunnelPeers(family) => ("tunnel_peers", family),
-            Self::IngressPeers(family) => ("ingress_peers", family),
+            Self::Tunnels => ("tunnels", Family::V4),
+            Self::FromMembers => ("from_members", Family::V4),
+            Self::FromIngressNodes => ("from_ingress_nodes", Family::V4),
             Self::RelayedPorts => ("relayed_ports", Family::V4),
             Self::IngressTargets(family) => ("ingress_targets", family),
             Self::Veths => ("veths", Family::V4),

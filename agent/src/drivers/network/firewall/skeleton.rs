@@ -1,7 +1,7 @@
 //! The chains that never change, and the declarations of their sets and maps.
 
 // `priority filter - 5` runs our chains before the host's own ones, which can still drop.
-// The packet priorities 7768:10 and 7768:20 are explained in `tunnel`.
+// The use of packet priorities is explained in `tunnel`.
 pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set bridges { type ifname; }
 	set bridges6 { type ifname; }
@@ -51,10 +51,8 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set entry_marks { type mark; }
 	set tunnel_ports { type inet_service; }
 	set encrypted_ports { type inet_service; }
-	set tunnel_peers { typeof ip saddr . @th,96,24; }
-	set tunnel_peers6 { typeof ip6 saddr . @th,96,24; }
-	set ingress_peers { typeof ip saddr . @th,96,24; }
-	set ingress_peers6 { typeof ip6 saddr . @th,96,24; }
+	map tunnel_peers { typeof ip saddr . @th,96,24 : meta priority; }
+	map tunnel_peers6 { typeof ip6 saddr . @th,96,24 : meta priority; }
 	set relayed_ports { type inet_proto . inet_service; }
 
 	chain raw {
@@ -115,10 +113,8 @@ pub(super) const SKELETON: &str = r#"table inet TABLE {
 		iifname "whxg*" drop
 	}
 	chain from_peer {
-		ip saddr . @th,96,24 @tunnel_peers accept
-		ip6 saddr . @th,96,24 @tunnel_peers6 accept
-		ip saddr . @th,96,24 @ingress_peers meta priority set 7768:20 accept
-		ip6 saddr . @th,96,24 @ingress_peers6 meta priority set 7768:20 accept
+		meta priority set ip saddr . @th,96,24 map @tunnel_peers accept
+		meta priority set ip6 saddr . @th,96,24 map @tunnel_peers6 accept
 		drop
 	}
 	chain leaving {
@@ -183,6 +179,9 @@ table bridge TABLE {
 	map tunnel_mac { type ifname : ether_addr; }
 	map tunnel_gateway_mac { type ifname : ether_addr; }
 	set entry_nodes { type ifname . ether_addr; }
+	set tunnels { type ifname; }
+	set from_members { typeof iifname . meta priority; }
+	set from_ingress_nodes { typeof iifname . meta priority; }
 	set ingress_targets { type ipv4_addr . inet_proto . inet_service; }
 	set ingress_targets6 { type ipv6_addr . inet_proto . inet_service; }
 	set container_subnets { type ipv4_addr; flags interval; }
@@ -190,7 +189,7 @@ table bridge TABLE {
 
 	chain prerouting {
 		type filter hook prerouting priority filter; policy accept;
-		meta priority 7768:20 iifname "whx*" jump from_ingress_peer
+		iifname @tunnels iifname . meta priority != @from_members jump from_non_member
 		ether daddr @node_macs meta pkttype set host
 		ether type { ip, ip6 } iifname . ether saddr @entry_nodes ether daddr set iifname map @tunnel_gateway_mac meta pkttype set host
 		iifname != @veths accept
@@ -199,7 +198,10 @@ table bridge TABLE {
 		ether type ip6 iifname . ether saddr . ip6 saddr @pinned6 jump pinned6
 		drop
 	}
-	chain from_ingress_peer {
+	chain from_non_member {
+		meta priority none ether type arp return
+		meta priority none icmpv6 type nd-neighbor-advert return
+		iifname . meta priority != @from_ingress_nodes drop
 		ip daddr . meta l4proto . th dport @ingress_targets return
 		ip6 daddr . meta l4proto . th dport @ingress_targets6 return
 		ip frag-off & 0x1fff != 0 return
@@ -216,7 +218,7 @@ table bridge TABLE {
 	}
 	chain postrouting {
 		type filter hook postrouting priority filter; policy accept;
-		oifname "whx*" meta priority set 7768:10
+		oifname @tunnels meta priority set 7768:10
 		ether type ip ip saddr != @container_subnets ether saddr set oifname map @tunnel_mac
 		ether type ip6 ip6 saddr != @container_subnets6 ether saddr set oifname map @tunnel_mac
 	}

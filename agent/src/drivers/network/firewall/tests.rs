@@ -173,7 +173,7 @@ fn tunnels_accept_only_nodes_and_packets_to_other_nodes_have_the_nodes_address()
         "
 add element inet wharfie overlay_source { 10.1.0.3 : 10.1.0.9 }
 add element inet wharfie tunnel_ports { 4789 }
-add element inet wharfie tunnel_peers { 192.0.2.2 . 4097 }
+add element inet wharfie tunnel_peers { 192.0.2.2 . 4097 : 7800:1001 }
 add element bridge wharfie node_macs { 02:42:0a:01:00:09 }
 ",
     );
@@ -399,7 +399,10 @@ add element inet wharfie entry_mark { "wh-front" . 02:42:0a:01:00:08 : 0xe771ff8
 add element inet wharfie entry_zone { "wh-front" . 02:42:0a:01:00:08 : 26464 }
 add element inet wharfie entry_marks { 0xe771ff8f }
 add element inet wharfie tunnel_ports { 4789 }
-add element inet wharfie tunnel_peers6 { 2001:db8::2 . 4097 }
+add element inet wharfie tunnel_peers6 { 2001:db8::2 . 4097 : 7800:1001 }
+add element bridge wharfie tunnels { "whx-front" }
+add element bridge wharfie from_members { "whx-front" . 7800:1001 }
+add element bridge wharfie from_ingress_nodes { "whx-front" . 7900:1001 }
 add element bridge wharfie node_macs { 02:42:0a:01:00:09 }
 add element bridge wharfie tunnel_mac { "whx-front" : 02:42:0a:01:00:09 }
 add element bridge wharfie tunnel_gateway_mac { "whx-front" : 02:42:0a:01:00:01 }

@@ -9,13 +9,17 @@
 //! | receiver | a network's VNI is accepted only from the nodes that have an endpoint on it |
 //! | receiver | a node without containers on the network reaches only the ports that are published through it |
 //!
-//! Two values of the packet priority carry a fact across encapsulation. Unlike a mark, the priority has no effect on
+//! The packet priority carries a fact across encapsulation. Unlike a mark, the priority has no effect on
 //! routing; it is reset between network namespaces, and setting it above 6 takes a capability (socket(7), `SO_PRIORITY`).
 //!
 //! | priority | set | means |
 //! |---|---|---|
 //! | `7768:10` | when a frame enters a tunnel | the outer packet comes from the tunnel |
-//! | `7768:20` | when an outer packet arrives | the frame comes from a node without containers on the network |
+//! | [`Access`] and VNI | when an outer packet arrives | the sender has this access to that network |
+//!
+//! The bridge compares that VNI with the tunnel that the frame comes out of. On virtual links the kernel may split a packet
+//! into several after the input chain (UDP segmentation offload), which has then seen only the first VXLAN header. The only
+//! frames without a priority are the ARP and neighbour discovery replies that the tunnel interface makes itself.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,7 +31,35 @@ use super::set::Set;
 use crate::drivers::network::address::Family;
 use crate::drivers::network::{overlay, wireguard};
 
+/// What a node may reach on a network.
+#[derive(Clone, Copy)]
+enum Access {
+    Member = 0x78,
+    IngressOnly = 0x79,
+}
+
+impl Access {
+    /// The packet priority in nft's notation: this byte, and the 24 bits of the VNI.
+    fn priority(self, vni: u32) -> String {
+        format!("{:x}{:02x}:{:x}", self as u8, vni >> 16, vni & 0xffff)
+    }
+}
+
 impl Firewall {
+    /// Admits the frames that come out of a network's tunnel interface.
+    pub(super) fn add_tunnel(&mut self, tunnel: &str, overlay: &AssignedOverlay) {
+        self.add(Set::Tunnels, format!("\"{tunnel}\""));
+        for (set, access) in [
+            (Set::FromMembers, Access::Member),
+            (Set::FromIngressNodes, Access::IngressOnly),
+        ] {
+            self.add(
+                set,
+                format!("\"{tunnel}\" . {}", access.priority(overlay.vni)),
+            );
+        }
+    }
+
     /// Opens the tunnel of a network to the nodes that are on it.
     pub(super) fn add_tunnel_peers(&mut self, overlay: &AssignedOverlay) {
         match overlay.encryption {
@@ -38,12 +70,13 @@ impl Firewall {
         let nodes: BTreeSet<IpAddr> = overlay.remote.iter().map(|remote| remote.node).collect();
         for node in nodes {
             let end = overlay::tunnel_end(overlay, node);
-            let set = if overlay.ingress_targets.is_none() || with_containers.contains(&node) {
-                Set::TunnelPeers(Family::of(end))
+            let access = if overlay.ingress_targets.is_none() || with_containers.contains(&node) {
+                Access::Member
             } else {
-                Set::IngressPeers(Family::of(end))
+                Access::IngressOnly
             };
-            self.add(set, format!("{end} . {}", overlay.vni));
+            let element = format!("{end} . {} : {}", overlay.vni, access.priority(overlay.vni));
+            self.add(Set::TunnelPeers(Family::of(end)), element);
         }
         for target in overlay.ingress_targets.iter().flatten() {
             let (address, protocol) = (target.address, target.protocol.as_str());
