@@ -211,6 +211,18 @@ impl Service {
         self.rollout.is_promoted = true;
     }
 
+    /// The way to stop a container that the service no longer needs. `up --timeout` applies to those that the command
+    /// replaces or scales away, not to those that move later, for example in a drain.
+    pub fn dismissal_of(&self, task: &Task) -> StopRequest {
+        let is_scaled_away =
+            matches!(self.spec.mode, ServiceMode::Replicated { replicas } if task.slot > replicas);
+        if task.version != self.version || is_scaled_away {
+            self.stop.clone()
+        } else {
+            StopRequest::default()
+        }
+    }
+
     /// The canaries that the update must still wait for.
     pub fn open_canary(&self) -> Option<&Canary> {
         let is_open = matches!(

@@ -264,7 +264,7 @@ pub(super) fn dismiss(
     task: &Task,
     desired: DesiredState,
 ) {
-    let request = keeping_log(draft.state(), task, &service.stop);
+    let request = keeping_log(draft.state(), task, &service.dismissal_of(task));
     draft.retire(task, desired, Some(&request));
 }
 

@@ -105,6 +105,22 @@ fn a_rollback_neither_renews_anonymous_volumes_nor_uses_the_timeout_of_the_updat
 }
 
 #[test]
+fn a_container_that_moves_later_keeps_its_own_grace_period() {
+    let mut world = deployed();
+    let options = DeployOptions {
+        grace_seconds: Some(0),
+        ..DeployOptions::default()
+    };
+    world.up_with(&file("v2"), options).unwrap();
+    let service = web(&world);
+    let tasks = world.plane.state().service_tasks(&service.id);
+    let graces: Vec<_> = tasks
+        .map(|task| (task.version, service.dismissal_of(task).grace_seconds))
+        .collect();
+    assert_eq!(graces, [(1, Some(0)), (2, None)]);
+}
+
+#[test]
 fn the_history_keeps_the_resources_of_services_that_are_not_selected() {
     let mut world = deployed();
     let options = DeployOptions {
