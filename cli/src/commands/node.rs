@@ -16,7 +16,7 @@ use scheduler::model::node::{Availability, NodeState, Role};
 
 use super::CommandResult;
 use super::resource::{AvailabilityArg, RoleArg, inspect_all};
-use crate::connect::{Client, escape};
+use crate::connect::{ApiError, Client, escape};
 use crate::error::CliError;
 use crate::nodes::warn_about_cluster;
 use crate::output;
@@ -223,7 +223,7 @@ async fn remove(client: &Client, nodes: &[String], force: bool) -> CommandResult
                 output::line(node);
                 super::volume::warn_about_lost_data(&removed.lost);
             }
-            Err(crate::connect::ApiError::DryRun) => {}
+            Err(ApiError::DryRun) => {}
             Err(error) => failed = failed.or(Some(error)),
         }
     }

@@ -9,7 +9,7 @@ use scheduler::model::data::Data;
 
 use crate::backup::{self, EncryptionArgs, PassphraseArgs};
 use crate::commands::CommandResult;
-use crate::connect::{escape, url};
+use crate::connect::{ApiError, escape, url};
 use crate::deploy;
 use crate::output;
 use crate::project::Context;
@@ -123,10 +123,15 @@ impl DiscardArgs {
         let client = context.client().await?;
         for data in &self.data {
             let name = data_name(data)?;
-            client
-                .send(Method::POST, "/x/volumes/discard", &DiscardRequest { name })
-                .await?;
-            output::line(data);
+            let request = DiscardRequest { name };
+            match client
+                .send(Method::POST, "/x/volumes/discard", &request)
+                .await
+            {
+                Ok(()) => output::line(data),
+                Err(ApiError::DryRun) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(ExitCode::SUCCESS)
     }
