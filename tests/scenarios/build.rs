@@ -617,6 +617,8 @@ fn another_machine_builds_and_gets_images_without_a_registry() {
     let pipe = directory.join("pipe");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRUSR).unwrap();
     fs::hard_link(directory.join("text"), directory.join("same")).unwrap();
+    let exact = "setcap cap_net_raw+ep Dockerfile && ln -s .//text link";
+    (host.shell(&format!("cd {} && {exact}", directory.display()))).succeeds();
     let remote = "-H tcp://127.0.0.1:2375";
     let build = || {
         let line = format!("{remote} image build -t own:1 {}", directory.display());
@@ -625,7 +627,7 @@ fn another_machine_builds_and_gets_images_without_a_registry() {
             ran => Err(ran.to_string()),
         })
     };
-    build().says("transferring context: 7 files");
+    build().says("transferring context: 8 files");
     let layers = |host: &Host, name: &str| {
         let text = host
             .wharfie(&format!("image inspect {name}"))
@@ -654,7 +656,7 @@ fn another_machine_builds_and_gets_images_without_a_registry() {
     other.wharfie("builder prune -f").succeeds();
     let services = "services:\n  a: &a {build: {context: ., dockerfile_inline: \"FROM busybox:1.35\\nCOPY text /\\n\"}}\n  b: *a\n  c: *a\n";
     let built = host.compose("app", services, &format!("{remote} build"));
-    let built = built.succeeds().says("transferring context: 7 files");
+    let built = built.succeeds().says("transferring context: 8 files");
     assert_eq!(built.stderr.matches("transferring").count(), 1, "{built}");
 
     // Back without a registry: only the new layer is sent.

@@ -175,7 +175,11 @@ fn pack(root: &Path, files: &[(FileName, ContextEntry)], writer: impl Write) -> 
             header.set_size(0);
             archive.append_link(&mut header, name, first.as_path())?;
         } else if metadata.is_symlink() {
-            archive.append_link(&mut header, name, fs::read_link(&path)?)?;
+            let target = fs::read_link(&path)?;
+            // The header alone would lose repeated slashes and inner dots.
+            let exact = target.as_os_str().as_encoded_bytes();
+            archive.append_pax_extensions([("linkpath", exact)])?;
+            archive.append_link(&mut header, name, target)?;
         } else if !metadata.is_file() {
             archive.append_data(&mut header, name, io::empty())?;
         } else {
