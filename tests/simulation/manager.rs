@@ -105,12 +105,10 @@ pub(crate) struct Manager {
     pub(crate) assignments: BTreeMap<NodeId, Arc<Assignment>>,
     /// The last number that it has told the nodes.
     balancers_applied: (u64, u64),
-    /// The date of the manager's clock, which never goes back, and the simulated time at which it was read.
-    clock: (u64, u64),
 }
 
 impl Manager {
-    pub(crate) fn start(node: &NodeId, seed: [u8; 32], disk: &Disk, date: u64, now: u64) -> Self {
+    pub(crate) fn start(node: &NodeId, seed: [u8; 32], disk: &Disk) -> Self {
         let (persisted, state) = disk.read();
         let control_plane = ControlPlane::start(node, seed, persisted, state);
         Self {
@@ -121,15 +119,7 @@ impl Manager {
             confirmed_early: 0,
             assignments: BTreeMap::new(),
             balancers_applied: (0, 0),
-            clock: (date, now),
         }
-    }
-
-    /// Reads the manager's clock. `date` is that of its host, `now` the simulated time, both in microseconds.
-    pub(crate) fn time(&mut self, date: u64, now: u64) -> Timestamp {
-        let own = self.clock.0 + (now - self.clock.1);
-        self.clock = (own.max(date), now);
-        Timestamp::from_nanos(self.clock.0 * 1000)
     }
 
     /// Queues the outputs for the disk, and returns the others.

@@ -17,7 +17,7 @@ impl World {
         if self.removed.contains(&index) {
             return;
         }
-        let (seed, date, now) = (self.random.bytes(), self.date(index), self.now);
+        let (seed, now) = (self.random.bytes(), self.now);
         let clock = self.clock_of(index);
         let host = &mut self.hosts[index];
         host.is_up = true;
@@ -28,7 +28,7 @@ impl World {
         host.life += 1;
         host.syncing_jobs = 0;
         host.callers.clear();
-        host.manager = Some(Manager::start(&node(index), seed, &host.disk, date, now));
+        host.manager = Some(Manager::start(&node(index), seed, &host.disk));
         let life = host.life;
         self.checker.restart_manager(index);
         let first_tick = self.random.between(0, TICK);
@@ -86,14 +86,13 @@ impl World {
 
     /// Gives an input to the control plane of a host, and executes its outputs.
     pub(crate) fn handle_input(&mut self, host: usize, input: Input) -> Result<(), String> {
-        let date = self.date(host);
-        let (now, sabotage) = (self.now, self.sabotage);
+        let time = self.clock_of(host);
+        let sabotage = self.sabotage;
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let Some(manager) = &mut self.hosts[host].manager else {
                 return Ok(());
             };
-            let time = manager.time(date, now);
             let outputs = manager.handle(input, time);
             inputs.extend(manager.confirm_early(sabotage));
             self.checker.check_manager(host, &manager.control_plane)?;
