@@ -231,3 +231,20 @@ impl Job {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn the_other_calls_of_a_refused_build_end_with_its_error() {
+        let job = Job::new("build");
+        let mut waiting = job.request().boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        job.begin(Err(Status::new("refused"))).unwrap_err();
+        let error = waiting.now_or_never().unwrap().unwrap_err();
+        assert_eq!(error.message, "refused");
+    }
+}
