@@ -209,6 +209,27 @@ fn docker_compose_builds_through_the_protocol_of_buildkit() {
 }
 
 #[test]
+fn docker_compose_is_warned_of_caches_that_are_not_written_as_requested() {
+    let host = Host::new();
+    let cache = host.path("cache");
+    let text = format!(
+        "services:
+  app:
+    build:
+      dockerfile_inline: \"FROM busybox:1.35\\nRUN touch /made\"
+      cache_to: ['type=s3,region=a,bucket=b', 'type=local,dest={},compression=zstd']
+",
+        cache.display()
+    );
+    let file = host.project("app", &text);
+    run_docker_compose(&host, &file, "--progress plain build")
+        .succeeds()
+        .says("ignoring a cache of type s3")
+        .says("gzip instead of zstd");
+    assert!(cache.join("index.json").exists());
+}
+
+#[test]
 fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
     let host = Host::new();
     let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");

@@ -157,7 +157,7 @@ impl Builder {
             };
             let place = place(store, request)?;
             if let Some(compression) = &target.other_compression {
-                let text = format!("the cache {store} is compressed with gzip, not {compression}");
+                let text = format!("writing the cache with gzip instead of {compression}");
                 events.send(BuildEvent::Warning { text });
             }
             let mut records = Records::default();
