@@ -20,6 +20,7 @@ use scheduler::compose::{
     Resources, Source, Steps, discover, dotenv, render_warnings,
 };
 use scheduler::control_plane::command::Dependencies;
+use scheduler::dockerfile::redact_urls;
 
 use crate::args::{Ansi, Global, ProgressMode};
 use crate::commands::agent::install;
@@ -771,11 +772,8 @@ struct ComposeFiles {
 }
 
 fn fetch_error(name: &Path, error: FetchError) -> CliError {
-    let failure = CliError::new(format!(
-        "`{}` cannot be fetched: {}",
-        name.display(),
-        error.message
-    ));
+    let message = format!("`{}` cannot be fetched: {}", name.display(), error.message);
+    let failure = CliError::new(redact_urls(&message));
     match error.hint {
         Some(hint) => failure.hint(hint),
         None => failure,

@@ -150,6 +150,8 @@ fn a_download_is_cached_and_its_password_is_never_printed() {
         "127.0.0.1:8000/none.git",
         "127.0.0.1:1/none",
     ] {
+        let file = format!("-f http://ann:hush1@{source} config");
+        host.wharfie(&file).fails_with(1).never_says("hush1");
         for password in ["hush1", "hush1/x"] {
             let text = format!("ARG P\nADD http://ann:${{P}}@{source} /f");
             build(&host, &text, &format!("--build-arg P={password}"))

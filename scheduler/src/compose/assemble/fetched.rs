@@ -11,6 +11,7 @@ use crate::compose::check::clean;
 use crate::compose::diagnostic::Span;
 use crate::compose::document::Node;
 use crate::compose::remote::{FetchError, Remote};
+use crate::dockerfile::redact_urls;
 use crate::notation::option::SecurityOption;
 
 impl Assembler<'_> {
@@ -33,7 +34,7 @@ impl Assembler<'_> {
             Err(error) => {
                 self.is_incomplete = true;
                 let title = format!("`{text}` cannot be fetched: {}", error.message);
-                let diagnostic = self.problems.error(reference, title);
+                let diagnostic = self.problems.error(reference, redact_urls(&title));
                 if let Some(hint) = error.hint {
                     diagnostic.set_help(hint);
                 }
