@@ -155,6 +155,7 @@ mod tests {
         };
         let disk = Disk {
             environment: BTreeMap::new(),
+            insecure_registries: Vec::new(),
             fetched: Mutex::new(vec![(Remote::Artifact("app".to_owned()), fetched)]),
         };
         assert_eq!(disk.read(&root.join("sub/inside")).unwrap(), b"own");

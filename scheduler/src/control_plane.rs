@@ -79,6 +79,10 @@ const MAX_QUEUED_COMMANDS: usize = 4096;
 
 /// Events that the control plane reacts to.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most inputs are reports, which a box would only slow down"
+)]
 pub enum Input {
     /// Sent every [`raft::TICK`] of a monotonic clock while [`ControlPlane::needs_ticks`].
     Tick,

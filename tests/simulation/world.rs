@@ -99,7 +99,7 @@ pub(crate) enum Packet {
         session: u64,
         /// The node's current assignment.
         assignment: (u64, u64),
-        report: Report,
+        report: Box<Report>,
     },
     Assign(Arc<Assignment>),
     /// Epoch and generation of the last assignment that the load balancers of all nodes have applied.

@@ -142,6 +142,10 @@ pub struct ManagerHandle {
 type CommandReply = oneshot::Sender<Result<Answer, CommandError>>;
 
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most requests are reports, which a box would only slow down"
+)]
 enum ManagerRequest {
     Command {
         id: RequestId,

@@ -160,14 +160,13 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The subject, heading and findings of each question to the author.
     fn questions(
         &self,
         forms: &Forms,
         mounts: Vec<String>,
         model: &Value,
         parts: &[Part],
-    ) -> Result<[(&'static str, &'static str, Vec<String>); 3], CliError> {
+    ) -> Result<[Question; 3], CliError> {
         let mut declarations = Vec::new();
         let mut credentials = Vec::new();
         for part in parts.iter().take(1) {
@@ -204,6 +203,9 @@ impl Args {
         ])
     }
 }
+
+/// The subject, heading and findings of a question to the author.
+type Question = (&'static str, &'static str, Vec<String>);
 
 /// Refuses services that others could not run.
 fn check(name: &str, service: &Value) -> Result<(), CliError> {

@@ -27,10 +27,6 @@ use crate::reconcile::data::host_paths::Survey;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a command lives for one decision, and there are never many at once"
-)]
 pub enum Command {
     /// `up`, `create`, `scale` with a file.
     Deploy {

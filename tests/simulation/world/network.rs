@@ -88,7 +88,7 @@ impl World {
                 session,
                 assignment,
                 report,
-            } => self.receive_heartbeat(from, to, session, assignment, report),
+            } => self.receive_heartbeat(from, to, session, assignment, *report),
             Packet::Assign(assignment) => {
                 let receiver = &mut self.hosts[to].node;
                 if receiver.leader != from {
@@ -150,7 +150,7 @@ impl World {
         let packet = Packet::Heartbeat {
             session: sender.session,
             assignment: sender.assignment.number(),
-            report: sender.report(),
+            report: Box::new(sender.report()),
         };
         let leader = sender.leader;
         self.send(host, leader, packet);

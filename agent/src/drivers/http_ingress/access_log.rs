@@ -297,7 +297,7 @@ mod tests {
         let line = AccessLine::new(&request, "::ffff:192.0.2.1".parse().unwrap(), None);
         let reply = Response::new(Either::Right(Full::from("page")));
         let backend = "10.0.0.1:80".parse().unwrap();
-        let mut reply = log.follow(line, SharedBody::default(), reply, Some(backend));
+        let mut reply = log.follow(line, SharedBody::default(), None, reply, Some(backend));
         reply.body_mut().sent = 4;
         drop(reply);
         let path = directory.path().join("access.log");

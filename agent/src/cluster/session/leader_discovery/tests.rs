@@ -3,10 +3,7 @@ use scheduler::model::id::NodeId;
 use super::*;
 
 fn manager(name: &str) -> PeerAddress {
-    PeerAddress {
-        node: NodeId::new(name),
-        address: "10.0.0.1:2377".parse().unwrap(),
-    }
+    PeerAddress::manager(NodeId::new(name), "10.0.0.1:2377".parse().unwrap())
 }
 
 fn search(names: &str) -> LeaderSearch {
