@@ -29,6 +29,8 @@ const MAX_TEXT_BYTES: usize = 512;
 const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
 /// A status with a full health log has about 20 KiB.
 const MAX_STATUS_BYTES: usize = 256 << 10;
+/// Leaves room for 10,000 volumes with their labels.
+const MAX_VOLUMES_BYTES: usize = 4 << 20;
 /// Far above any machine, and low enough that the sum over all nodes fits into 64 bits.
 const MAX_CPU_MILLIS: u64 = 1 << 30;
 const MAX_MEMORY_BYTES: u64 = 1 << 48;
@@ -126,11 +128,17 @@ pub fn check_description(description: &NodeDescription) -> Result<(), ClaimError
 }
 
 /// Drops the details of statuses that are too large to replicate. The state and the exit code remain. An oversized
-/// health report is ignored.
+/// health report or list of volumes is ignored, and so is a volume with an unprintable name.
 pub fn bound_report(report: &mut Report) {
     report
         .health
         .take_if(|health| json_len(&*health) > MAX_STATUS_BYTES);
+    report
+        .volumes
+        .take_if(|volumes| json_len(&*volumes) > MAX_VOLUMES_BYTES);
+    if let Some(volumes) = &mut report.volumes {
+        volumes.retain(|volume| volume.name.bytes().all(|byte| byte.is_ascii_graphic()));
+    }
     for (_, status) in &mut report.tasks {
         if json_len(&*status) > MAX_STATUS_BYTES {
             let reason = "the node reported a status that is too large";
