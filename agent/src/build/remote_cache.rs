@@ -133,14 +133,11 @@ impl Builder {
         let title = format!("importing cache manifest from {store}");
         let progress = Progress::begin(events, FIRST_IMPORT + number, title);
         let imported = self.images.import_cache(&place).await;
-        progress.end();
-        match imported {
-            Ok(cache) => Some((store.to_string(), cache)),
-            Err(error) => {
-                warn(events, &format!("cannot use the cache {store}"), &error);
-                None
-            }
+        if let Err(error) = &imported {
+            warn(events, &format!("cannot use the cache {store}"), error);
         }
+        progress.end();
+        Some((store.to_string(), imported.ok()?))
     }
 
     /// Writes the steps of a build to the caches of its request.
@@ -156,10 +153,6 @@ impl Builder {
                 continue;
             };
             let place = place(store, request)?;
-            if let Some(compression) = &target.other_compression {
-                let text = format!("writing the cache with gzip instead of {compression}");
-                events.send(BuildEvent::Warning { text });
-            }
             let mut records = Records::default();
             for solved in solved {
                 let mut exported = solved.exported.clone();
@@ -170,6 +163,10 @@ impl Builder {
             }
             let title = format!("exporting cache to {store}");
             let progress = Progress::begin(events, FIRST_EXPORT + number, title);
+            if let Some(compression) = &target.other_compression {
+                let text = format!("writing the cache with gzip instead of {compression}");
+                events.send(BuildEvent::Warning { text });
+            }
             let form = if target.is_index {
                 CacheForm::Index
             } else {
@@ -179,10 +176,10 @@ impl Builder {
                 .images
                 .export_cache(&place, form, &records, &imports.caches);
             let exported = exported.await;
-            progress.end();
             if let Err(error) = exported {
                 warn(events, &format!("cannot write the cache {store}"), &error);
             }
+            progress.end();
         }
         Ok(())
     }

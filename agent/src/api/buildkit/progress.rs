@@ -17,9 +17,11 @@ pub(in crate::api) struct Progress {
     build: String,
     /// The titles of the steps, and the times at which they started.
     steps: BTreeMap<usize, (String, SystemTime)>,
+    /// The steps that have not ended, in the order in which they started.
+    running: Vec<usize>,
 }
 
-/// The number of the step to which warnings belong; those of a build begin at one.
+/// The number of the step to which warnings belong while no other one runs; those of a build begin at one.
 const DEFINITION: usize = 0;
 
 impl Progress {
@@ -28,6 +30,7 @@ impl Progress {
         Self {
             build: build.to_owned(),
             steps: BTreeMap::new(),
+            running: Vec::new(),
         }
     }
 
@@ -35,6 +38,13 @@ impl Progress {
     pub(super) fn message(&mut self, event: BuildEvent) -> Option<Fields> {
         let now = SystemTime::now();
         let status = Fields::default();
+        match &event {
+            BuildEvent::Started { step, .. } => self.running.push(*step),
+            BuildEvent::Done { step, .. } | BuildEvent::Failed { step, .. } => {
+                self.running.retain(|running| running != step);
+            }
+            _ => {}
+        }
         Some(match event {
             BuildEvent::Started { step, title } => {
                 self.steps.insert(step, (title, now));
@@ -59,8 +69,10 @@ impl Progress {
             }
             // VertexWarning: vertex 1, level 2, short 3
             BuildEvent::Warning { text } => {
+                // Docker Compose does not print the warnings of a step that it has shown as done.
+                let step = self.running.last().copied().unwrap_or(DEFINITION);
                 let warning = Fields::default()
-                    .with_bytes(1, self.digest(DEFINITION))
+                    .with_bytes(1, self.digest(step))
                     .with_number(2, 1)
                     .with_bytes(3, text);
                 status.with_message(4, &warning)
