@@ -142,11 +142,13 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
         .into_iter()
         .find(|service| service.name == name)?;
     let (nodes, unschedulable) = nodes(state, service);
+    // During an update a slot may have two running containers.
+    let running_slots: BTreeSet<u32> = running(state, service).map(|task| task.slot).collect();
     Some(Why {
         stack: stack.to_owned(),
         service: name.to_owned(),
         wanted: summary.wanted,
-        running: u32::try_from(running(state, service).count()).unwrap_or(u32::MAX),
+        running: u32::try_from(running_slots.len()).unwrap_or(u32::MAX),
         phase: summary.phase,
         reason: summary.reason,
         // A completed rollback is among the warnings.
