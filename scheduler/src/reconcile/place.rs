@@ -463,7 +463,7 @@ impl<'a> Displaced<'a> {
         let node = self.state.nodes.get(task.node.as_ref()?)?;
         let reason = if node.availability == Availability::Drain {
             IneligibleReason::Drained
-        } else if node.health.is_shutting_down() && is_movable(self.state, self.service, task) {
+        } else if node.health.is_shutting_down() && self.can_hand_over(task) {
             IneligibleReason::ShuttingDown
         } else if let Some(container) = self.left_behind(task) {
             return Some(IneligibleReason::ApartFromContainer { container });
@@ -473,6 +473,13 @@ impl<'a> Displaced<'a> {
             filter.as_ref()?.unsuitable(node)?
         };
         (!nodes::is_bound(self.state, self.service, task)).then_some(reason)
+    }
+
+    /// A job or a migration is not moved: that would run it a second time.
+    fn can_hand_over(&self, task: &Task) -> bool {
+        !self.service.is_job()
+            && !slot::is_one_shot(self.state, self.service)
+            && is_movable(self.state, self.service, task)
     }
 
     /// The container that it shares something with, if that one has moved to another node.
