@@ -37,7 +37,7 @@ fn commands_that_free_space_work_on_a_full_disk() {
         ran.succeeds().stdout.trim().parse().unwrap()
     };
     let images = |host: &Host| {
-        host.wharfie("image ls -q")
+        host.wharfie("image ls -aq")
             .succeeds()
             .stdout
             .lines()

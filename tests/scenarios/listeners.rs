@@ -153,9 +153,10 @@ fn one_client_cannot_use_up_the_ingress() {
             .concat()
         };
         let frames: Vec<u8> = (1..100_u8).step_by(2).flat_map(frame).collect();
-        socket.write_all(&frames).unwrap();
-        // The server's SETTINGS, or the end of the connection: it has been accepted.
-        let _ = socket.read(&mut [0]);
+        // Waits for the server's SETTINGS. The streams of earlier connections may have evicted this one already.
+        let _ = socket
+            .write_all(&frames)
+            .and_then(|()| socket.read(&mut [0]));
         socket
     };
     let _waiting: Vec<TcpStream> = (0..8).map(streams).collect();
