@@ -1,6 +1,7 @@
 //! Names inside containers: of neighbours on shared networks, and of the world outside.
 
 use crate::resolver;
+use crate::support::cluster::Cluster;
 use crate::support::{Host, eventually};
 
 const SLEEP: &str = "    image: busybox:1.35\n    init: true\n    command: sleep 1000000\n";
@@ -106,6 +107,33 @@ fn names_are_answered_while_the_node_is_away() {
         "the container was left alone"
     );
     host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+/// The process that answers names is running then, but has had no container to serve.
+#[test]
+fn the_first_container_on_a_node_finds_other_services_with_its_first_query() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let on = |node: &str| {
+        format!("    deploy: {{placement: {{constraints: [node.hostname == {node}]}}}}\n")
+    };
+    for name in ["one", "two"] {
+        let file = format!(
+            "services:
+  {name}:
+{SLEEP}{}  client:
+    image: busybox:1.35
+    command: nslookup -type=a {name}.
+    depends_on: [{name}]
+{}",
+            on("node1"),
+            on("node0")
+        );
+        host.compose("app", &file, "up --exit-code-from client")
+            .succeeds();
+        host.wharfie("-p app down -t0").succeeds();
+    }
     host.leaves_nothing();
 }
 

@@ -23,6 +23,8 @@ use crate::system::tasks;
 pub struct NameServers {
     companion: Companion,
     known: Mutex<Known>,
+    /// The [revision](Known::revision) that was last sent to the process.
+    sent_revision: tokio::sync::Mutex<u64>,
     /// Ends with the process.
     watcher: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
@@ -31,6 +33,8 @@ pub struct NameServers {
 #[derive(Default)]
 struct Known {
     networks: Vec<AssignedNetwork>,
+    /// Counts the changes of `networks`.
+    revision: u64,
     served: BTreeMap<ContainerId, (u32, DnsView)>,
 }
 
@@ -46,6 +50,7 @@ impl NameServers {
                 arguments: vec![companion::own_program()?.into()],
             },
             known: Mutex::default(),
+            sent_revision: tokio::sync::Mutex::default(),
             watcher: tokio::sync::Mutex::default(),
         }))
     }
@@ -74,12 +79,14 @@ impl NameServers {
             if known.networks == networks {
                 return;
             }
-            known.networks.clone_from(&networks);
+            known.networks = networks;
+            known.revision += 1;
+            // The next container gets them before it starts.
             if known.served.is_empty() {
                 return;
             }
         }
-        if let Err(error) = self.request(&Request::Update(networks)).await {
+        if let Err(error) = self.send_names().await {
             warn!(%error, "cannot update the names that containers resolve");
         }
     }
@@ -105,8 +112,24 @@ impl NameServers {
             pid,
             view,
         };
-        let result = self.request(&request).await;
-        result.map_err(|source| DnsError::Listen { pid, source })
+        let failed = |source| DnsError::Listen { pid, source };
+        self.send_names().await.map_err(failed)?;
+        self.request(&request).await.map_err(failed)
+    }
+
+    /// Returns when the process has the current names.
+    async fn send_names(self: &Arc<Self>) -> io::Result<()> {
+        let mut sent_revision = self.sent_revision.lock().await;
+        let (revision, networks) = {
+            let known = self.known();
+            if known.revision == *sent_revision {
+                return Ok(());
+            }
+            (known.revision, known.networks.clone())
+        };
+        self.request(&Request::Update(networks)).await?;
+        *sent_revision = revision;
+        Ok(())
     }
 
     /// Closes the container's sockets; until then they keep its namespace alive.
