@@ -60,7 +60,7 @@ pub(super) struct Balanced {
 pub(super) struct StaleTargets {
     /// UDP flows only: the container may have TCP connections.
     pub(super) udp: BTreeSet<IpAddr>,
-    /// The container does not run any more.
+    /// No container has the address: it has ended, or the address is a virtual one.
     pub(super) all: BTreeSet<IpAddr>,
 }
 
@@ -87,9 +87,12 @@ impl Balanced {
         let (leaving, gone): (BTreeSet<IpAddr>, BTreeSet<IpAddr>) = before
             .filter(|target| !backends.contains(target))
             .partition(is_running);
+        // A flow that began while a virtual address had no rule is not translated, and its own packets keep it alive.
+        let appeared = (services.keys().copied())
+            .filter(|address| !self.services.contains_key(address) && !backends.contains(address));
         let stale = StaleTargets {
             udp: old_backends.intersection(&leaving).copied().collect(),
-            all: gone,
+            all: gone.into_iter().chain(appeared).collect(),
         };
         (Self { services, leaving }, stale)
     }

@@ -28,9 +28,9 @@ impl Networks {
         if before == backends {
             return Ok(());
         }
-        let moved: BTreeSet<IpAddr> = (before.iter())
-            .filter(|(address, backend)| backends.get(address) != Some(backend))
-            .map(|(address, _)| *address)
+        // Also new addresses: a flow that began without a rule is not translated.
+        let moved: BTreeSet<IpAddr> = (before.keys().chain(backends.keys()).copied())
+            .filter(|address| before.get(address) != backends.get(address))
             .collect();
         let committed = self.update_and_commit(|state| state.host_backends = backends);
         if let Err(error) = committed.await {

@@ -128,7 +128,7 @@ fn check_stale(balanced: &mut Balanced, running: &[u8], backends: &[u8], expecte
 #[test]
 fn connections_stay_with_a_container_until_it_has_ended() {
     let mut balanced = Balanced::default();
-    check_stale(&mut balanced, &[2, 3], &[2, 3], (&[], &[]));
+    check_stale(&mut balanced, &[2, 3], &[2, 3], (&[], &[9]));
     check_stale(&mut balanced, &[2, 3], &[3], (&[2], &[]));
     check_stale(&mut balanced, &[2, 3, 4], &[3, 4], (&[], &[]));
     check_stale(&mut balanced, &[3, 4], &[3, 4], (&[], &[2]));
@@ -137,6 +137,15 @@ fn connections_stay_with_a_container_until_it_has_ended() {
     check_stale(&mut balanced, &[4], &[4], (&[], &[3]));
     check_stale(&mut balanced, &[4], &[], (&[4], &[]));
     check_stale(&mut balanced, &[4], &[4], (&[], &[]));
+}
+
+#[test]
+fn a_flow_that_began_while_the_service_was_removed_reaches_it_again() {
+    let mut balanced = Balanced::default();
+    check_stale(&mut balanced, &[2], &[2], (&[], &[9]));
+    balanced = balanced.next(&[&network(&[])], &[]).0;
+    check_stale(&mut balanced, &[2], &[2], (&[], &[9]));
+    check_stale(&mut balanced, &[2], &[2], (&[], &[]));
 }
 
 #[test]
