@@ -271,6 +271,10 @@ fn a_container_on_a_node_that_is_down_is_said_to_be_there_and_out_of_reach() {
         .succeeds()
         .says("0 of 1 running")
         .says("node node1 is down, and it can run nowhere else");
+    let restarted = cluster.host(0).wharfie("-p app restart db");
+    restarted.fails_with(1).says("node1 to return");
+    let listed = cluster.host(0).wharfie("-p app ps -a db").succeeds();
+    listed.says("Unknown").never_says("Restarting");
 
     cluster.power_on(1);
     cluster.within(secs(60), "it is reached again", || {

@@ -198,7 +198,7 @@ fn list(context: &Context) -> ApiResult {
         });
         let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
         let phase = match Phase::of(runs, FreezerState::Thawed) {
-            phase if phase.has_processes() && state.is_status_stale(&container.task) => "unknown",
+            phase if phase.is_active() && state.is_status_stale(&container.task) => "unknown",
             phase => phase.as_str(),
         };
         *summary.containers.entry(phase.to_owned()).or_default() += 1;

@@ -12,7 +12,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ContainerStatus, ResourceStatus, ServicePhase, ServiceStatus, StackStatus};
-use crate::assignment::build::{joined_containers, spec_of};
+use crate::assignment::build::joined_containers;
 use crate::model::container::{HealthTest, VOLUMES_OF};
 use crate::model::id::ContainerId;
 use crate::model::network::Network;
@@ -22,7 +22,7 @@ use crate::model::service::{DependencyCondition, Service};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::gate::{Gate, gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
-use crate::reconcile::{network_users, own_volumes, rolling_restart, slot};
+use crate::reconcile::{data, network_users, rolling_restart, slot};
 use crate::state::State;
 
 /// All services and single containers by stack and name. Containers outside of any stack have an empty one.
@@ -225,23 +225,22 @@ fn container_status(state: &State, service: &Service, task: &Task) -> ContainerS
     }
 }
 
-/// The reason why a task waits for its node: the node is down, and has the data of a volume.
+/// The reason why a task waits for its node: the node is down, and the container could not be replaced elsewhere.
 fn unavailable_data(state: &State, service: &Service, task: &Task) -> Option<String> {
     let is_movable = !service.is_on_each_node() && !service.is_standalone();
     if !is_movable || task.desired > DesiredState::Running || task.status.state.is_terminal() {
         return None;
     }
     let node = state.nodes.get(task.node.as_ref()?)?;
-    let spec = own_volumes::with_names(state, spec_of(state, task)?, task);
-    let mut volumes = slot::volumes(&spec.container);
-    let is_on_node = |name: &&str| {
-        let volume = state.volumes.get(*name);
-        volume.is_some_and(|volume| volume.node == task.node)
-    };
-    let volume = volumes.find(is_on_node)?;
-    (node.status == NodeStatus::Down).then(|| {
-        let node = node.name();
-        format!("for node {node} to return: it is down, and the data of volume {volume} is there")
+    if node.status != NodeStatus::Down {
+        return None;
+    }
+    let name = node.name();
+    Some(match data::held_by(state, task).first() {
+        Some(data) => {
+            format!("for node {name} to return: it is down, and the data of {data} is there")
+        }
+        None => format!("for node {name} to return: it is down"),
     })
 }
 

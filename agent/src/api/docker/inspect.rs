@@ -97,7 +97,7 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
     } else {
         Vec::new()
     };
-    let status = if view.phase.has_processes() && view.state.is_status_stale(task) {
+    let status = if view.phase.is_active() && view.state.is_status_stale(task) {
         "Unknown (node is not responding)".to_owned()
     } else {
         view.phase.status_text(task, last_ended_run, view.now)

@@ -96,6 +96,11 @@ impl Phase {
         matches!(self, Self::Running | Self::Paused)
     }
 
+    /// True if the phase claims that something is going on, which only the container's node can confirm.
+    pub(crate) fn is_active(self) -> bool {
+        self.has_processes() || self == Self::Restarting
+    }
+
     /// The `STATUS` column of `docker ps`.
     pub(crate) fn status_text(
         self,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Volumes};
+use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Force, Volumes};
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::model::id::NodeId;
@@ -17,6 +17,7 @@ use crate::model::volume::VolumeSpec;
 use crate::reconcile::data::host_paths::{Survey, bind_mounts};
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
+use crate::status::{self, ServicePhase};
 use crate::task_report::Report;
 use crate::{plan, why};
 
@@ -190,6 +191,32 @@ fn neither_a_full_disk_nor_a_shutdown_moves_a_container_away_from_its_data() {
         fleet.run(60);
         assert!(fleet.shown().ends_with("| n2: | n3:"), "{}", fleet.shown());
         assert_eq!(fleet.serving("db"), "1:v1", "{kind}");
+    }
+}
+
+#[test]
+fn a_service_whose_data_is_on_a_dead_node_is_not_up_also_after_a_restart() {
+    for kind in KINDS {
+        let mut fleet = with_db(kind);
+        let waits_for = |fleet: &Fleet| {
+            let db = status::of(&fleet.state, "shop").services.remove(0);
+            assert_eq!(db.phase, ServicePhase::Waiting, "{kind}");
+            db.containers[0].waits_for_node.clone().unwrap()
+        };
+        fleet.down("n1");
+        fleet.settle();
+        assert!(
+            waits_for(&fleet).starts_with("for node n1 to return: it is down, and the data of")
+        );
+        let restart = Command::RestartServices {
+            stack: "shop".to_owned(),
+            services: Vec::new(),
+            grace_seconds: None,
+            dependents: Dependents::Leave,
+        };
+        fleet.command(restart).unwrap();
+        fleet.settle();
+        assert!(waits_for(&fleet).starts_with("for node n1 to return"));
     }
 }
 

@@ -288,7 +288,7 @@ fn a_container_with_data_waits_for_its_node() {
     };
     let node = Node::test("lost").name().to_owned();
     let reason = format!(
-        "waiting for node {node} to return: it is down, and the data of volume data is there"
+        "waiting for node {node} to return: it is down, and the data of volume `data` is there"
     );
     let expected = (ServicePhase::Waiting, reason);
     assert_eq!(shown("web.1 running on=lost"), expected);
