@@ -4,6 +4,23 @@ use crate::container::leaves_only_the_default_network;
 use crate::support::{Host, image};
 
 #[test]
+fn a_container_of_the_image_of_a_service_does_not_belong_to_the_service() {
+    let host = Host::new();
+    let file =
+        "services: {web: {image: busybox:1.35, init: true, command: sleep 1000, hostname: own}}";
+    let run = |words: &str| host.compose("app", file, words).succeeds();
+    run("up -d");
+    run("commit web copy");
+    run("container run -d --init --name a-copy --hostname copy copy sleep 1000");
+    assert_eq!(run("exec -T web hostname").stdout, "own\n");
+    run("ps -a").never_says("a-copy");
+    run("container ls -f label=com.docker.compose.project=app").never_says("a-copy");
+    run("container rm -f a-copy");
+    run("down");
+    leaves_only_the_default_network(&host);
+}
+
+#[test]
 fn objects_are_created_and_listed_with_the_options_of_docker() {
     let host = Host::new();
     let run = |words: &str| host.wharfie(words).succeeds();

@@ -30,6 +30,15 @@ pub const NO_STACK: &str = "default";
 /// `True` for a container of `run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
+/// The labels of an image that its containers inherit: all but those that name a project, stack or service. A container
+/// of a service's image is no container of that service.
+pub fn inherited_labels(of_image: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let prefixes = ["com.docker.compose.", "com.docker.swarm.", STACK_LABEL];
+    let mut labels = of_image.clone();
+    labels.retain(|key, _| !prefixes.iter().any(|prefix| key.starts_with(prefix)));
+    labels
+}
+
 /// One entry of `services:` in a Compose file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

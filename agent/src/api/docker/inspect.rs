@@ -11,6 +11,7 @@ use scheduler::model::container::{
     ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode,
 };
 use scheduler::model::node::Node;
+use scheduler::model::service::inherited_labels;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -173,7 +174,7 @@ pub(crate) fn labels(
     image: Option<&ImageDetails>,
 ) -> BTreeMap<String, String> {
     let mut labels = image
-        .map(|image| image.defaults.labels.clone())
+        .map(|image| inherited_labels(&image.defaults.labels))
         .unwrap_or_default();
     labels.extend(scheduler::assignment::build::labels(
         state,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use scheduler::assignment::AssignedTask;
 use scheduler::log_driver::{self, LogOptionError, TagValues};
 use scheduler::model::container::LogDriver;
-use scheduler::model::service::{NO_STACK, PROJECT_LABEL, STACK_LABEL};
+use scheduler::model::service::{NO_STACK, PROJECT_LABEL, STACK_LABEL, inherited_labels};
 
 use crate::drivers::container::log::LogForwarding;
 use crate::drivers::container::{LogFiles, LogOptions};
@@ -69,7 +69,7 @@ fn command(task: &AssignedTask, image: &Image) -> Vec<String> {
 }
 
 fn labels(task: &AssignedTask, image: &Image) -> BTreeMap<String, String> {
-    let mut labels = image.config.defaults.labels.clone();
+    let mut labels = inherited_labels(&image.config.defaults.labels);
     if let Some(stack) = &task.stack {
         labels.insert(PROJECT_LABEL.to_owned(), stack.clone());
         labels.insert(
