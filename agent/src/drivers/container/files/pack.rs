@@ -26,7 +26,7 @@ use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
 use crate::drivers::container::user_namespace::IdMap;
-use crate::system::xattrs::belongs_to_file;
+use crate::system::xattrs::{CAPABILITY, belongs_to_file, if_supported};
 
 /// One descriptor stays open for each level.
 const MAX_DEPTH: usize = 256;
@@ -55,7 +55,7 @@ pub(crate) enum MountContents {
 /// The attributes of files in an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attributes {
-    /// Those that Docker's archives have.
+    /// Those that Docker's archives have: of the extended attributes, only file capabilities.
     Basic,
     /// Also extended attributes, holes, and fractions of seconds.
     All,
@@ -144,9 +144,10 @@ impl<W: Write> Packer<W> {
     /// Packs a file, or a directory with its contents. `file` was opened with `O_PATH`.
     fn pack_entry(&mut self, file: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
         let stat = fstat(file)?;
-        if self.attributes == Attributes::All {
-            self.records = extended_attributes(file, &stat)?;
-        }
+        self.records = match self.attributes {
+            Attributes::Basic => capabilities(file, &stat)?,
+            Attributes::All => extended_attributes(file, &stat)?,
+        };
         match file_type(&stat) {
             SFlag::S_IFDIR => self.directory(file, &stat, name, depth),
             SFlag::S_IFREG => self.file(file, &stat, name),
@@ -277,11 +278,14 @@ impl<W: Write> Packer<W> {
         size: u64,
         link: &[u8],
     ) -> io::Result<()> {
-        match self.attributes {
-            Attributes::Basic => self.long_names(name, link)?,
-            Attributes::All => self.extended_header(stat, name, link)?,
-        }
-        let mut header = self.empty_header();
+        // GNU tar finds the map of a sparse file only below a POSIX header: in its own older format, the map is elsewhere.
+        let mut header = if self.attributes == Attributes::All || !self.records.is_empty() {
+            self.extended_header(stat, name, link)?;
+            Header::new_ustar()
+        } else {
+            self.long_names(name, link)?;
+            Header::new_gnu()
+        };
         fill(&mut header.as_old_mut().name, name);
         fill(&mut header.as_old_mut().linkname, link);
         header.set_entry_type(kind);
@@ -300,14 +304,6 @@ impl<W: Write> Packer<W> {
         }
         header.set_cksum();
         self.out.write_all(header.as_bytes())
-    }
-
-    /// GNU tar finds the map of a sparse file only below a POSIX header: in its own older format, the map is elsewhere.
-    fn empty_header(&self) -> Header {
-        match self.attributes {
-            Attributes::Basic => Header::new_gnu(),
-            Attributes::All => Header::new_ustar(),
-        }
     }
 
     /// GNU's extension for long names: an entry before the file, with the name as its content.
@@ -343,7 +339,11 @@ impl<W: Write> Packer<W> {
 
     /// An entry that says something about the next one.
     fn extension(&mut self, name: &[u8], kind: EntryType, content: &[u8]) -> io::Result<()> {
-        let mut header = self.empty_header();
+        let mut header = if kind == EntryType::XHeader {
+            Header::new_ustar()
+        } else {
+            Header::new_gnu()
+        };
         fill(&mut header.as_old_mut().name, name);
         header.set_entry_type(kind);
         header.set_mode(0o644);
@@ -395,6 +395,25 @@ fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
             let key = [&b"SCHILY.xattr."[..], name.as_bytes()].concat();
             add_record(&mut records, &key, &value);
         }
+    }
+    Ok(records)
+}
+
+/// The capabilities of a regular file, as a PAX record.
+fn capabilities(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
+    let mut records = Vec::new();
+    if file_type(stat) != SFlag::S_IFREG {
+        return Ok(records);
+    }
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    if let Some(mut value) = if_supported(xattr::get_deref(path, CAPABILITY))?.flatten() {
+        // Revision 3 ends with the root of a user namespace, which means nothing elsewhere: see capabilities(7).
+        if value.len() == 24 && value[3] == 3 {
+            value.truncate(20);
+            value[3] = 2;
+        }
+        let key = format!("SCHILY.xattr.{CAPABILITY}");
+        add_record(&mut records, key.as_bytes(), &value);
     }
     Ok(records)
 }

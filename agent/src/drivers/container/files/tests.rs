@@ -4,12 +4,43 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::Root;
-use super::pack::pack_exactly;
-use super::unpack::unpack_exactly;
+use super::pack::{EntryNames, MountContents, pack, pack_exactly};
+use super::path::ContainerPath;
+use super::unpack::{unpack, unpack_exactly};
 use crate::system::tarball::Tarball;
 
 /// `cap_net_raw+ep`, revision 2: see capabilities(7).
 const CAPABILITY: [u8; 20] = [1, 0, 0, 2, 0, 32, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+#[test]
+fn export_and_cp_keep_file_capabilities() {
+    let (source, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let long = "n".repeat(120);
+    fs::write(source.path().join(&long), "program").unwrap();
+    fs::write(source.path().join("plain"), "text").unwrap();
+    xattr::set(
+        source.path().join(&long),
+        "security.capability",
+        &CAPABILITY,
+    )
+    .unwrap();
+    let (path, mut archive) = (ContainerPath::new("/."), Vec::new());
+    let root = Root::of_host(source.path()).unwrap();
+    pack(
+        &root,
+        &path,
+        EntryNames::Relative,
+        MountContents::Excluded,
+        &mut archive,
+    )
+    .unwrap();
+    let root = Root::of_host(target.path()).unwrap();
+    unpack(&root, &ContainerPath::new("/"), archive.as_slice()).unwrap();
+    let capability =
+        |name: &str| xattr::get(target.path().join(name), "security.capability").unwrap();
+    assert_eq!(capability(&long).as_deref(), Some(&CAPABILITY[..]));
+    assert_eq!(capability("plain"), None);
+}
 
 #[test]
 fn an_exact_archive_restores_owners_modes_attributes_times_links_and_holes() {
