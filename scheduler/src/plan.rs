@@ -676,6 +676,8 @@ fn compare_resources(before: &State, after: &State, stack: &str) -> Vec<Resource
     let changes = keys.into_iter().filter_map(|key| {
         let action = match (before.get(key), after.get(key)) {
             (Some(before), Some(after)) if before == after => return None,
+            // Only the labels of a volume can change: it keeps its data.
+            (Some(_), Some(_)) if key.0 == "volume" => "update",
             (Some(_), Some(_)) => "replace",
             (Some(_), None) => "remove",
             (None, _) => "create",

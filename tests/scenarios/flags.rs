@@ -73,6 +73,8 @@ fn only_yes_recreates_a_volume_whose_options_have_changed() {
     };
     host.compose("app", &file(""), "up -d").succeeds();
     host.exec("app", "db", "touch /data/kept").succeeds();
+    host.compose("app", &file("labels: {backup: daily}"), "plan")
+        .says("volume app_data  update");
     host.compose("app", &file("labels: {backup: daily}"), "up -d -y")
         .succeeds();
     host.wharfie("volume inspect app_data").says("daily");
