@@ -136,11 +136,8 @@ fn unplaced_timeout(stack: &StackStatus) -> Duration {
 /// make room. Only those in `scope`, unless that is empty.
 fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
     let is_unplaced = |service: &ServiceStatus| {
-        let is_pending = |container: &ContainerStatus| {
-            container.state == TaskState::Pending && container.node.is_none()
-        };
         wanted_containers(service).any(|container| {
-            is_pending(container) && service.phase == ServicePhase::Progressing
+            container.is_unplaced() && service.phase == ServicePhase::Progressing
                 || container.waits_for_node.is_some()
         }) || service
             .containers

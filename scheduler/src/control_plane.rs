@@ -62,6 +62,7 @@ use crate::task_report::Report;
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
+pub(crate) use deploy::stop_first;
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::difference::{Difference, differences};
 use crate::assignment::build::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
-use crate::control_plane::{CommandError, execute, find_node};
+use crate::control_plane::{CommandError, execute, find_node, stop_first};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeDescription, NodeStatus, Role};
 use crate::model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
@@ -250,7 +250,10 @@ pub fn command(
         };
         match service.action {
             Action::Replace => {
-                service.replacement = Some(replacement(state, row, service.containers_after, None));
+                let replaced = BTreeSet::from([service.name.clone()]);
+                let reason = stop_first(&commanded, stack, &replaced).remove(&service.name);
+                service.replacement =
+                    Some(replacement(state, row, service.containers_after, reason));
             }
             Action::Keep => {
                 let before = state.service(&row.id).and_then(|row| row.restart.as_ref());

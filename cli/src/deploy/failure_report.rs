@@ -118,8 +118,7 @@ fn missing_node(container: &ContainerStatus) -> Option<String> {
     if let Some(node) = &container.waits_for_node {
         return Some(format!("waiting {node}"));
     }
-    let is_unplaced = container.state == TaskState::Pending && container.node.is_none();
-    is_unplaced.then(|| container.reason.clone())
+    container.is_unplaced().then(|| container.reason.clone())
 }
 
 /// `; api and web were waiting for it`

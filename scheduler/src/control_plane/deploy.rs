@@ -145,7 +145,11 @@ pub(super) fn deploy_because(
 
 /// The replaced services whose clients notice it, although the user did not ask for that: the old container has to stop
 /// first, for this reason.
-fn stop_first(state: &State, stack: &str, replaced: &BTreeSet<String>) -> BTreeMap<String, String> {
+pub(crate) fn stop_first(
+    state: &State,
+    stack: &str,
+    replaced: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
     let services = replaced
         .iter()
         .filter_map(|name| state.service_named(stack, name));

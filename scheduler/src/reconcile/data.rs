@@ -16,7 +16,7 @@ pub mod loss;
 
 use std::collections::BTreeSet;
 
-use super::{own_volumes, slot};
+use super::{own_volumes, place, slot};
 use crate::assignment::build::{joined_containers, spec_of};
 use crate::model::container::{ContainerSpec, VOLUMES_OF};
 use crate::model::data::{Data, DataRecord, Location};
@@ -113,6 +113,35 @@ pub(super) fn hosts_stateful_container(state: &State, task: &Task) -> bool {
             && joins_it(other)
             && !held_by(state, other).is_empty()
     })
+}
+
+/// Warnings about containers that cannot follow the placement constraints of a new definition, because of their data.
+pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<String> {
+    let Some(service) = state.service_named(stack, &spec.name) else {
+        return Vec::new();
+    };
+    let warning = |task: &Task| {
+        let node = state.nodes.get(task.node.as_ref()?)?;
+        if service.is_on_each_node() || !place::violates_constraints(spec, node) {
+            return None;
+        }
+        let data = held_by(state, task).pop_first()?;
+        let remedy = match data {
+            Data::Volume { .. } => "Move it with `wharfie volume move`",
+            Data::HostPath { .. } => {
+                "Copy the files, and run `wharfie down` and `wharfie volume adopt`"
+            }
+            Data::AnonymousVolumes { .. } => {
+                "Give it up with `up --force-recreate --renew-anon-volumes`"
+            }
+        };
+        let (name, node) = (&spec.name, node.name());
+        Some(format!(
+            "{name}: node {node} does not meet the placement constraints, but has the data of {data}: the container stays there, and cannot be updated. {remedy}."
+        ))
+    };
+    let tasks = state.slots(&service.id).values();
+    tasks.filter_map(|task| warning(task)).collect()
 }
 
 /// True if the container has anonymous volumes that its successor needs. Each run of a job starts with new ones.

@@ -498,8 +498,12 @@ pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, ta
     let Some(node) = task.node.as_ref().and_then(|id| state.nodes.get(id)) else {
         return false;
     };
+    violates_constraints(spec, node) && !nodes::is_bound(state, service, task)
+}
+
+/// True if the constraints or the platform of a service exclude a node.
+pub(super) fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.unsuitable(node).is_some())
-        && !nodes::is_bound(state, service, task)
 }
 
 /// True if a node takes new containers, and meets the constraints of a service.

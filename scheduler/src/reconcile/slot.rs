@@ -168,7 +168,9 @@ fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
     let is_first_run = task.created_at == task.container_created_at;
     let still_owns =
         |old: &ContainerId| !was_prepared && (is_first_run || state.container(old).is_some());
-    let own = || is_on_node(task).then(|| task.container.clone());
+    // A run that waits for a drained node is not on it, but its container and the volumes are.
+    let exists = is_on_node(task) || task.status.anonymous_volumes;
+    let own = || exists.then(|| task.container.clone());
     task.replaces.clone().filter(still_owns).or_else(own)
 }
 

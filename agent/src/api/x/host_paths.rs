@@ -15,6 +15,7 @@ use scheduler::model::node::NodeState;
 use scheduler::model::service::{ServiceMode, ServiceSpec};
 use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
 use scheduler::reconcile::data::host_paths::{BindMount, Survey, bind_mounts, location};
+use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
 
@@ -100,10 +101,11 @@ pub(super) fn warnings(
 ) -> Vec<String> {
     let services = (stack.services.iter()).filter(|(name, _)| selected.contains(*name));
     let warnings = services.flat_map(|(name, service)| {
-        bind_mounts(&service.container).filter_map(move |mount| {
-            let warning = warning(state, &stack.name, service, &mount, survey)?;
+        let of_mounts = bind_mounts(&service.container).filter_map(move |mount| {
+            let warning = warning(state, stack, service, &mount, survey)?;
             Some(format!("{name}: {warning}"))
-        })
+        });
+        of_mounts.chain(unmet_constraints(state, &stack.name, service))
     });
     warnings.collect()
 }
@@ -133,7 +135,7 @@ pub(super) fn drop_needless_copies(state: &State, stack: &mut Stack, survey: &Su
 
 fn warning(
     state: &State,
-    stack: &str,
+    stack: &Stack,
     service: &ServiceSpec,
     mount: &BindMount,
     survey: &Survey,
@@ -158,7 +160,22 @@ fn warning(
     if !mount.is_writable || is_global || is_template(path) || state.nodes.len() <= 1 {
         return None;
     }
-    let known = location(state, stack, path);
+    let is_constrained_apart = |other: &&ServiceSpec| {
+        let (own, others) = (&service.placement.constraints, &other.placement.constraints);
+        let mut mounts = bind_mounts(&other.container);
+        !own.is_empty()
+            && !others.is_empty()
+            && own != others
+            && !other.mode.is_on_each_node()
+            && mounts.any(|mount| mount.path == *path)
+    };
+    if let Some(other) = stack.services.values().find(is_constrained_apart) {
+        return Some(format!(
+            "it shares {path} with `{}`, so both must run on the same node. For separate files on each node, give each service its own path.",
+            other.name
+        ));
+    }
+    let known = location(state, &stack.name, path);
     if let Some(Location::Node(home)) = known
         && *home != survey.origin
         && holders.contains(&survey.origin)

@@ -179,7 +179,9 @@ pub(super) fn records(
             let scope = if is_free { shared.root(path) } else { path };
             paths.insert(path);
             paths.extend(shared.overlapping(scope));
-        } else if !mount.has_copy {
+            paths.extend(written_below(state, stack, path));
+        } else if !mount.has_copy || matches!(location(state, stack, path), Some(Location::Node(_)))
+        {
             paths.insert(path);
         }
     }
@@ -253,19 +255,41 @@ fn locate(
         return known.cloned();
     };
     let mut holders = survey.holders(path);
+    // Read-only mounts still need what was written on another node. Files of the deploying host can be copied instead.
+    if let Some(Location::Node(home)) = known
+        && *home != survey.origin
+        && (holders.contains(home) || !survey.found.contains_key(home))
+    {
+        return known.cloned();
+    }
     let is_silent =
         |node: &&NodeId| !survey.found.contains_key(*node) && state.nodes.contains_key(*node);
     match known {
-        Some(Location::Node(home)) => holders.extend([home].into_iter().filter(is_silent).cloned()),
         Some(Location::AnyOf(nodes)) => holders.extend(nodes.iter().filter(is_silent).cloned()),
         Some(Location::Lost(_)) if holders.is_empty() => return known.cloned(),
-        Some(Location::Lost(_)) | None => {}
+        Some(Location::Node(_) | Location::Lost(_)) | None => {}
     }
     let origin = &survey.origin;
     if is_stateful && holders.contains(origin) && suits_users(state, stack, path, origin) {
         return Some(Location::Node(origin.clone()));
     }
     (!holders.is_empty()).then_some(Location::AnyOf(holders))
+}
+
+/// The paths in a directory that containers have written to, even if no service mounts them any more.
+fn written_below<'a>(
+    state: &'a State,
+    stack: &'a str,
+    directory: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    state.data.values().filter_map(move |record| {
+        let Data::HostPath { stack: owner, path } = &record.data else {
+            return None;
+        };
+        let was_written = !matches!(record.location, Location::AnyOf(_));
+        (was_written && owner == stack && Path::new(path).starts_with(directory))
+            .then_some(path.as_str())
+    })
 }
 
 /// The node of a container that writes to a path without a record, such as one that Docker Compose has created.

@@ -8,6 +8,9 @@ use crate::model::data::Data;
 use crate::model::quantity::{Bytes, Cpus};
 use crate::reconcile::data::LostData;
 
+/// The beginning of the message when all nodes refuse a container.
+pub const NO_NODE: &str = "no node can run it";
+
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unschedulable {
@@ -213,7 +216,7 @@ impl fmt::Display for Unschedulable {
                 "no node can run it: it shares namespaces or volumes with {one} and {other}, which are on different nodes"
             ),
             Self::Refused(reasons) => {
-                f.write_str("no node can run it: ")?;
+                write!(f, "{NO_NODE}: ")?;
                 for (number, (reason, count)) in by_count(reasons).into_iter().enumerate() {
                     let comma = if number == 0 { "" } else { ", " };
                     write!(f, "{comma}{count} {reason}")?;

@@ -15,6 +15,7 @@ use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::volume::VolumeSpec;
 use crate::reconcile::data::host_paths::{Survey, bind_mounts};
+use crate::reconcile::data::unmet_constraints;
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
@@ -229,6 +230,68 @@ fn anonymous_volumes_survive_an_update_that_could_not_be_prepared() {
     up(&mut fleet, "db v3", "");
     assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:");
     assert_eq!(db(&fleet).replaces, Some(owner));
+}
+
+#[test]
+fn anonymous_volumes_survive_an_update_while_their_node_is_drained() {
+    let mut fleet = with_db("anonymous");
+    let owner = db(&fleet).container.clone();
+    fleet.drain("n1");
+    fleet.settle();
+    up(&mut fleet, "db v2", "");
+    fleet.node("n1", |node| node.availability = Availability::Active);
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:");
+    assert_eq!(db(&fleet).replaces, Some(owner));
+}
+
+#[test]
+fn a_changed_mount_does_not_forget_the_data_on_another_node() {
+    let check = |mount: &str, files: &str, expected: &str| {
+        let mut fleet = Fleet::new("n1\nn2");
+        up(&mut fleet, "db v1 writes /shop/data", "n2:/shop/data");
+        up(&mut fleet, &format!("db v2 {mount}"), files);
+        shows(&fleet, expected);
+        assert!(fleet.shown().starts_with("n1: |"), "{}", fleet.shown());
+    };
+    check(
+        "reads /shop/data",
+        "n1:/shop/data n2:/shop/data",
+        "n2: db.1",
+    );
+    let both = "n1:/shop n2:/shop";
+    check(
+        "writes /shop",
+        both,
+        "without the data of bind mount `/shop/data`",
+    );
+}
+
+#[test]
+fn a_constraint_that_a_container_cannot_follow_is_reported() {
+    for kind in KINDS {
+        let state = with_db(kind).state;
+        let warnings = |node: &str| {
+            let stack = stack("shop", &format!("db v1 on node.hostname=={node}"));
+            unmet_constraints(&state, "shop", &stack.services["db"])
+        };
+        assert!(warnings("n1").is_empty());
+        assert!(warnings("n2")[0].contains("node n1 does not meet"));
+    }
+}
+
+#[test]
+fn the_plan_of_a_rollback_knows_about_anonymous_volumes() {
+    let mut fleet = with_db("anonymous");
+    up(&mut fleet, "db v2", "");
+    let command = Command::RollBack {
+        stack: "shop".into(),
+        services: vec!["db".into()],
+        to: None,
+        by: String::new(),
+    };
+    let plan = plan::command(&fleet.state, "shop", command, fleet.now).unwrap();
+    assert!(plan.services[0].replacement.as_ref().unwrap().interrupts);
 }
 
 #[test]
