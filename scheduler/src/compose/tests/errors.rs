@@ -426,7 +426,7 @@ fn a_mistake_under_x_wharfie_is_an_error_wherever_it_stands() {
         "x-wharfie: {allow: {unused: true}}",
         "services: {a: {image: b, x-wharfie: a.test}}",
         "services: {a: {image: b, deploy: {x-wharfie: {canary: 1}}}}",
-        "services: {a: {image: b, profiles: [off], x-wharfie: {folow: 1m}}}",
+        "services: {a: {image: b, profiles: [off], x-wharfie: {nonsense: 1m}}}",
     ] {
         let error = Case::new(text).load().unwrap_err().to_string();
         let names_it = error.contains("`x-wharfie` ") || error.contains("`allow` ");
