@@ -1,8 +1,9 @@
 //! The patterns of `.dockerignore`, of `--exclude`, and the wildcards of `COPY`.
 //!
 //! `*`, `?` and `[a-z]` never cross a slash, `**` does. A pattern matches a path and everything below it; the last one
-//! that matches wins, and `!` brings files back, also from below an excluded directory. A malformed pattern is refused: the
-//! file that it should keep out would be in the image.
+//! that matches wins, and `!` brings files back, also from below an excluded directory. An exception for a directory that is
+//! not excluded has no effect on its files. A malformed pattern is refused: the file that it should keep out would be in the
+//! image.
 //!
 //! Source: Dockerfile reference, ".dockerignore file"; Go's `path/filepath`, `Match`; moby/patternmatcher.
 
@@ -91,11 +92,24 @@ impl Patterns {
     /// True if the path, relative to the root and without a slash at its start, is left out.
     pub fn excludes(&self, path: &str) -> bool {
         let parts: Vec<&str> = path.split('/').collect();
-        let last = self
-            .patterns
-            .iter()
-            .rfind(|pattern| pattern.matches(&parts));
-        last.is_some_and(|pattern| !pattern.negated)
+        if !self.brings_back() {
+            return self.patterns.iter().any(|pattern| pattern.matches(&parts));
+        }
+        // The patterns that apply to the directory above, and so to everything in it.
+        let mut applies = vec![false; self.patterns.len()];
+        let mut is_excluded = false;
+        for length in 1..=parts.len() {
+            is_excluded = false;
+            for (pattern, applies) in self.patterns.iter().zip(&mut applies) {
+                let has_effect = is_excluded || !pattern.negated;
+                *applies =
+                    *applies || (has_effect && matches_parts(&pattern.parts, &parts[..length]));
+                if *applies {
+                    is_excluded = !pattern.negated;
+                }
+            }
+        }
+        is_excluded
     }
 
     /// True if a pattern brings files back.
@@ -354,6 +368,14 @@ mod tests {
         );
         check("b\n!b/c", "a a/x a/y.txt b/c b/c/c.txt c.txt r.md");
         check("**.txt\n../a\n/../r.md", "a a/x b b/c b/d");
+    }
+
+    /// The first case was compared with dockerd 20.10, with BuildKit and with the classic builder.
+    #[test]
+    fn an_exception_for_a_directory_that_is_not_excluded_lets_no_file_in() {
+        check("**/*.txt\n!a", "a a/x b b/c b/d r.md");
+        check("**/*.txt\n!b/c\n!a/y.txt", "a a/x a/y.txt b b/c b/d r.md");
+        check("*\n**/*.txt\n!a", "a a/x a/y.txt");
     }
 
     #[test]
