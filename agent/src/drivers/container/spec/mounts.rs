@@ -129,7 +129,8 @@ fn shm(input: &SpecInput<'_>) -> Mount {
     }
     let size = format!(
         "size={}",
-        input.container.shm_size.unwrap_or(DEFAULT_SHM_BYTES)
+        // To tmpfs, 0 means no limit. To Docker, it means the default.
+        (input.container.shm_size.filter(|bytes| *bytes > 0)).unwrap_or(DEFAULT_SHM_BYTES)
     );
     mount(
         "/dev/shm",
