@@ -45,6 +45,27 @@ services:
 "#;
 
 #[test]
+fn a_paused_container_sees_its_stop_hook_and_its_stop_signal() {
+    let host = Host::new();
+    let file = "
+services:
+  plain: &plain
+    image: busybox:1.35
+    command: [sh, -c, 'trap \"echo stopped; exit\" TERM; touch /ready; while :; do sleep .1; done']
+    healthcheck: {test: [CMD, test, -e, /ready], interval: 100ms, retries: 600}
+    stop_grace_period: 30s
+  hooked:
+    <<: *plain
+    pre_stop: [{command: [sh, -c, 'echo hook > /proc/1/fd/1']}]
+";
+    for command in ["up -d --wait", "pause", "stop"] {
+        host.compose("app", file, command).succeeds();
+    }
+    assert_eq!(host.logs("app", "plain"), "stopped\n");
+    assert_eq!(host.logs("app", "hooked"), "hook\nstopped\n");
+}
+
+#[test]
 fn a_reboot_stops_containers_in_order_and_a_restart_of_the_service_stops_none() {
     let mut host = Host::new();
     host.compose("app", ORDERED, "up -d --wait").succeeds();

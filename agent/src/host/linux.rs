@@ -146,6 +146,7 @@ impl LinuxHost {
             Some(text) => crate::drivers::container::spec::parse_signal(text)?,
             None => self.drivers.containers.stop_signal(container),
         };
+        self.drivers.containers.unpause_for_stop(container).await;
         self.drivers
             .containers
             .signal(container, signal)
@@ -315,7 +316,13 @@ impl Host for LinuxHost {
             Op::Adopt(run) => return self.adopt(run).await,
             Op::Reconnect(run) => self.reconnect(run).await?,
             Op::PostStart(run) => self.post_start(run).await?,
-            Op::PreStop { run, limit } => self.pre_stop(run, *limit).await,
+            Op::PreStop { run, limit } => {
+                drivers
+                    .containers
+                    .unpause_for_stop(&run.task.container)
+                    .await;
+                self.pre_stop(run, *limit).await;
+            }
             Op::Drain { container, limit } => self.drain(container, *limit).await,
             Op::Signal { container, signal } => self.signal(container, signal.as_deref()).await?,
             Op::Kill(container) => {

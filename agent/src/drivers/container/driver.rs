@@ -367,6 +367,15 @@ impl Containers {
         self.freeze(id, FreezerState::Thawed).await
     }
 
+    /// Unpauses a container that is about to be stopped: a frozen program sees no signal, and would be killed.
+    pub async fn unpause_for_stop(&self, id: &ContainerId) {
+        if matches!(self.is_paused(id), Ok(true))
+            && let Err(error) = self.unpause(id).await
+        {
+            tracing::warn!(container = %id, %error, "cannot unpause a container before it stops");
+        }
+    }
+
     async fn freeze(&self, id: &ContainerId, target: FreezerState) -> Result<(), ContainerError> {
         let cgroup = self.running_cgroup(id)?;
         let freezer_tx = self.freezer_tx.clone();
