@@ -61,11 +61,12 @@ proptest! {
     #[test]
     fn the_last_line_of_an_ignore_file_decides(lines in ignore_file(), path in path(), below in path()) {
         let (excluded, kept) = (format!("{lines}\n/{path}/"), format!("{lines}\n! ./{path}"));
-        for path in [&path, &format!("{path}/{below}")] {
-            prop_assert!(Patterns::parse(&excluded).unwrap().excludes(path));
-            prop_assert!(!Patterns::parse(&kept).unwrap().excludes(path));
-        }
-        let patterns = Patterns::parse(&lines).unwrap();
+        let (excluded, kept) = (Patterns::parse(&excluded).unwrap(), Patterns::parse(&kept).unwrap());
+        let (patterns, file) = (Patterns::parse(&lines).unwrap(), format!("{path}/{below}"));
+        prop_assert!(excluded.excludes(&path) && excluded.excludes(&file));
+        prop_assert!(!kept.excludes(&path));
+        // An exception carries over to the files of a directory only if that directory was excluded.
+        prop_assert_eq!(kept.excludes(&file), patterns.excludes(&file) && !patterns.excludes(&path));
         prop_assert_eq!(Patterns::parse(&patterns.lines().join("\n")), Ok(patterns));
     }
 
