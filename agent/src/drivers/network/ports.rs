@@ -9,8 +9,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, getsockname, listen,
-    setsockopt, socket, sockopt,
+    AddressFamily, Backlog, Shutdown, SockFlag, SockType, SockaddrStorage, bind, getsockname,
+    listen, setsockopt, shutdown, socket, sockopt,
 };
 use scheduler::model::container::{Protocol, PublishedPort};
 
@@ -74,6 +74,18 @@ impl HeldPort {
                     tracing::warn!(port = self.port.port, %host_ip, %error, "cannot proxy the published port");
                 }
             },
+        }
+    }
+}
+
+/// Frees a TCP port at once, although copies of its socket may live on for a moment: in the proxy's task, and in any child
+/// process between fork(2) and execve(2). [`bind_reusing`] can share the port with those.
+impl Drop for HeldPort {
+    fn drop(&mut self) {
+        if self.port.protocol == Protocol::Tcp {
+            // If these fail, the port is free when the last copy is closed. A socket that does not listen gives ENOTCONN.
+            let _ = setsockopt(&self.socket, sockopt::ReuseAddr, &true);
+            let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
         }
     }
 }

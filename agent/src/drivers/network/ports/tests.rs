@@ -35,6 +35,19 @@ fn in_own_namespace(test: impl FnOnce() + Send + 'static) {
 }
 
 #[test]
+fn a_released_port_is_free_while_a_child_process_still_has_its_socket() {
+    in_own_namespace(|| {
+        let mut copies = Vec::new();
+        // The first socket is only bound; the later ones listen.
+        for _ in 0..3 {
+            let held = hold(&wanted(Some((8080, 8080))), &LOCAL).unwrap();
+            assert!(TcpListener::bind("127.0.0.1:8080").is_err());
+            copies.push(held[0].socket.try_clone().unwrap());
+        }
+    });
+}
+
+#[test]
 fn other_programs_cannot_bind_a_held_port() {
     in_own_namespace(|| {
         let held = hold(&wanted(None), &LOCAL).unwrap();
