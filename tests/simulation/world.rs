@@ -100,6 +100,8 @@ pub(crate) enum Packet {
         /// The node's current assignment.
         assignment: (u64, u64),
         report: Box<Report>,
+        /// Counts the heartbeats of all hosts.
+        serial: u64,
     },
     Assign(Arc<Assignment>),
     /// Epoch and generation of the last assignment that the load balancers of all nodes have applied.
@@ -168,6 +170,9 @@ struct PendingCommand {
 }
 
 pub(crate) struct World {
+    heartbeats_sent: u64,
+    /// The serial number of the newest heartbeat that has arrived from each host.
+    newest_heartbeats: BTreeMap<usize, u64>,
     pub(crate) now: u64,
     sequence: u64,
     queue: BTreeMap<(u64, u64), Event>,
@@ -252,6 +257,8 @@ impl World {
             commands::join(host, role)
         }));
         let mut world = Self {
+            heartbeats_sent: 0,
+            newest_heartbeats: BTreeMap::new(),
             now: 0,
             sequence: 0,
             queue: BTreeMap::new(),

@@ -87,8 +87,16 @@ impl World {
             Packet::Heartbeat {
                 session,
                 assignment,
-                report,
-            } => self.receive_heartbeat(from, to, session, assignment, *report),
+                mut report,
+                serial,
+            } => {
+                // Statuses of tasks may be late. A list of volumes replaces the one before it, and relies on the order of a
+                // session's connection.
+                let newest = self.newest_heartbeats.entry(from).or_default();
+                report.volumes = report.volumes.take().filter(|_| serial > *newest);
+                *newest = serial.max(*newest);
+                self.receive_heartbeat(from, to, session, assignment, *report)
+            }
             Packet::Assign(assignment) => {
                 let receiver = &mut self.hosts[to].node;
                 if receiver.leader != from {
@@ -146,8 +154,10 @@ impl World {
     }
 
     fn send_heartbeat(&mut self, host: usize) {
+        self.heartbeats_sent += 1;
         let sender = &mut self.hosts[host].node;
         let packet = Packet::Heartbeat {
+            serial: self.heartbeats_sent,
             session: sender.session,
             assignment: sender.assignment.number(),
             report: Box::new(sender.report()),
