@@ -107,7 +107,7 @@ async fn make(
         (Ok(Ok(())), Ok(())) => {}
     }
     let names = existing(&settings.directory).map_err(|error| error.to_string())?;
-    for old in surplus(&names, settings.keep) {
+    for old in surplus(&names, &name, settings.keep) {
         let removed = fs::remove_file(settings.directory.join(old));
         removed.map_err(|error| format!("cannot delete {old}: {error}"))?;
     }
@@ -167,9 +167,14 @@ fn is_due(names: &[String], now: Timestamp, interval: Duration) -> bool {
     !names.iter().any(|name| *name > oldest && *name <= newest)
 }
 
-/// The backups to delete.
-fn surplus(names: &[String], keep: usize) -> &[String] {
-    &names[..names.len().saturating_sub(keep)]
+/// The backups to delete. Those that sort after the latest one were made with a wrong clock: they go first.
+fn surplus<'a>(names: &'a [String], latest: &str, keep: usize) -> Vec<&'a String> {
+    let (misdated, others): (Vec<_>, Vec<_>) =
+        names.iter().partition(|name| name.as_str() > latest);
+    let oldest_first = misdated.into_iter().chain(others);
+    oldest_first
+        .take(names.len().saturating_sub(keep))
+        .collect()
 }
 
 #[cfg(test)]
@@ -204,9 +209,11 @@ mod tests {
         file("wharfie-x.backup.new");
         file("notes.txt");
         let names = existing(directory.path()).unwrap();
-        assert_eq!(names, [first.clone(), second]);
-        assert_eq!(surplus(&names, 1), [first]);
-        assert!(surplus(&names, 7).is_empty());
+        assert_eq!(names, [first.clone(), second.clone()]);
+        assert_eq!(surplus(&names, &second, 1), [&first]);
+        assert!(surplus(&names, &second, 7).is_empty());
+        // The clock was ahead, and has been corrected.
+        assert_eq!(surplus(&names, &first, 1), [&second]);
         assert!(!directory.path().join("wharfie-x.backup.new").exists());
         assert!(directory.path().join("notes.txt").exists());
     }
