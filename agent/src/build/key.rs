@@ -108,7 +108,8 @@ pub(super) fn is_independent(operation: &Operation) -> bool {
 
 /// The key of a step.
 pub(super) fn of(operation: &Operation, below: Option<&str>, sources: &[String]) -> String {
-    // JSON keeps the parts apart. Serializing a plain type to memory cannot fail.
-    let text = serde_json::to_vec(&(FORMAT, operation, below, sources)).unwrap_or_default();
+    // JSON keeps the parts apart.
+    let text = serde_json::to_vec(&(FORMAT, operation, below, sources))
+        .expect("an operation has only texts, numbers, and maps with text keys");
     hex::encode(Sha256::digest(text))
 }
