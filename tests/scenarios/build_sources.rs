@@ -74,6 +74,17 @@ fn a_repository_comes_with_its_submodules_and_tag_and_without_its_credentials() 
     context("git://127.0.0.1/top.git?submodules=false")
         .succeeds()
         .says("=>  0");
+    let as_user = |setup: &str| {
+        let program = crate::support::binary();
+        let line =
+            format!("{setup}; {program} image build --no-cache -t app git://127.0.0.1/top.git");
+        host.shell(&line).succeeds();
+        let modes = "container run --rm app stat -c %a /src/file /src/vendor";
+        host.wharfie(modes).succeeds().stdout
+    };
+    assert_eq!(as_user("umask 077"), "644\n755\n");
+    let ambiguous = "ADD git://127.0.0.1/leaf.git#both /src\nRUN grep newer /src/file";
+    build(&host, ambiguous, "").succeeds();
     context(&format!("http://{private}")).fails_with(1);
     context(&format!(
         "{secret} --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 http://{private}"

@@ -17,6 +17,9 @@ git -C top.git tag -a v1.0 -m v1.0
 # The pinned commit is not the tip of its branch.
 echo newer >leaf.git/file
 git -C leaf.git commit -qam newer
+# A branch and a tag with the same name.
+git -C leaf.git branch both
+git -C leaf.git tag both HEAD^
 for name in leaf middle top; do
     git clone -q --bare "$name.git" "served/private/$name.git"
     git -C "served/private/$name.git" update-server-info

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::stat::{Mode, umask};
 use scheduler::dockerfile::plan::GitSource;
 use scheduler::dockerfile::redact_urls;
 use tokio::process::Command;
@@ -23,8 +24,12 @@ use crate::system::host_network;
 const GIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Settings that make a checkout independent of the host's.
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("core.autocrlf", "false"),
+    ("core.eol", "lf"),
+    ("core.symlinks", "true"),
+    ("core.attributesFile", "/dev/null"),
+    ("core.hooksPath", "/dev/null"),
     ("init.templateDir", ""),
     // With several threads, the deltas of a pack differ from run to run.
     ("pack.threads", "1"),
@@ -47,6 +52,7 @@ pub(in crate::build) async fn clone(
     let (git, origin) = Git::new(source, credentials, directory)?;
     git.run(&["init", "--quiet"]).await?;
     git.run(&["remote", "add", "--", "origin", &origin]).await?;
+    let reference = &git.prefer_branch(reference).await?;
     let commit = git.fetch(source, reference).await?;
     if let Some(expected) = &source.checksum {
         git.verify(source, &commit, expected).await?;
@@ -114,6 +120,11 @@ impl<'a> Git<'a> {
             } else if let Some(value) = credentials.git_authorization(&url) {
                 let key = format!("http.{server}/.extraHeader");
                 settings.push((key, format!("Authorization: {value}")));
+                // The credentials are for this server only.
+                settings.push((
+                    format!("http.{server}/.followRedirects"),
+                    "false".to_owned(),
+                ));
             }
         }
         let mut environment = config_variables(settings);
@@ -127,6 +138,22 @@ impl<'a> Git<'a> {
             },
             origin,
         ))
+    }
+
+    /// The full name of the branch with this name, if there is one: `git fetch` would take a tag of the same name.
+    async fn prefer_branch(&self, reference: &str) -> Result<String, FetchError> {
+        let branch = format!("refs/heads/{reference}");
+        if reference == "HEAD" || reference.starts_with("refs/") {
+            return Ok(reference.to_owned());
+        }
+        let found = self.run(&["ls-remote", "origin", &branch]).await?;
+        let mut names = found.lines().filter_map(|line| line.split_once('\t'));
+        let is_branch = names.any(|(_, name)| name == branch);
+        Ok(if is_branch {
+            branch
+        } else {
+            reference.to_owned()
+        })
     }
 
     /// Fetches a branch, a tag or a commit. Returns its object id, which is that of the tag object for an annotated tag.
@@ -256,6 +283,16 @@ impl<'a> Git<'a> {
             .env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh")
             .stdin(Stdio::null())
             .kill_on_drop(true);
+        // The modes of the files must not depend on the caller.
+        let set_umask = || {
+            umask(Mode::from_bits_truncate(0o022));
+            Ok(())
+        };
+        // SAFETY: umask(2) is async-signal-safe, and the closure allocates nothing.
+        #[allow(unsafe_code)]
+        unsafe {
+            command.pre_exec(set_umask);
+        }
         // The command may run in a hook of another repository, which these variables point to.
         for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
             command.env_remove(name);
