@@ -93,6 +93,11 @@ pub(super) fn missing(path: &str, error: &io::Error) -> BuildError {
         let path = format!("/{}", path.trim_start_matches('/'));
         return BuildError::Other(format!("failed to compute cache key: {path:?}: not found"));
     }
+    if error.raw_os_error() == Some(libc::ENOLINK) {
+        return BuildError::Other(format!(
+            "{path:?} matches a symbolic link whose target does not exist: remove the link, or add it to .dockerignore"
+        ));
+    }
     BuildError::Other(format!("cannot read {path}: {error}"))
 }
 

@@ -93,7 +93,7 @@ impl Selection {
 
     /// # Errors
     ///
-    /// `ENOENT` if a path without wildcards does not exist.
+    /// `ENOENT` if a path without wildcards does not exist; `ENOLINK` if a wildcard matches a link that leads nowhere.
     pub(super) fn select(&self, root: &Root, ignored: &Patterns) -> nix::Result<Vec<Selected>> {
         let without_excludes = Self {
             excludes: Patterns::default(),
@@ -101,13 +101,19 @@ impl Selection {
         };
         let mut all = Vec::new();
         for path in expand(root, &self.path) {
-            let file = match root.open(&Path::new("/").join(&path), OFlag::O_PATH) {
-                Ok(file) => file,
-                Err(errno) if self.is_required => return Err(errno),
-                Err(_) => continue,
-            };
             let is_ignored = |path: &Path| {
                 !path.as_os_str().is_empty() && ignored.excludes(&path.to_string_lossy())
+            };
+            let absolute = Path::new("/").join(&path);
+            let exists = || {
+                root.open(&absolute, OFlag::O_PATH | OFlag::O_NOFOLLOW)
+                    .is_ok()
+            };
+            let file = match root.open(&absolute, OFlag::O_PATH) {
+                Ok(file) => file,
+                Err(errno) if self.is_required => return Err(errno),
+                Err(_) if !is_ignored(&path) && exists() => return Err(Errno::ENOLINK),
+                Err(_) => continue,
             };
             let resolved = match root.path_of(&file) {
                 Some(absolute) => absolute.iter().skip(1).collect(),
@@ -433,6 +439,17 @@ mod tests {
                 .unwrap();
         }
         Ok(text.trim_end().to_owned())
+    }
+
+    /// Source: both builders of dockerd 20.10 fail.
+    #[test]
+    fn a_wildcard_that_matches_a_dangling_link_is_an_error_unless_the_link_is_ignored() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("data"), "").unwrap();
+        std::os::unix::fs::symlink("nowhere", root.path().join("dangling")).unwrap();
+        assert_eq!(selected(root.path(), "", "da*"), Err(Errno::ENOLINK));
+        assert_eq!(selected(root.path(), "dangling", "da*").unwrap(), "data:");
+        assert_eq!(selected(root.path(), "", "*/x").unwrap(), "");
     }
 
     #[test]
