@@ -221,6 +221,16 @@ fn add_copies_a_pipe_and_unpacks_an_archive_in_the_oldest_format() {
     assert_eq!(output(&host, "stat -c %F /p"), "fifo\n");
 }
 
+/// Source: both builders of dockerd 20.10.
+#[test]
+fn a_directory_in_an_added_archive_replaces_a_link() {
+    let host = Host::new();
+    in_context(&host, "mkdir lib; echo new >lib/f; tar -cf a.tar lib");
+    let steps = "RUN mkdir -p /o/usr/lib; ln -s usr/lib /o/lib\nADD a.tar /o/";
+    build(&host, "", &format!("FROM busybox:1.35\n{steps}\n")).succeeds();
+    assert_eq!(output(&host, "find /o -type f"), "/o/lib/f\n");
+}
+
 #[test]
 fn new_directories_inherit_the_group_of_a_setgid_directory() {
     let host = Host::new();

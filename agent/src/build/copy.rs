@@ -404,7 +404,13 @@ async fn send(
         })?;
         Ok((modified, sender.finish()?))
     });
-    let writing = write(sandbox, route, PathBuf::from("/"), files, None);
+    let writing = write(
+        sandbox,
+        route,
+        PathBuf::from("/"),
+        files,
+        UnpackOptions::default(),
+    );
     let (read, written) = tokio::join!(finding, writing);
     let (modified, deferred) = finish(read, written)?;
     if let Some(directory) = directory {
@@ -472,7 +478,11 @@ async fn unpack_archive(
         Route::Overlay,
         transfer.target,
         Tarball::new(reader),
-        owner,
+        UnpackOptions {
+            owner,
+            replaces_files: true,
+            ..UnpackOptions::default()
+        },
     );
     let (read, written) = tokio::join!(reading, writing);
     finish(read, written)
@@ -483,13 +493,12 @@ async fn write(
     route: Route,
     into: PathBuf,
     files: impl Archive + Send + 'static,
-    owner: Option<(u32, u32)>,
+    options: UnpackOptions,
 ) -> Result<Result<(), UnpackError>, ContainerError> {
     let options = UnpackOptions {
-        owner,
         changes_directories: true,
         sets_layer_xattrs: true,
-        ..UnpackOptions::default()
+        ..options
     };
     let write = move |root: &Root| {
         unpack::unpack_with(

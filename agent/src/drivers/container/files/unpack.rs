@@ -158,6 +158,8 @@ pub(crate) struct UnpackOptions {
     pub(crate) is_exact: bool,
     /// The extended attributes that image layers carry are set. Otherwise only capabilities are.
     pub(crate) sets_layer_xattrs: bool,
+    /// A directory replaces a file or a link, as in the archives of `ADD`.
+    pub(crate) replaces_files: bool,
 }
 
 /// Unpacks what [`pack_exactly`](super::pack::pack_exactly) has packed, or any other archive, into an empty root.
@@ -168,6 +170,7 @@ pub(crate) fn unpack_exactly(root: &Root, archive: impl Archive) -> Result<(), U
         is_exact: true,
         sets_own_time: true,
         sets_layer_xattrs: false,
+        replaces_files: false,
     };
     unpack_with(root, &ContainerPath::new("/"), archive, options)
 }
@@ -257,7 +260,7 @@ fn unpack_entry(
     let parent = parent_directory.as_fd();
     let name = file_name(&path).map_err(write_error)?;
     let is_file = matches!(entry.kind, TarKind::File { .. });
-    let exists = !is_file && remove_existing(parent, name, entry)? == Existing::Directory;
+    let exists = !is_file && remove_existing(parent, name, entry, options)? == Existing::Directory;
     if exists && (!options.changes_directories || content.is_parent()) {
         return Ok(());
     }
@@ -395,6 +398,7 @@ fn remove_existing(
     parent: BorrowedFd,
     name: &OsStr,
     entry: &TarEntry,
+    options: UnpackOptions,
 ) -> Result<Existing, UnpackError> {
     let refuse = |problem| {
         Err(UnpackError::Entry {
@@ -409,7 +413,9 @@ fn remove_existing(
     match (file_type(&stat), &entry.kind) {
         (SFlag::S_IFDIR, TarKind::Directory) => Ok(Existing::Directory),
         (SFlag::S_IFDIR, _) => refuse("cannot overwrite a directory with a non-directory"),
-        (_, TarKind::Directory) => refuse("cannot overwrite a non-directory with a directory"),
+        (_, TarKind::Directory) if !options.replaces_files => {
+            refuse("cannot overwrite a non-directory with a directory")
+        }
         _ => {
             unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)
                 .map_err(|error| write_error(entry, error))?;
@@ -424,7 +430,9 @@ fn create_file(parent: BorrowedFd, name: &OsStr, entry: &TarEntry) -> Result<Own
         OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let create = || openat(parent, name, flags, Mode::from_bits_truncate(0o600));
     let created = match create() {
-        Err(Errno::EEXIST) => remove_existing(parent, name, entry).map(|_| create())?,
+        Err(Errno::EEXIST) => {
+            remove_existing(parent, name, entry, UnpackOptions::default()).map(|_| create())?
+        }
         created => created,
     };
     created.map_err(|error| write_error(entry, error))
