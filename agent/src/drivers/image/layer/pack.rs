@@ -134,7 +134,7 @@ impl<'a, W: Write> Packer<'a, W> {
             }
             return self.directory(path, name);
         }
-        if self.hard_link(&metadata, name)? {
+        if self.hard_link(&metadata, name, None)? {
             return Ok(());
         }
         if kind.is_symlink() {
@@ -199,7 +199,12 @@ impl<'a, W: Write> Packer<'a, W> {
     }
 
     /// Packs a link if another name of the file was packed before. Returns true if it did.
-    fn hard_link(&mut self, metadata: &Metadata, name: &Path) -> io::Result<bool> {
+    fn hard_link(
+        &mut self,
+        metadata: &Metadata,
+        name: &Path,
+        file: Option<&File>,
+    ) -> io::Result<bool> {
         if metadata.nlink() < 2 {
             return Ok(false);
         }
@@ -210,13 +215,20 @@ impl<'a, W: Write> Packer<'a, W> {
         };
         let mut header = header(metadata);
         header.set_entry_type(EntryType::Link);
+        let first = first.clone();
+        // Docker sets the owner again for each name, which clears the capabilities of the file.
+        let mut attributes = file.map(xattrs::of_file).transpose()?.unwrap_or_default();
+        attributes.retain(|key, _| key == b"security.capability");
+        if !attributes.is_empty() {
+            self.extended_header(name, metadata, attributes, None)?;
+        }
         self.archive.append_link(&mut header, name, first)?;
         Ok(true)
     }
 
     fn file(&mut self, file: File, name: &Path) -> io::Result<()> {
         let metadata = file.metadata()?;
-        if self.hard_link(&metadata, name)? {
+        if self.hard_link(&metadata, name, Some(&file))? {
             return Ok(());
         }
         let (mut header, size) = (header(&metadata), metadata.len());
