@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::sysinfo::sysinfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -37,6 +38,8 @@ use crate::system::tasks;
 
 /// Connections of clients, and requests on HTTP/2 connections. An idle connection takes some 15 KB.
 const MAX_CONNECTIONS: usize = 20_000;
+/// The memory of a connection whose client has sent the largest head, with the buffers of TLS.
+const MAX_CONNECTION_BYTES: u64 = 64 << 10;
 /// File descriptors for the listeners, the log, and each thread's runtime.
 const RESERVED_FILES: usize = 128;
 /// For a client's TLS handshake, and for the head of each request.
@@ -222,10 +225,13 @@ impl Server {
     }
 }
 
-/// Each permit stands for two file descriptors: one for the client, and one for the container.
+/// Each permit stands for two file descriptors: one for the client, and one for the container. All connections together
+/// take about a quarter of the host's memory at most.
 fn connection_limits() -> PermitLimits {
     let open_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
     let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
     let total = open_files.saturating_sub(RESERVED_FILES) / 2;
-    PermitLimits::shared(total.clamp(1, MAX_CONNECTIONS))
+    let memory = sysinfo().map_or(u64::MAX, |host| host.ram_total());
+    let affordable = usize::try_from(memory / 4 / MAX_CONNECTION_BYTES).unwrap_or(usize::MAX);
+    PermitLimits::shared(total.min(affordable).clamp(1, MAX_CONNECTIONS))
 }
