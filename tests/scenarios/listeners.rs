@@ -164,6 +164,23 @@ fn one_client_cannot_use_up_the_ingress() {
 }
 
 #[test]
+fn clients_of_the_proxy_for_published_ports_cannot_use_up_the_files_of_the_node() {
+    let host = Host::new();
+    let limit = format!("prlimit --nofile=512 --pid {}", host.agent_pid());
+    host.shell(&limit).succeeds();
+    host.import("nginx", "nginx", &[]);
+    let file = STACK.replace("    x-wharfie", "    ports: ['8081:81', '8082:82']\n    #");
+    host.compose("app", &file, "up -d --wait").succeeds();
+    // The network has no IPv6, so that these go through the proxy.
+    let connect = |_| host.inside(|| TcpStream::connect(("::1", 8081)).unwrap());
+    let _idle: Vec<TcpStream> = (0..400).map(connect).collect();
+    host.shell("curl -sS --fail --max-time 20 http://[::1]:8082/")
+        .succeeds();
+    host.exec("app", "web", "true").succeeds();
+    assert!(!host.agent_log().contains("Too many open files"));
+}
+
+#[test]
 fn the_ingress_has_no_privileges() {
     let host = host_with_ingress();
     let pid = ingress_pid(&host);

@@ -1,5 +1,5 @@
 //! The accept loop of every listener that strangers can reach: the ingress, the port for other nodes, the registry, the web
-//! view, the metrics and the API over TCP.
+//! view, the metrics, the API over TCP, and the proxy for published ports.
 //!
 //!     accept ─► a permit for the client's address ─► the server's handler, until it ends or its permit is evicted
 //!

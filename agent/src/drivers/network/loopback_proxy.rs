@@ -12,26 +12,32 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener as BlockingListener};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::system::tasks;
+use futures::FutureExt as _;
+use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
 use scheduler::model::container::Protocol;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+
+use crate::system::listener::{self, ConnectionPermits, PermitLimits};
+use crate::system::tasks;
 
 mod udp;
 
-/// Concurrent connections of one port; further ones wait.
-const MAX_CONNECTIONS: usize = 1024;
+/// For all ports together; as many UDP flows come on top.
+const MAX_CONNECTIONS: usize = 16_384;
 const BACKLOG: i32 = 128;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after `accept` has failed, for example without free file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Strangers can reach the proxy, and it shares the file descriptors of the node's process: so all ports have one budget.
+static CONNECTIONS: LazyLock<ConnectionPermits> = LazyLock::new(permits);
 
 /// Proxies the connections of one port until it is dropped.
 pub(super) struct LoopbackProxy {
@@ -78,37 +84,36 @@ fn open(socket: &OwnedFd) -> io::Result<TcpListener> {
     // Accepted connections inherit the option. Without it, connections in TIME_WAIT would block the port for
     // the container's next run (see `bind_one` in `ports`).
     setsockopt(socket, sockopt::ReuseAddr, &true)?;
+    // A client that has vanished gives its permit back.
+    setsockopt(socket, sockopt::KeepAlive, &true)?;
     listen(socket, Backlog::new(BACKLOG)?)?;
     let listener = BlockingListener::from(socket.try_clone()?);
     listener.set_nonblocking(true)?;
     TcpListener::from_std(listener)
 }
 
+/// A connection takes two file descriptors, and a flow one: both budgets together leave the node more than half of them.
+fn permits() -> ConnectionPermits {
+    let open_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
+    let total = usize::try_from(open_files / 8).unwrap_or(usize::MAX);
+    ConnectionPermits::new(PermitLimits::shared(total.clamp(1, MAX_CONNECTIONS)))
+}
+
 async fn serve(listener: TcpListener, targets: watch::Receiver<Vec<SocketAddr>>) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let mut next: usize = 0;
-    loop {
-        // The semaphore is never closed.
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-            return;
-        };
-        let Ok((client, _)) = listener.accept().await else {
-            sleep(ACCEPT_RETRY_DELAY).await;
-            continue;
-        };
-        let target = {
-            let targets = targets.borrow();
-            let count = targets.len().max(1);
-            targets.get(next % count).copied()
-        };
-        next = next.wrapping_add(1);
-        if let Some(target) = target {
-            tasks::spawn(async move {
-                let _permit = permit;
+    let next = AtomicUsize::new(0);
+    let handler = |client, _, permit| {
+        let targets = targets.borrow();
+        let turn = next.fetch_add(1, Ordering::Relaxed) % targets.len().max(1);
+        let target = targets.get(turn).copied();
+        async move {
+            let _permit = permit;
+            if let Some(target) = target {
                 forward(client, target).await;
-            });
+            }
         }
-    }
+        .boxed()
+    };
+    listener::serve(&listener, &CONNECTIONS, handler).await;
 }
 
 /// Copies in both directions until both sides have closed the connection, or one fails.

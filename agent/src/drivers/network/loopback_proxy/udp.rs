@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -29,8 +29,8 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::{ACCEPT_RETRY_DELAY, MAX_CONNECTIONS};
 use crate::drivers::network::conntrack;
+use crate::system::listener::ConnectionPermits;
 use crate::system::{host_network, tasks};
 
 /// The kernel's own timeout of a UDP flow (`nf_conntrack_udp_timeout_stream`).
@@ -38,6 +38,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// For a container that gets no more datagrams of a client.
 const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The flows of one port.
+const MAX_FLOWS: usize = 1024;
+
+/// The pause after an error of the socket.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The flows of all ports. Source addresses of datagrams can be forged, so they must not evict TCP connections.
+static FLOWS: LazyLock<ConnectionPermits> = LazyLock::new(super::permits);
 
 /// No UDP datagram is larger.
 const MAX_DATAGRAM_BYTES: usize = 65_536;
@@ -74,7 +83,7 @@ struct Flow {
     answers: AbortHandle,
 }
 
-/// The flows of all clients, at most [`MAX_CONNECTIONS`]. Then the one that was used longest ago makes room: many clients,
+/// The flows of all clients, at most [`MAX_FLOWS`]. Then the one that was used longest ago makes room: many clients,
 /// such as resolvers, take a new port for each datagram.
 #[derive(Default)]
 struct Flows {
@@ -103,6 +112,11 @@ impl Flows {
         self.make_room();
         let socket = connect_to(target).await.ok()?;
         let answers = forward_answers(port.clone(), client, socket.clone(), target);
+        let (permit, own) = (FLOWS.take(client.source.ip()), socket.clone());
+        let answers = async move {
+            let ended = permit.evicted.run_until_cancelled(answers).await;
+            ended.unwrap_or((client, own))
+        };
         let flow = Flow {
             socket: socket.clone(),
             target,
@@ -123,7 +137,7 @@ impl Flows {
         while let Some(ended) = self.answering.try_join_next() {
             self.forget(ended);
         }
-        if self.flows.len() < MAX_CONNECTIONS {
+        if self.flows.len() < MAX_FLOWS {
             return;
         }
         let oldest = self.flows.iter().min_by_key(|(_, flow)| flow.used);
@@ -165,7 +179,7 @@ pub(super) async fn serve(port: HostSocket, targets: watch::Receiver<Vec<SocketA
         tokio::select! {
             received = receive(&port) => {
                 let Ok((datagram, client)) = received else {
-                    sleep(ACCEPT_RETRY_DELAY).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 };
                 let targets = targets.borrow().clone();
