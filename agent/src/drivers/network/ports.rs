@@ -210,6 +210,10 @@ pub(super) fn host_addresses_towards(
     if published.protocol == Protocol::Udp && !targets.iter().any(IpAddr::is_ipv4) {
         addresses.retain(IpAddr::is_ipv6);
     }
+    let has_ipv6_target = targets.iter().any(IpAddr::is_ipv6);
+    if published.protocol == Protocol::Udp && published.host_ip.is_some() && !has_ipv6_target {
+        addresses.retain(IpAddr::is_ipv4);
+    }
     if published.host_ip.is_none() && !has_ipv6() {
         addresses.retain(IpAddr::is_ipv4);
     }
