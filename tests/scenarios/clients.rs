@@ -147,6 +147,20 @@ fn a_container_sees_who_asks_for_it_on_another_host() {
         check(&cluster, ask_udp, &format!("{six}:8081"), "2001:db8:77::fe");
     }
 
+    // A node reaches it at its own addresses, whether it has a container on the network or not.
+    for index in 0..3 {
+        for own in [
+            cluster.address(index),
+            format!("[2001:db8:77::{}]", index + 1),
+        ] {
+            let address: SocketAddr = format!("{own}:8080").parse().expect("an address");
+            cluster.within(secs(60), &own, || {
+                let answer = cluster.host(index).inside(move || ask_tcp(address));
+                answer.map_err(|error| error.to_string())
+            });
+        }
+    }
+
     // One client with one port on two hosts at once is two connections.
     let hosts = [0, 2].map(|index| format!("{}:8080", cluster.address(index)));
     let answers = cluster.switch().inside(move || {

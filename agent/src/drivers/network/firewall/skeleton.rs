@@ -1,6 +1,7 @@
 //! The chains that never change, and the declarations of their sets and maps.
 
 // `priority filter - 5` runs our chains before the host's own ones, which can still drop.
+// Packets of entry nodes are routed, except neighbor advertisements, which are void after a router (RFC 4861, 7.1.2).
 // The use of packet priorities is explained in `tunnel`.
 pub(super) const SKELETON: &str = r#"table inet TABLE {
 	set bridges { type ifname; }
@@ -191,6 +192,7 @@ table bridge TABLE {
 		type filter hook prerouting priority filter; policy accept;
 		iifname @tunnels iifname . meta priority != @from_members jump from_non_member
 		ether daddr @node_macs meta pkttype set host
+		iifname @tunnels icmpv6 type nd-neighbor-advert accept
 		ether type { ip, ip6 } iifname . ether saddr @entry_nodes ether daddr set iifname map @tunnel_gateway_mac meta pkttype set host
 		iifname != @veths accept
 		ether type ip iifname . ether saddr . ip saddr @pinned accept
