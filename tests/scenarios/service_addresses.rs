@@ -273,3 +273,29 @@ volumes:
     host.wharfie("-p blog down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_network_with_a_bridge_of_its_own_name_gets_its_subnet_again_in_a_cluster() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file = "services:
+  db:
+    {image: 'busybox:1.35', init: true, command: sleep 1000000, volumes: ['data:/data'], networks: [default, named],
+     deploy: {placement: {constraints: [node.hostname == node1]}}}
+volumes: {data: }
+networks: {named: {driver_opts: {com.docker.network.bridge.name: shop0}}}
+";
+    let addresses = || {
+        host.compose("shop", file, "up -d").succeeds();
+        let list = "ip -o -4 addr | awk '{print $4}'";
+        host.exec("shop", "db", list).succeeds().stdout
+    };
+    let first = addresses();
+    // Creating a network makes its node report the routes of its host, as each node does every few seconds.
+    host.wharfie("network create other").succeeds();
+    host.wharfie("-p shop down -t0").succeeds();
+    cluster.host(0).wharfie("network create third").succeeds();
+    assert_eq!(addresses(), first);
+    host.wharfie("-p shop down -v -t0").succeeds();
+    host.wharfie("network rm other third").succeeds();
+}

@@ -10,8 +10,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::drivers::network;
-use crate::system::host_network::is_rootless;
-use crate::system::routes::{self, HostRoute};
+use crate::system::routes;
 
 /// A node that creates a network refreshes its own routes at once; this is for networks of other nodes.
 const ROUTES_INTERVAL: Duration = Duration::from_secs(10);
@@ -105,15 +104,12 @@ impl OwnDescription {
 
 /// The host's own routes to private addresses, which subnets of new networks must avoid.
 fn host_routes() -> Vec<Ipv4Net> {
-    // `/sys` does not show the namespace of a rootless node.
-    let is_own = |route: &HostRoute| {
-        route.interface.starts_with("wh-") && (is_rootless() || is_bridge(&route.interface))
-    };
-    let routes = routes::host_routes().into_iter();
-    routes
-        .filter(|route| is_private(&route.network) && !is_own(route))
-        .map(|route| route.network)
-        .collect()
+    let mut routes = routes::host_routes();
+    routes.retain(|route| is_private(&route.network) && !is_own_bridge(&route.interface));
+    // A bridge that was deleted meanwhile could not be recognized any more.
+    let remaining = routes::host_routes();
+    routes.retain(|route| remaining.contains(route));
+    routes.into_iter().map(|route| route.network).collect()
 }
 
 /// Describes this machine. Values that cannot be read keep their defaults.
@@ -173,11 +169,13 @@ fn is_private(route: &Ipv4Net) -> bool {
     })
 }
 
-fn is_bridge(interface: &str) -> bool {
-    Path::new("/sys/class/net")
-        .join(interface)
-        .join("bridge")
-        .exists()
+fn is_own_bridge(interface: &str) -> bool {
+    // `/sys` may show another network namespace, so that only bridges with a name of the user's choice depend on it.
+    let id = interface.strip_prefix("wh-");
+    let alias =
+        || std::fs::read_to_string(Path::new("/sys/class/net").join(interface).join("ifalias"));
+    id.is_some_and(|id| id.len() == 11 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        || alias().is_ok_and(|alias| alias.starts_with("wharfie"))
 }
 
 #[cfg(test)]
