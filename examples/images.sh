@@ -151,7 +151,7 @@ ENTRY
 }
 
 make_python() {
-    rootfs python python3-minimal python3-psycopg2 python3-redis
+    rootfs python python3-minimal python3-psycopg2 python3-redis python3-grpcio
     pack python
 }
 

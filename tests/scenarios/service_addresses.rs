@@ -166,6 +166,35 @@ networks: {{default: {{enable_ipv6: true}}}}
 }
 
 #[test]
+fn a_grpc_client_goes_on_at_once_after_updates_of_a_single_container() {
+    let host = Host::new();
+    host.import("python", "python", &[]);
+    let script = host.project("shop", "").with_file_name("peer.py");
+    fs::write(script, include_str!("service_addresses/grpc_peer.py")).unwrap();
+    let common = "image: python, init: true, volumes: ['./peer.py:/peer.py:ro']";
+    let logs = || host.wharfie("-p shop logs --no-log-prefix client").stdout;
+    for version in ["v1", "v2", "v3"] {
+        let file = format!(
+            "services:
+  api:
+    {{{common}, command: python3 /peer.py server, environment: {{V: {version}}},
+     healthcheck: {{test: 'netstat -ltn | grep :50051', interval: 1s, retries: 60}}}}
+  client: {{{common}, command: python3 /peer.py client, depends_on: {{api: {{condition: service_healthy}}}}}}
+"
+        );
+        host.compose("shop", &file, "up -d --wait").succeeds();
+        eventually(version, || {
+            let calls = logs();
+            calls.contains(version).then_some(()).ok_or(calls)
+        });
+    }
+    // grpcio 1.51 cancels the first call after its server has begun to stop: findings/grpcio-cancels-a-call-in-a-graceful-stop.sh.
+    let calls = logs().replace("failed StatusCode.CANCELLED\nv", "v");
+    assert!(!calls.contains("failed"), "{calls}");
+    host.wharfie("-p shop down -t0").succeeds();
+}
+
+#[test]
 fn the_address_of_a_service_works_like_that_of_its_container() {
     let host = Host::new();
     // It binds to the name of its service, and never becomes healthy.
