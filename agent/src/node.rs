@@ -58,6 +58,8 @@ pub enum ManagerLink {
     Lost,
     /// Another host with the same identity has the session, and runs the same containers.
     RefusedAsClone,
+    /// The cluster has removed this node, and runs its containers elsewhere.
+    Removed,
 }
 
 /// The last error of each operation that is being retried.
@@ -305,7 +307,8 @@ impl<H: Host> NodeLoop<H> {
                 "no manager answers: the last assignment stays in force, and this node restarts ended containers itself"
             );
         }
-        if link == ManagerLink::RefusedAsClone && self.manager_link != link {
+        let is_expelled = matches!(link, ManagerLink::RefusedAsClone | ManagerLink::Removed);
+        if is_expelled && self.manager_link != link {
             self.wanted = self.wanted.as_ref().map(Wanted::all_stopped);
             self.cancel_unwanted();
         }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::cluster::{Cluster, Role};
+use crate::support::cluster::{Cluster, Role, secs};
 use crate::support::{Ran, eventually};
 
 /// A manager, a worker, and a third host whose node is not running.
@@ -128,4 +128,36 @@ fn two_workers_can_exchange_their_addresses() {
                 .ok_or(shown.to_string())
         });
     }
+}
+
+#[test]
+fn a_node_that_was_removed_while_it_was_away_stops_its_containers_and_can_leave() {
+    let cluster = Cluster::of(3, 1);
+    let first = cluster.host(0);
+    let file = "services:
+  each: {image: 'busybox:1.35', init: true, command: sleep 1000000, restart: always, deploy: {mode: global}}
+";
+    first.compose("app", file, "up -d --wait").succeeds();
+    let runs_on = |index: usize| {
+        let listed = "pgrep --ns $$ --nslist mnt -f ^wharfie-shim";
+        let shims = cluster.host(index).shell(listed).stdout;
+        let has_child = |shim: &str| first.shell(&format!("pgrep -P {shim}")).code == 0;
+        shims.lines().any(has_child)
+    };
+    for index in [3, 2] {
+        assert!(runs_on(index));
+        cluster.isolate(index);
+        cluster.within(secs(90), "the node is removed", || {
+            let ran = first.wharfie(&format!("node rm --force node{index}"));
+            (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+        });
+        cluster.heal();
+        cluster.within(secs(90), "its container stops", || {
+            (!runs_on(index))
+                .then_some(())
+                .ok_or_else(|| cluster.host(index).agent_log())
+        });
+        cluster.host(index).wharfie("leave --force").succeeds();
+    }
+    first.wharfie("-p app down -t 0").succeeds();
 }

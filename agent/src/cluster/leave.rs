@@ -15,7 +15,7 @@ use super::transition::Transition;
 use super::{ClusterError, Membership};
 use crate::cluster::join::{LeaveProgress, LeaveRequest, call_managers};
 use crate::cluster::manager::ManagerHandle;
-use crate::cluster::peer::{AdmissionError, PeerError};
+use crate::cluster::peer::PeerError;
 
 /// The other managers remove a voter within seconds, also if a new leader must be elected first.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,8 +67,16 @@ impl Membership {
         match manager.command(Command::LeaveCluster { node, force }).await {
             Ok(answer) => Ok(answer.reply.into()),
             Err(CommandError::NotLeader { .. }) => self.call_leave(force).await,
+            // Nobody answers the raft messages of a manager that was removed while it was cut off.
+            Err(CommandError::CommitTimeout) if self.has_other_managers(manager) => {
+                self.call_leave(force).await
+            }
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn has_other_managers(&self, manager: &ManagerHandle) -> bool {
+        !super::known_managers(self, manager).is_empty()
     }
 
     /// Repeats the request until the group has removed this voter. Meanwhile a new leader may be elected, and no manager
@@ -136,12 +144,7 @@ impl Membership {
 
 /// True if the cluster has removed this node already.
 fn is_removed(error: &ClusterError) -> bool {
-    match error {
-        ClusterError::Peer(PeerError::Refused { message, .. }) => {
-            *message == AdmissionError::Removed.to_string()
-        }
-        _ => false,
-    }
+    matches!(error, ClusterError::Peer(error) if error.is_removal())
 }
 
 /// True if a manager has refused the request; false if none could answer it.

@@ -9,6 +9,8 @@ use rustls::{AlertDescription, CertificateError};
 use scheduler::model::id::NodeId;
 use thiserror::Error;
 
+use super::AdmissionError;
+
 use super::PeerAddress;
 
 /// An error of a request to another node, which may have executed it or not.
@@ -58,6 +60,13 @@ pub enum PeerError {
         address: SocketAddr,
         source: Box<dyn StdError + Send + Sync>,
     },
+}
+
+impl PeerError {
+    /// True if the peer has answered that the cluster has removed this node.
+    pub fn is_removal(&self) -> bool {
+        matches!(self, Self::Refused { message, .. } if *message == AdmissionError::Removed.to_string())
+    }
 }
 
 /// Converts an error of the TLS handshake.

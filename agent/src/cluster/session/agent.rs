@@ -3,6 +3,7 @@
 //!     find_leader ──Welcome──► run_session ──NotLeader, silence, end──► find_leader …
 //!      │                          └─► assignments, [`ManagerLink::Connected`]
 //!      ├── no manager answers for a while ─► [`ManagerLink::Lost`]
+//!      ├── the cluster has removed the node ─► [`ManagerLink::Removed`]
 //!      └── another host has the node's session ─► [`ManagerLink::RefusedAsClone`], until the process ends
 //!
 //! If this node's own manager leads, the session stays within the process. Reports for an earlier session are dropped:
@@ -24,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, error, info, warn};
 
-use crate::cluster::peer::{Identities, PeerAddress, PeerError, Peers};
+use crate::cluster::peer::{AdmissionError, Identities, PeerAddress, PeerError, Peers};
 use crate::cluster::session::connection::{self, Connection};
 use crate::cluster::session::dispatcher::Dispatcher;
 use crate::cluster::session::leader_discovery::{LeaderSearch, SearchStep};
@@ -80,6 +81,7 @@ enum HandshakeResult {
     Welcome(Box<OpenSession>),
     NotLeader(Option<PeerAddress>),
     Refused(String),
+    Removed,
     Duplicate(Duplicate, String),
     NoAnswer,
 }
@@ -188,6 +190,12 @@ impl AgentSession {
                             }
                             next_step_at = Instant::now() + CLONE_RETRY_PAUSE;
                         }
+                        HandshakeResult::Removed => {
+                            if *self.config.manager_link_tx.borrow() != ManagerLink::Removed {
+                                error!("{}: stopping its containers. Run `wharfie leave` here, and join again", AdmissionError::Removed);
+                                self.set_link(ManagerLink::Removed);
+                            }
+                        }
                         HandshakeResult::Refused(reason) => {
                             if refusals.insert(reason.clone()) {
                                 warn!(manager = %peer.node, reason, "manager refused the session");
@@ -231,6 +239,7 @@ impl AgentSession {
             HandshakeResult::Welcome(open) => Some(*open),
             HandshakeResult::NotLeader(_)
             | HandshakeResult::Refused(_)
+            | HandshakeResult::Removed
             | HandshakeResult::Duplicate(..)
             | HandshakeResult::NoAnswer => {
                 sleep(LOCAL_RETRY_PAUSE).await;
@@ -254,7 +263,8 @@ impl AgentSession {
                     }) if status == StatusCode::UPGRADE_REQUIRED.as_u16() => {
                         HandshakeResult::Refused(message)
                     }
-                    // The node was removed, or another one has its id.
+                    Err(error) if error.is_removal() => HandshakeResult::Removed,
+                    // Another node has its id.
                     Err(PeerError::Refused {
                         status, message, ..
                     }) if status == StatusCode::FORBIDDEN.as_u16() => HandshakeResult::Refused(
