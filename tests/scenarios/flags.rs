@@ -86,6 +86,8 @@ fn only_yes_recreates_a_volume_whose_options_have_changed() {
     host.compose("app", &tmpfs, "up -d -y --dry-run")
         .succeeds()
         .says("would recreate volume app_data");
+    let refused = tmpfs.replace("volumes: [", "devices: [/dev/nosuch], volumes: [");
+    host.compose("app", &refused, "up -d -y").fails_with(1);
     host.exec("app", "db", "test -e /data/kept").succeeds();
     host.compose("app", &tmpfs, "up -d -y").succeeds();
     host.exec("app", "db", "grep 'tmpfs /data' /proc/mounts")

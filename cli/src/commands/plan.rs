@@ -16,7 +16,7 @@ pub(super) use self::file::read;
 use super::CommandResult;
 use super::resource::ListFormat;
 use super::up::{self, Pull, parse_scale};
-use crate::connect::escape;
+use crate::connect::{Client, escape};
 use crate::converge::stack_path;
 use crate::error::CliError;
 use crate::output;
@@ -124,6 +124,12 @@ pub(super) fn print(plan: &Plan) {
     output::result(text::render(plan));
 }
 
+/// The node's plan for a deployment, or its refusal.
+pub(super) async fn ask(client: &Client, request: &DeployRequest) -> Result<PlanAnswer, CliError> {
+    let path = stack_path(&request.stack.name, "/plan");
+    Ok(client.send_json(Method::POST, &path, request).await?)
+}
+
 /// Asks the node for the plan. A host without one has nothing to compare with.
 async fn planned(
     up: &up::Args,
@@ -131,10 +137,7 @@ async fn planned(
 ) -> Result<(DeployRequest, PlanAnswer), CliError> {
     let (client, request) = up.planned_request(context).await?;
     let answer = match client {
-        Some(client) => {
-            let path = stack_path(&request.stack.name, "/plan");
-            client.send_json(Method::POST, &path, &request).await?
-        }
+        Some(client) => ask(&client, &request).await?,
         None => {
             let hostname = nix::unistd::gethostname().unwrap_or_default();
             let hostname = hostname.to_string_lossy().into_owned();

@@ -330,6 +330,14 @@ impl Args {
         let changed =
             changed_volumes::confirmed(&client, &project.stack, &before, self.yes).await?;
         if !changed.is_empty() {
+            // No data is deleted for a deployment that the node refuses anyway.
+            let mut stack = project.stack.clone();
+            changed_volumes::keep_options(&mut stack, &changed);
+            let request = DeployRequest {
+                built: built.clone(),
+                ..self.request(stack, options.clone())
+            };
+            plan::ask(&client, &request).await?;
             changed_volumes::remove(context, &client, &project.stack, &changed).await?;
             before = converge::status(&client, &project.name).await?;
         }

@@ -70,17 +70,23 @@ pub(super) async fn remove(
 pub(super) async fn preview(client: &Client, stack: &mut Stack) -> Result<(), CliError> {
     let changed = find(client, stack).await?;
     let services = users(client, stack, &changed).await?;
-    for spec in stack.volumes.values_mut() {
-        if let Some(options) = changed.get(&spec.name) {
-            let name = &spec.name;
-            output::would(format!("recreate volume {name}, and delete its data"));
-            spec.driver_opts.clone_from(options);
-        }
+    for name in changed.keys() {
+        output::would(format!("recreate volume {name}, and delete its data"));
     }
+    keep_options(stack, &changed);
     for service in services {
         output::would(format!("recreate the containers of service {service}"));
     }
     Ok(())
+}
+
+/// Gives the changed volumes their existing options.
+pub(super) fn keep_options(stack: &mut Stack, changed: &ChangedVolumes) {
+    for spec in stack.volumes.values_mut() {
+        if let Some(options) = changed.get(&spec.name) {
+            spec.driver_opts.clone_from(options);
+        }
+    }
 }
 
 /// The project's own volumes whose options differ from those in the file.
