@@ -9,6 +9,7 @@ pub mod difference;
 mod outlook;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,8 @@ use self::difference::{Difference, differences};
 use crate::assignment::build::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
+use crate::model::container::MountSource;
+use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeDescription, NodeStatus, Role};
 use crate::model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
@@ -569,12 +572,19 @@ fn renewed_volumes(deployed: &State, service: &Service) -> Option<String> {
     loses_data.then(|| "the data in its anonymous volumes is deleted".to_owned())
 }
 
-/// Warns about the named volumes and writable bind mounts that only the old definition has.
+/// Warns about the volumes and writable bind mounts that only the old definition has.
 fn left_volumes(old: &Service, new: &Service) -> Vec<String> {
     let stack = old.stack.as_deref().unwrap_or_default();
     let kept = data::mounted(stack, &new.spec.container, Access::Any);
     let before = data::mounted(stack, &old.spec.container, Access::Write);
-    let left = before.difference(&kept);
+    let anonymous = |service: &Service| -> BTreeSet<PathBuf> {
+        let mounts = service.spec.container.mounts.iter();
+        let mounts = mounts.filter(|mount| matches!(mount.source, MountSource::Anonymous { .. }));
+        mounts.map(|mount| PathBuf::from(&mount.target)).collect()
+    };
+    let targets = &anonymous(old) - &anonymous(new);
+    let targets = (targets.iter()).map(|at| format!("the anonymous volume at {}", at.display()));
+    let left = before.difference(&kept).map(Data::to_string).chain(targets);
     left.map(|data| {
         format!("the data in {data} is left behind: the new containers do not mount it")
     })

@@ -17,7 +17,7 @@
 //!
 //! There are no reference counts: the caller knows which containers use a volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -81,6 +81,15 @@ pub struct AnonymousOwner {
 }
 
 impl AnonymousOwner {
+    fn new(container: &ContainerId, target: &str) -> Self {
+        Self {
+            container: container.clone(),
+            target: target.to_owned(),
+            before: None,
+            earlier: Vec::new(),
+        }
+    }
+
     /// The containers that had the volume, the latest first.
     fn former(&self) -> impl Iterator<Item = &ContainerId> {
         self.before.iter().chain(&self.earlier)
@@ -159,15 +168,36 @@ impl Volumes {
         inherit: Option<&ContainerId>,
         now: Timestamp,
     ) -> Result<String, VolumeError> {
-        let owner = AnonymousOwner {
-            container: container.clone(),
-            target: target.to_owned(),
-            before: None,
-            earlier: Vec::new(),
-        };
+        let owner = AnonymousOwner::new(container, target);
         let inherit = inherit.cloned();
         self.change(move |volumes| volumes.create_anonymous(owner, inherit, now))
             .await
+    }
+
+    /// Passes all anonymous volumes of a replaced container to its successor, also those that the successor does not mount:
+    /// a rollback needs them again. Returns true if the successor has any.
+    pub async fn take_over(
+        &self,
+        container: &ContainerId,
+        replaced: &ContainerId,
+        now: Timestamp,
+    ) -> Result<bool, VolumeError> {
+        let (container, replaced) = (container.clone(), replaced.clone());
+        self.change(move |volumes| {
+            let all = volumes.read_all()?;
+            let is_party = |id: &ContainerId| *id == container || *id == replaced;
+            let targets: BTreeSet<&str> = (all.values().flatten())
+                .filter_map(|stored| stored.anonymous.as_ref())
+                .filter(|owner| is_party(&owner.container) || owner.former().any(is_party))
+                .map(|owner| owner.target.as_str())
+                .collect();
+            for target in &targets {
+                let owner = AnonymousOwner::new(&container, target);
+                volumes.create_anonymous(owner, Some(replaced.clone()), now)?;
+            }
+            Ok(!targets.is_empty())
+        })
+        .await
     }
 
     /// Makes a named volume, or one with a damaged record, the anonymous one of a container at `target`.
@@ -180,12 +210,7 @@ impl Volumes {
         now: Timestamp,
     ) -> Result<(), VolumeError> {
         let name = name.to_owned();
-        let owner = AnonymousOwner {
-            container: container.clone(),
-            target: target.to_owned(),
-            before: None,
-            earlier: Vec::new(),
-        };
+        let owner = AnonymousOwner::new(container, target);
         self.change(move |volumes| match volumes.read_or_restore(&name) {
             Ok(stored) if stored.anonymous.is_none() => volumes.write(&StoredVolume {
                 anonymous: Some(owner),
@@ -469,7 +494,7 @@ fn anonymous_of<'a>(
 ) -> Option<(&'a StoredVolume, &'a AnonymousOwner)> {
     let at_target: Vec<(&StoredVolume, &AnonymousOwner)> = (all.values().flatten())
         .filter_map(|stored| Some((stored, stored.anonymous.as_ref()?)))
-        .filter(|(_, owner)| owner.target == target)
+        .filter(|(_, owner)| Path::new(&owner.target) == Path::new(target))
         .collect();
     let own = at_target
         .iter()

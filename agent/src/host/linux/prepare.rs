@@ -57,9 +57,14 @@ impl LinuxHost {
             }
         };
         self.write_bundle(run, &image).await?;
+        let mut has_taken_over = false;
+        if let Some(replaced) = &run.task.replaces {
+            let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
+            has_taken_over = (volumes.take_over(&run.task.container, replaced, now)).await?;
+        }
         Ok(Done::Prepared {
             image_id: image.id.to_string(),
-            anonymous_volumes: has_anonymous_volumes(spec, &image),
+            anonymous_volumes: has_taken_over || has_anonymous_volumes(spec, &image),
         })
     }
 

@@ -4,6 +4,7 @@
 //! them, and the next one can take them over.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Component, Path};
 
 use scheduler::model::id::ContainerId;
@@ -47,7 +48,8 @@ impl LinuxHost {
         let file = self.drivers.containers.directory(id).join(VOLUMES);
         match tokio::fs::read(&file).await {
             Ok(text) => Ok(serde_json::from_slice(&text)?),
-            Err(_) => Ok(Vec::new()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error.into()),
         }
     }
 
