@@ -1,6 +1,8 @@
 //! Moves backups between files and the node: the node has plain archives, and the files may be encrypted here, so that the
 //! passphrase stays on this host.
 
+mod running;
+
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
@@ -17,6 +19,7 @@ use tokio::time::timeout;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::running::RunningBefore;
 use crate::commands::login::{Echo, read_line};
 use crate::connect::{Body, Client};
 use crate::error::{CliError, INTERRUPTED};

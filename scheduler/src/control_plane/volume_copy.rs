@@ -87,6 +87,9 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if volume.copy.is_some() {
         return Some("another copy is in progress");
     }
+    if volume_copies::is_unreachable(state, volume) {
+        return Some("its node is down");
+    }
     let to = to?;
     if !volume.spec.driver_opts.is_empty() {
         return Some("its driver options say where it is");

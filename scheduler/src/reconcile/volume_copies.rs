@@ -17,6 +17,7 @@ use crate::assignment::build::{joined_containers, spec_of};
 use crate::model::container::VOLUMES_OF;
 use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
+use crate::model::node::NodeState;
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::model::time::Timestamp;
@@ -199,6 +200,12 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
         .filter(|(kind, _)| kind.starts_with(VOLUMES_OF))
         .filter_map(|(_, container)| state.container(container))
         .any(|other| mounts_within(state, other, volume, depth - 1))
+}
+
+/// True if the node with the data of a volume does not respond: its containers cannot be stopped, and nothing can be read.
+pub fn is_unreachable(state: &State, volume: &Volume) -> bool {
+    let home = volume.node.as_ref().and_then(|node| state.nodes.get(node));
+    home.is_some_and(|home| home.state() != NodeState::Ready)
 }
 
 /// A container that would be separated from its data if only these volumes moved, and the data that would stay behind.

@@ -16,7 +16,9 @@ use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use scheduler::control_plane::restore::worker_with;
 use scheduler::model::data::Data;
+use scheduler::model::node::{Node, Role};
 use scheduler::reconcile::data::loss;
+use scheduler::reconcile::volume_copies;
 use scheduler::sha256::Sha256;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
@@ -63,6 +65,7 @@ pub struct Restored {
     pub lost: Vec<Data>,
     /// Volumes that stay on their workers, and the names of those.
     pub worker_volumes: BTreeMap<String, String>,
+    pub has_workers: bool,
 }
 
 /// `GET /x/cluster/backup?volumes=`
@@ -93,10 +96,25 @@ pub(super) fn omitted(context: &Context) -> ApiResult {
     require_manager(context)?;
     let state = context.state();
     let included = volumes_with_data(&state);
-    let omitted: BTreeSet<Data> = (state.nodes.keys())
-        .flat_map(|node| loss::on_node(&state, node))
-        .filter(|data| !matches!(data, Data::Volume { name } if included.contains(name)))
-        .collect();
+    let describe = |node: &Node, data: Data| match &data {
+        Data::Volume { name } if included.contains(name) => {
+            let is_included = state.volumes.get(name)?.node.as_ref() == Some(&node.id);
+            (!is_included).then(|| format!("the data of {data} on node {}", node.name()))
+        }
+        Data::Volume { .. } | Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {
+            Some(data.to_string())
+        }
+    };
+    let of_node = |node: &Arc<Node>| -> Vec<String> {
+        let data = loss::on_node(&state, &node.id).into_iter();
+        data.filter_map(|data| describe(node, data)).collect()
+    };
+    let mut omitted: BTreeSet<String> = state.nodes.values().flat_map(of_node).collect();
+    omitted.extend(
+        loss::lost(&state)
+            .iter()
+            .map(|data| format!("{data}, which is lost")),
+    );
     response::json(&omitted)
 }
 
@@ -112,6 +130,7 @@ pub(crate) async fn write(
     } else {
         Vec::new()
     };
+    check_reachable(&state, &volumes)?;
     let manifest = Manifest {
         version: format::VERSION,
         created: time_format::rfc3339_seconds(now),
@@ -142,6 +161,18 @@ pub(crate) async fn write(
     archive.write(&end).await?;
     let flushed = archive.output.shutdown().await;
     flushed.map_err(|error| EngineError::internal(&error))
+}
+
+/// Fails before any container is stopped. A backup without these volumes would replace the older ones that have them.
+fn check_reachable(state: &State, volumes: &[String]) -> Result<(), EngineError> {
+    let mut volumes = volumes.iter().filter_map(|name| state.volumes.get(name));
+    let Some(volume) = volumes.find(|volume| volume_copies::is_unreachable(state, volume)) else {
+        return Ok(());
+    };
+    Err(EngineError::Unavailable(format!(
+        "the node with volume {} is down: back up the other volumes with `wharfie volume backup`, and the cluster without `--volumes`",
+        volume.spec.name
+    )))
 }
 
 fn to_json(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
@@ -200,6 +231,7 @@ fn describe(backup: &ClusterBackup) -> Restored {
     Restored {
         stacks: state.stacks.keys().cloned().collect(),
         lost: Vec::new(),
+        has_workers: state.nodes.values().any(|node| node.role == Role::Worker),
         worker_volumes: (state.volumes.keys())
             .filter_map(|name| Some((name.clone(), worker_with(state, name)?.name().to_owned())))
             .collect(),

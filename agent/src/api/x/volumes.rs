@@ -31,7 +31,9 @@ use scheduler::model::data::Data;
 use scheduler::model::id::NodeId;
 use scheduler::model::task::TaskState;
 use scheduler::model::volume::Volume;
+use scheduler::reconcile::data::survey::Contents;
 use scheduler::reconcile::volume_copies;
+use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 
 use self::host::{ContainerHooks, ReadRequest};
@@ -106,6 +108,7 @@ pub(super) async fn route(
             } else {
                 Quiescence::Hooks
             };
+            check_single_copy(&context.state(), name)?;
             let chunks = open(&context, name, ".", quiescence).await?;
             Ok(response::archive(&request, with_end(chunks)))
         }
@@ -187,6 +190,7 @@ pub(super) async fn open(
     if quiescence == Quiescence::Paused || !request.hooks.is_empty() || users.are_paused() {
         return read_from(context, node, name, request).await;
     }
+    users.check_restartable(&state, name, node)?;
     let lease = CopyLease::begin(context, name, None).await?;
     let chunks = read_from(context, node, name, request).await?;
     Ok(lease.until_end_of(chunks, users))
@@ -203,6 +207,7 @@ async fn restore(context: &Arc<Context>, mut request: ApiRequest, name: &str) ->
     let node = home.unwrap_or(&context.node);
     wait_for_cleanup(context, name, node).await;
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
+    users.check_restartable(&state, name, node)?;
     let lease = CopyLease::begin(context, name, Some(node.clone())).await?;
     let chunks = request.take_body().into_data_stream().boxed();
     let restored = match write_to(context, node, name, lease.watch(chunks)).await {
@@ -231,6 +236,7 @@ async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult 
         let Some(volume) = state.volumes.get(name) else {
             return Err(EngineError::NoSuchVolume(name.clone()));
         };
+        check_single_copy(&state, name)?;
         if volume.found_on.contains(&node) && !overwrite {
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
@@ -312,6 +318,18 @@ fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
     Ok(match name {
         "self" => context.node.clone(),
         name => find_node(&context.state(), name)?.id.clone(),
+    })
+}
+
+/// Refuses the volume of a global service: one node's data would pass for the whole.
+fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
+    if (state.volumes.get(name)).is_none_or(|volume| volume.also_on.is_empty()) {
+        return Ok(());
+    }
+    Err(EngineError::Hinted {
+        status: StatusCode::CONFLICT,
+        message: format!("several nodes have data of their own in volume {name}"),
+        hint: Some("Copy the files of each node with `wharfie cp --index N`.".to_owned()),
     })
 }
 

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use agent::api::x::cluster_backup::Restored;
-use scheduler::model::data::Data;
 
-use crate::backup::{self, EncryptionArgs, PassphraseArgs};
+use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::{CommandResult, join, volume};
 use crate::connect::url;
 use crate::deploy;
@@ -30,9 +29,14 @@ impl BackupArgs {
         let client = context.client().await?;
         let volumes = if self.volumes { "1" } else { "0" };
         let path = url("/x/cluster/backup", &[("volumes", volumes)]);
+        let running = RunningBefore::list(&client).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         if self.volumes {
-            for data in client.get::<Vec<Data>>("/x/cluster/backup/omitted").await? {
+            running.warn_about_stopped(&client).await?;
+            for data in client
+                .get::<Vec<String>>("/x/cluster/backup/omitted")
+                .await?
+            {
                 output::note(format!("warning: the backup does not contain {data}"));
             }
         }
@@ -92,6 +96,11 @@ impl RestoreArgs {
             print_list("Volumes that stay on their workers", &volumes);
             output::note(
                 "If a worker is lost, too, remove it with `wharfie node rm --force NODE`; `wharfie volume restore VOLUME FILE` takes the data from this backup.",
+            );
+        }
+        if restored.has_workers {
+            output::note(
+                "Workers remove the containers of stacks that were deployed after the backup, as `down` does. Their volumes stay on the workers, but `up` creates new anonymous volumes.",
             );
         }
         volume::warn_about_lost_data(&restored.lost);

@@ -7,7 +7,7 @@ use agent::api::x::volumes::{AdoptRequest, DiscardRequest, MoveRequest};
 use hyper::Method;
 use scheduler::model::data::Data;
 
-use crate::backup::{self, EncryptionArgs, PassphraseArgs};
+use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::CommandResult;
 use crate::connect::{ApiError, escape, url};
 use crate::deploy;
@@ -32,7 +32,9 @@ impl BackupArgs {
         let client = context.client().await?;
         let pause = if self.pause { "1" } else { "0" };
         let path = url(&archive_path(&self.volume), &[("pause", pause)]);
+        let running = RunningBefore::list(&client).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
+        running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -53,7 +55,9 @@ impl RestoreArgs {
         let input = backup::open(&self.file, self.passphrase)?;
         let client = context.node().await?;
         let (path, body) = (archive_path(&self.volume), backup::body_of(input)?);
+        let running = RunningBefore::list(&client).await?;
         deploy::cancellable(client.upload(&path, body)).await?;
+        running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -78,8 +82,10 @@ impl MoveArgs {
             node: self.node,
             overwrite: self.overwrite,
         };
+        let running = RunningBefore::list(&client).await?;
         let moving = client.send(Method::POST, "/x/volumes/move", &request);
         deploy::cancellable(moving).await?;
+        running.warn_about_stopped(&client).await?;
         for volume in &request.volumes {
             output::line(volume);
         }

@@ -83,10 +83,17 @@ impl CopyLease {
         let has_stopped = wait_for_state(context, |state| {
             let users = volume_copies::users(state, volume);
             let is_used = users.iter().any(|task| slot::is_live(task));
-            (!is_used).then_some(())
+            let row = state.volumes.get(volume);
+            let is_unreachable = row.is_some_and(|row| volume_copies::is_unreachable(state, row));
+            (!is_used || is_unreachable).then_some(!is_used)
         });
         match timeout(STOP_TIMEOUT, has_stopped).await {
-            Ok(stopped) => stopped?,
+            Ok(stopped) => {
+                if !stopped? {
+                    let text = format!("the node with volume {volume} does not respond");
+                    return Err(EngineError::Unavailable(text));
+                }
+            }
             Err(_) => {
                 let text = format!(
                     "the containers with volume {volume} have not stopped within {} minutes",

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scheduler::model::id::{ContainerId, TaskId};
+use http::StatusCode;
+use scheduler::model::id::{ContainerId, NodeId, TaskId};
 use scheduler::model::task::{DesiredState, Task, TaskState};
 use scheduler::reconcile::{slot, volume_copies};
 use scheduler::state::State;
@@ -16,6 +17,7 @@ use crate::api::docker::container_details::phase;
 use crate::api::docker::lifecycle::{self, wait_for_state};
 use crate::api::docker::lookup;
 use crate::api::docker::phase::Phase;
+use crate::api::error::EngineError;
 
 /// A container that needs longer, or has no place, starts in the background.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,6 +61,29 @@ impl VolumeUsers {
         !self.0.is_empty() && self.0.values().all(|user| user.is_paused)
     }
 
+    /// Refuses to stop containers on a node where they may not start again.
+    pub(super) fn check_restartable(
+        &self,
+        state: &State,
+        volume: &str,
+        node: &NodeId,
+    ) -> Result<(), EngineError> {
+        let node = state.nodes.get(node).filter(|_| !self.0.is_empty());
+        let Some(node) = node.filter(|node| node.health.host.disk.is_some()) else {
+            return Ok(());
+        };
+        Err(EngineError::Hinted {
+            status: StatusCode::CONFLICT,
+            message: format!(
+                "node {} has disk pressure: the containers with volume {volume} might not start again after the copy",
+                node.name()
+            ),
+            hint: Some(
+                "Free disk space on that node, or stop the containers yourself. `wharfie volume backup --pause` does not stop them.".to_owned(),
+            ),
+        })
+    }
+
     /// Waits until the containers run again that a copy has stopped, and pauses those that were paused.
     pub(super) async fn resume(self, context: &Context) {
         let have_started = wait_for_state(context, |state| {
@@ -67,7 +92,7 @@ impl VolumeUsers {
                 .all(|container| has_started(state, container))
                 .then_some(())
         });
-        // A container that does not start is no failure of the copy.
+        // A container that does not start is no failure of the copy: the client warns about it.
         let _ = timeout(RESTART_TIMEOUT, have_started).await;
         let state = context.state();
         for (id, user) in &self.0 {

@@ -1,0 +1,35 @@
+//! Tells the user about containers that a copy of their volume has stopped, and that have not started again.
+
+use std::collections::BTreeSet;
+
+use crate::connect::Client;
+use crate::docker::Container;
+use crate::error::CliError;
+use crate::output;
+
+/// The ids of the containers that ran before a copy.
+pub(crate) struct RunningBefore(BTreeSet<String>);
+
+impl RunningBefore {
+    pub(crate) async fn list(client: &Client) -> Result<Self, CliError> {
+        let containers: Vec<Container> = client.get("/containers/json").await?;
+        let with_volumes = containers.into_iter().filter(|it| !it.mounts.is_empty());
+        Ok(Self(with_volumes.map(|container| container.id).collect()))
+    }
+
+    /// Warns about those that have failed since, or still wait for their start.
+    pub(crate) async fn warn_about_stopped(self, client: &Client) -> Result<(), CliError> {
+        let containers: Vec<Container> = client.get("/containers/json?all=1").await?;
+        let is_down = |container: &&Container| {
+            let is_up = matches!(container.state.as_str(), "running" | "paused");
+            self.0.contains(&container.id) && !is_up && !container.status.starts_with("Exited (0)")
+        };
+        for container in containers.iter().filter(is_down) {
+            let (name, status) = (container.name(), &container.status);
+            output::note(format!(
+                "warning: container {name} has not started again: {status}"
+            ));
+        }
+        Ok(())
+    }
+}
