@@ -59,12 +59,29 @@ usermod -aG wharfie ann
 works "members of the group may use the socket" runuser -u ann /usr/local/bin/wharfie ps
 gpasswd -d ann wharfie >/dev/null
 refused "others may not" runuser -u ann /usr/local/bin/wharfie ps
+
+# The application needs some seconds to stop, and its database meanwhile.
+mkdir -p /srv/order && cd /srv/order
+cat >compose.yaml <<'FILE'
+x-common: &common {image: "box:1", volumes: ["./log:/log"], stop_grace_period: 1m}
+services:
+  db:
+    <<: *common
+    command: [sh, -c, "trap 'echo db >>/log/stopped; exit' TERM; sleep 1000000 & wait"]
+  app:
+    <<: *common
+    command: [sh, -c, "trap 'sleep 5; echo app >>/log/stopped; exit' TERM; sleep 1000000 & wait"]
+    depends_on: [db]
+FILE
+works "a stack with an order runs" wharfie up -d --wait
 DONE
 
 guest_reboot
 guest <<'DONE'
 cd /srv/app
 soon "what is to run always runs again after a boot" curl -sf --max-time 5 http://127.0.0.1:8080/
+is "the shutdown has stopped the containers in order" "app db" "$(xargs </srv/order/log/stopped)"
+wharfie -p order down -t 1 2>&1 | tail -1
 is "by the service" active "$(systemctl is-active wharfie)"
 works "the service can be taken away" wharfie agent uninstall
 works "which leaves the containers" curl -sf --max-time 5 http://127.0.0.1:8080/
