@@ -74,6 +74,106 @@ fn updates_on_two_hosts_keep_bind_mounts_and_anonymous_volumes() {
 }
 
 #[test]
+fn postgresql_keeps_its_rows_through_updates_and_a_drain_on_two_hosts() {
+    const DATA: &str = "/var/lib/postgresql/data";
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    first.import(
+        "postgres",
+        "postgres:15",
+        &["--change", &format!("VOLUME {DATA}")],
+    );
+    hide_project(&cluster);
+    let file = |version: u32| {
+        format!(
+            "x-db: &db
+  image: postgres:15
+  command: sh -c 'chown postgres $$PGDATA && chmod 700 $$PGDATA &&
+    exec start-stop-daemon -S -c postgres -x /usr/bin/docker-entrypoint.sh postgres'
+  environment: {{PGDATA: {DATA}, POSTGRES_PASSWORD: x, V: v{version}, PATH: '/usr/lib/postgresql/15/bin:/bin:/sbin'}}
+  stop_signal: SIGINT
+  healthcheck: {{test: pg_isready -h 127.0.0.1, interval: 1s, start_period: 3m}}
+services:
+  declared: *db
+  bound: {{<<: *db, volumes: ['./data:{DATA}']}}
+"
+        )
+    };
+    let services = ["declared", "bound"];
+    let sql = |service: &str, text: &str| {
+        let line = format!("psql -U postgres -qAtc \"{text}\"");
+        first.exec("app", service, &line).succeeds().stdout
+    };
+    for version in 1..=3 {
+        first
+            .compose("app", &file(version), "up -d --wait")
+            .succeeds();
+        for service in services {
+            sql(
+                service,
+                "create table if not exists log (version text); insert into log values ('$V')",
+            );
+        }
+    }
+    for availability in ["drain", "active"] {
+        for node in ["node0", "node1"] {
+            first
+                .wharfie(&format!("node update --availability {availability} {node}"))
+                .succeeds();
+        }
+    }
+    first.compose("app", &file(4), "up -d --wait").succeeds();
+    for service in services {
+        assert_eq!(sql(service, "select * from log order by 1"), "v1\nv2\nv3\n");
+    }
+    first.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
+fn a_backup_does_not_stop_containers_that_could_not_start_again() {
+    let cluster = Cluster::with_small_disks(1, 1);
+    let first = cluster.host(0);
+    let common = format!("image: busybox:1.35, {SLEEP}");
+    let file = format!(
+        "services:
+  db: {{{common}, volumes: ['data:/data'], deploy: {{placement: {{constraints: [node.hostname == node1]}}}}}}
+  each: {{{common}, volumes: ['own:/data'], deploy: {{mode: global}}}}
+volumes: {{data: , own: }}
+"
+    );
+    first.compose("app", &file, "up -d").succeeds();
+    let target = first.path("backup").display().to_string();
+    for line in [
+        format!("backup app_own {target}"),
+        "move app_own node1".to_owned(),
+    ] {
+        let refused = first.wharfie(&format!("volume {line}"));
+        refused.fails_with(1).says("several nodes have data");
+    }
+    let all = first.wharfie(&format!("cluster backup --volumes {target}"));
+    all.succeeds()
+        .says("not contain the data of volume `app_own` on node");
+
+    let pid = cluster.pid_of(1, "app-db-1");
+    cluster.fill_disk(1);
+    cluster.within(secs(60), "the node reports its disk", || {
+        let ran = first.wharfie("node ls");
+        ran.stdout
+            .contains("disk pressure")
+            .then_some(())
+            .ok_or_else(|| ran.to_string())
+    });
+    let refused = first.wharfie(&format!("volume backup app_data {target}"));
+    refused.fails_with(1).says("--pause");
+    first
+        .wharfie(&format!("volume backup --pause app_data {target}"))
+        .succeeds();
+    assert_eq!(cluster.pid_of(1, "app-db-1"), pid);
+    cluster.free_disk(1);
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
 fn an_anonymous_volume_survives_an_update_whose_container_cannot_be_created() {
     let host = Host::new();
     let up = |user: &str| {
@@ -88,6 +188,78 @@ fn an_anonymous_volume_survives_an_update_whose_container_cannot_be_created() {
     up("0").succeeds();
     assert_eq!(host.exec("app", "db", "cat /data/log").stdout, "kept\n");
     host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_rollback_finds_the_anonymous_volume_that_later_versions_did_not_mount() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    first.import("busybox", "box:1", &["--change", "VOLUME /data"]);
+    let up = |rest: &str| {
+        let file = format!("services: {{db: {{{SLEEP}, {rest}}}}}");
+        first.compose("app", &file, "up -d").succeeds();
+    };
+    up("image: 'box:1'");
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    up("image: busybox:1.35");
+    first.exec("app", "db", "test -e /data/log").fails_with(1);
+    first.wharfie("-p app rollback db").succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+
+    up("image: 'box:1', tmpfs: [/data]");
+    up("image: busybox:1.35");
+    up("image: busybox:1.35, volumes: [/data/]");
+    has_data(&cluster, 0, "db", "kept\n");
+    up("image: busybox:1.35");
+    first.wharfie("-p app down -v -t 0").succeeds();
+    for index in 0..2 {
+        assert_eq!(cluster.host(index).wharfie("volume ls -q").stdout, "");
+    }
+}
+
+#[test]
+fn data_on_a_worker_is_found_by_run_and_by_another_project_and_is_missed_when_it_is_gone() {
+    let cluster = Cluster::of(1, 1);
+    let (first, worker) = (cluster.host(0), cluster.host(1));
+    let directory = hide_project(&cluster);
+    let seed = |host: &Host, files: &str| {
+        let script = format!("mkdir -p {directory}/data && cd {directory} && {files}");
+        host.shell(&script).succeeds();
+    };
+    seed(worker, "echo kept >data/log");
+    first
+        .shell(&format!("echo set >{directory}/conf"))
+        .succeeds();
+    let mounts = "volumes: ['./data:/data', './conf:/conf:ro']";
+    let file = format!("services: {{db: {{image: busybox:1.35, {SLEEP}, {mounts}}}}}");
+    first.compose("app", &file, "up -d").succeeds();
+    let read = "run --rm -T db cat /data/log /conf";
+    assert_eq!(
+        first.compose("app", &file, read).succeeds().stdout,
+        "kept\nset\n"
+    );
+    let export = format!("run --rm -T -v {directory}/out:/out db true");
+    first
+        .compose("app", &file, &export)
+        .says("is on node node1");
+    let alone = format!("container run --rm -v {directory}/data:/data busybox:1.35 true");
+    first.wharfie(&alone).succeeds().says("on node node1");
+    first.wharfie("-p app down -t 0").succeeds();
+
+    seed(first, "touch data/.gitkeep");
+    let other = |line: &str| first.wharfie(&format!("-f {directory}/compose.yaml -p other {line}"));
+    other("up -d").succeeds().says("is on node node1");
+    assert_eq!(other("exec -T db cat /data/log").stdout, "kept\n");
+    other("down -t 0").succeeds();
+
+    worker.shell(&format!("rm -r {directory}/data")).succeeds();
+    let refused = first.compose("app", &file, "up -d");
+    refused.fails_with(1).says("no longer exists on node node1");
+    first
+        .wharfie(&format!("volume discard {directory}/data"))
+        .succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    first.wharfie("-p app down -t 0").succeeds();
 }
 
 #[test]
@@ -119,6 +291,15 @@ volumes: {{data: }}
         let is_refused = ran.code == 1 && ran.to_string().contains("volume `app_data`");
         is_refused.then_some(()).ok_or_else(|| ran.to_string())
     });
+    let other = first.path("other").display().to_string();
+    for line in [
+        format!("volume backup app_data {other}"),
+        format!("volume backup --pause app_data {other}"),
+        format!("cluster backup --volumes {other}"),
+        "volume move app_data node0".to_owned(),
+    ] {
+        first.wharfie(&line).fails_with(1).says("down");
+    }
     let removed = first.wharfie("node rm --force node1").succeeds();
     removed.says("app_data").says("app-cache-1");
     let why = first.wharfie("-p app why db");

@@ -216,6 +216,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::VolumeInUse { .. }
         | CommandError::VolumeNotCopied { .. }
         | CommandError::NodeHasData { .. }
+        | CommandError::HostPath(_)
         | CommandError::DataNotLost { .. }
         | CommandError::DataNotAdopted { .. }
         | CommandError::CopyExpired { .. }

@@ -3,10 +3,18 @@
 use std::fs;
 use std::path::Path;
 
+use scheduler::reconcile::data::survey::Contents;
+
+/// What is at a path; `None` if nothing is.
+pub(crate) fn contents(path: impl AsRef<Path>) -> Option<Contents> {
+    match fs::read_dir(&path).map(|mut entries| entries.next().is_none()) {
+        Ok(true) => Some(Contents::EmptyDirectory),
+        Ok(false) => Some(Contents::Files),
+        Err(_) => path.as_ref().exists().then_some(Contents::Files),
+    }
+}
+
 /// True for a file, or a directory that is not empty. A node creates empty directories for bind mounts by itself.
 pub(crate) fn has_files(path: impl AsRef<Path>) -> bool {
-    match fs::read_dir(&path) {
-        Ok(mut entries) => entries.next().is_some(),
-        Err(_) => path.as_ref().exists(),
-    }
+    contents(path) == Some(Contents::Files)
 }

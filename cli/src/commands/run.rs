@@ -131,10 +131,11 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let project = context.load_to_run(ServiceSelection::new(
+        let mut project = context.load_to_run(ServiceSelection::new(
             std::slice::from_ref(&self.target.name),
             dependencies(self.no_deps),
         ))?;
+        deploy::bind_copy::attach(&mut project.stack);
         let Some(service) = project.stack.services.get(&self.target.name) else {
             return Err(CliError::new(format!(
                 "no such service: {}",

@@ -23,7 +23,7 @@ use crate::model::stack::{ContentSpec, Stack};
 use crate::model::task::StopRequest;
 use crate::model::time::Timestamp;
 use crate::model::volume::VolumeSpec;
-use crate::reconcile::data::host_paths::Survey;
+use crate::reconcile::data::survey::Survey;
 
 /// A command. Service names are keys of the Compose file; an empty list means all services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -15,11 +15,19 @@ use crate::reconcile::data::{host_paths, inventory, loss};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft};
 
-/// Gives up lost data: its containers start without it.
+/// Gives up lost data, or forgets the node of a host path that no container mounts: containers start without it.
 pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, CommandError> {
     let mut lost = loss::lost(draft.state());
     let known: Vec<String> = lost.iter().map(|data| data.name().to_owned()).collect();
     lost.retain(|data| data.name() == name);
+    if lost.is_empty() {
+        let recorded = draft.state().data.values().map(|record| &record.data);
+        let is_unused = |data: &&Data| {
+            matches!(data, Data::HostPath { stack, path }
+                if path == name && host_paths::users(draft.state(), stack, path).is_empty())
+        };
+        lost.extend(recorded.filter(is_unused).cloned());
+    }
     if lost.is_empty() {
         let name = name.to_owned();
         return Err(CommandError::DataNotLost { name, lost: known });

@@ -26,7 +26,7 @@ use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::update_order::StopFirstReason;
 use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
-use crate::reconcile::data::host_paths;
+use crate::reconcile::data::survey;
 use crate::reconcile::{place, slot};
 use crate::state::{Change, Draft, State};
 
@@ -91,7 +91,7 @@ pub(super) fn deploy_because(
         }
         skip_dependencies(draft, &stack.name, name, &selected, options.dependencies);
     }
-    host_paths::record(draft, &stack.name, options.host_paths.as_ref());
+    survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
     if options.start == Start::Now {
         // A changed service may return to the version of containers that have ended.
         for name in &selected {

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use crate::dependency::Cycle;
 use crate::model::id::NodeId;
+use crate::reconcile::data::survey::HostPathError;
 
 /// Reason why a node cannot be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,7 +232,11 @@ pub enum CommandError {
     VolumeNotCopied { volume: String, reason: StaticText },
     #[error("node `{node}` has the only copy of the data of {}", .data.join(", "))]
     NodeHasData { node: String, data: Vec<String> },
-    #[error("`{name}` is not lost: only lost data can be discarded")]
+    #[error(transparent)]
+    HostPath(#[from] HostPathError),
+    #[error(
+        "`{name}` is not lost: only lost data, or a host path that no container mounts, can be discarded"
+    )]
     DataNotLost { name: String, lost: Vec<String> },
     #[error("cannot adopt `{name}`: {reason}")]
     DataNotAdopted { name: String, reason: StaticText },
@@ -354,6 +359,7 @@ impl CommandError {
             Self::NodeHasData { .. } => Some(
                 "Move the data first (`wharfie volume move`), or add `--force`: its containers then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`).".into(),
             ),
+            Self::HostPath(error) => Some(error.hint()),
             Self::DataNotLost { lost, .. } => {
                 (!lost.is_empty()).then(|| format!("Lost data: {}.", lost.join(", ")))
             }

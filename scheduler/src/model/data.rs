@@ -34,6 +34,19 @@ pub enum Data {
 pub struct DataRecord {
     pub data: Data,
     pub location: Location,
+    /// The node was chosen for a new path, and has not created the directory yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pending: bool,
+}
+
+impl DataRecord {
+    pub fn new(data: Data, location: Location) -> Self {
+        Self {
+            data,
+            location,
+            is_pending: false,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -231,6 +231,11 @@ impl TaskStatus {
         }
     }
 
+    /// True if the node has created the container, with its volumes and the sources of its bind mounts.
+    pub fn was_prepared(&self) -> bool {
+        self.image_id.is_some() || self.started_at.is_some()
+    }
+
     /// True if the task has ended before its program could run.
     pub fn has_failed_to_start(&self) -> bool {
         self.state == TaskState::Rejected || self.fault == Some(Fault::Start)

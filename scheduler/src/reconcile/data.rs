@@ -13,6 +13,7 @@
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
+pub mod survey;
 
 use std::collections::BTreeSet;
 
@@ -70,13 +71,53 @@ pub fn requirements(
     spec: &ServiceSpec,
     task: Option<&Task>,
 ) -> Result<Vec<Requirement>, LostData> {
+    each_requirement(state, service, spec, task).collect()
+}
+
+/// As [`requirements`], without the data that is lost.
+pub fn remaining_requirements(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: Option<&Task>,
+) -> Vec<Requirement> {
+    (each_requirement(state, service, spec, task).flatten()).collect()
+}
+
+/// The node for a one-off container: the caller's own, unless the data or the constraints of the service lead to another one.
+pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId) -> NodeId {
+    // The service itself need not be deployed: users run migrations first.
+    let volumes = volume_records(state, spec, None).into_iter();
+    let paths = host_paths::bind_mounts(&spec.container)
+        .filter_map(|mount| host_paths::location(state, stack, &mount.path).cloned());
+    let mut locations = volumes.map(|record| record.location).chain(paths);
+    let with_data = locations.find_map(|location| match location {
+        Location::Node(node) => Some(node),
+        Location::AnyOf(_) | Location::Lost(_) => None,
+    });
+    let within_constraints = || {
+        let is_excluded = place::violates_constraints(spec, state.nodes.get(own)?);
+        let mut nodes = state.nodes.values().filter(|_| is_excluded);
+        nodes
+            .find(|node| place::suits(spec, node))
+            .map(|node| node.id.clone())
+    };
+    (with_data.or_else(within_constraints)).unwrap_or_else(|| own.clone())
+}
+
+fn each_requirement(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: Option<&Task>,
+) -> impl Iterator<Item = Result<Requirement, LostData>> {
     let mut records = volume_records(state, spec, task);
     records.extend(host_paths::records(state, service, spec, task));
     if let Some(task) = task.filter(|_| !state.data.is_empty()) {
         let lost = state.data.get(&anonymous_volumes(task).key());
         records.extend(lost.map(|record| DataRecord::clone(record)));
     }
-    let requirement = |DataRecord { data, location }| match location {
+    let requirement = |DataRecord { data, location, .. }| match location {
         Location::Node(node) => Ok(Requirement {
             data,
             nodes: BTreeSet::from([node]),
@@ -84,7 +125,7 @@ pub fn requirements(
         Location::AnyOf(nodes) => Ok(Requirement { data, nodes }),
         Location::Lost(node) => Err(LostData { data, node }),
     };
-    records.into_iter().map(requirement).collect()
+    records.into_iter().map(requirement)
 }
 
 /// The data that a container has on its node: by itself, or through `volumes_from`.
@@ -171,10 +212,11 @@ fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec
     let record = |name: &str| {
         let volume = state.volumes.get(name)?;
         let lost = volume.lost_on.clone().map(Location::Lost);
-        Some(DataRecord {
-            data: Data::Volume { name: name.into() },
-            location: volume.node.clone().map(Location::Node).or(lost)?,
-        })
+        let location = volume.node.clone().map(Location::Node).or(lost)?;
+        Some(DataRecord::new(
+            Data::Volume { name: name.into() },
+            location,
+        ))
     };
     let container = &named.as_deref().unwrap_or(spec).container;
     slot::volumes(container).filter_map(record).collect()

@@ -42,6 +42,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     }
     forget_volumes(draft);
     data::loss::forget_unneeded(draft);
+    data::host_paths::confirm_pending(draft);
 }
 
 /// Forgets the copies of volumes on removed nodes. The removal itself has marked their data as lost.

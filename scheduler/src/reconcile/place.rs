@@ -519,7 +519,7 @@ pub(super) struct GlobalPlacement {
 impl GlobalPlacement {
     pub(super) fn of(state: &State, service: &Service) -> Self {
         // Lost files are no reason to remove containers: the next ones wait for them.
-        let data = data::requirements(state, service, &service.spec, None).unwrap_or_default();
+        let data = data::remaining_requirements(state, service, &service.spec, None);
         let filter = Filter::new(&service.spec, &data);
         Self { filter }
     }

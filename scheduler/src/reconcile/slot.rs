@@ -162,8 +162,7 @@ fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
     let mut statuses = state
         .container_tasks(&task.container)
         .map(|run| &run.status);
-    let was_prepared =
-        statuses.any(|status| status.image_id.is_some() || status.started_at.is_some());
+    let was_prepared = statuses.any(TaskStatus::was_prepared);
     // The state forgets early runs, but keeps a replaced container until its successor is prepared.
     let is_first_run = task.created_at == task.container_created_at;
     let still_owns =

@@ -217,7 +217,7 @@ pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(Str
         .find_map(|task| {
             let (service, spec) = (state.service_of(&task)?, spec_of(state, &task)?);
             // Lost data is no reason to keep the rest where it is.
-            let needed = data::requirements(state, service, spec, Some(&task)).unwrap_or_default();
+            let needed = data::remaining_requirements(state, service, spec, Some(&task));
             let elsewhere = needed
                 .into_iter()
                 .filter(|needed| !needed.nodes.contains(to));

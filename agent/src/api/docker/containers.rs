@@ -9,6 +9,7 @@ use scheduler::control_plane::{Command, Reply};
 use scheduler::log_driver;
 use scheduler::model::container::MountSource;
 use scheduler::model::service::ServiceSpec;
+use scheduler::reconcile::data::host_paths;
 use scheduler::state::State;
 use serde_json::{Value, json};
 
@@ -289,6 +290,11 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);
     warnings.extend(rootless::warnings(&spec.container));
+    warnings.extend(host_paths::elsewhere(
+        &context.state(),
+        &spec.container,
+        &context.node,
+    ));
     let command = Command::CreateContainer {
         name,
         stack: None,

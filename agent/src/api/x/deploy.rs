@@ -82,6 +82,7 @@ impl Prepared {
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
         let survey = host_paths::survey(context, &stack).await;
+        host_paths::check_available(&state, &stack, &selected, &survey)?;
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
         warnings.extend(drop_unpublished_ports(&mut stack, &state));

@@ -1,12 +1,13 @@
 //! Asks the nodes which sources of a stack's bind mounts they have, before it is deployed.
 //!
-//! The scheduler decides from the answers where containers may run: see [`host_paths`](scheduler::reconcile::data::host_paths).
+//! The scheduler decides from the answers where containers may run: see [`survey`](scheduler::reconcile::data::survey).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use http::StatusCode;
 use scheduler::content_template::is_template;
 use scheduler::model::container::BindCopy;
 use scheduler::model::data::Location;
@@ -14,7 +15,8 @@ use scheduler::model::id::NodeId;
 use scheduler::model::node::NodeState;
 use scheduler::model::service::{ServiceMode, ServiceSpec};
 use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
-use scheduler::reconcile::data::host_paths::{BindMount, Survey, bind_mounts, location};
+use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
+use scheduler::reconcile::data::survey::{Listing, Survey, known_location, left_behind, paths_of};
 use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
@@ -23,7 +25,7 @@ use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, proxy};
-use crate::system::host_paths::has_files;
+use crate::system::host_paths::contents;
 use crate::system::tasks;
 
 /// A network file system may hang: its node then counts as not responding.
@@ -32,10 +34,11 @@ const MAX_PARALLEL_CALLS: usize = 64;
 
 /// Asks all responsive nodes about the host paths of a stack.
 pub(super) async fn survey(context: &Context, stack: &Stack) -> Survey {
-    let services = stack.services.values();
-    let mounts = services.flat_map(|service| bind_mounts(&service.container));
-    let mut paths: BTreeSet<String> = mounts.map(|mount| mount.path).collect();
-    paths.retain(|path| !is_template(path));
+    survey_of(context, paths_of(&context.state(), stack)).await
+}
+
+/// Asks all responsive nodes about these paths.
+pub(super) async fn survey_of(context: &Context, paths: BTreeSet<String>) -> Survey {
     let nodes: Vec<NodeId> = if paths.is_empty() {
         Vec::new()
     } else {
@@ -58,7 +61,7 @@ pub(super) async fn survey(context: &Context, stack: &Stack) -> Survey {
     }
 }
 
-/// The paths that have files on a node.
+/// What a node has at these paths.
 ///
 /// # Errors
 ///
@@ -67,7 +70,7 @@ pub(super) async fn ask(
     context: &Context,
     node: &NodeId,
     paths: &BTreeSet<String>,
-) -> Result<BTreeSet<String>, EngineError> {
+) -> Result<Listing, EngineError> {
     let state = context.state();
     let silent = || {
         let name = state
@@ -78,7 +81,7 @@ pub(super) async fn ask(
     };
     let answer = async {
         if *node == context.node {
-            return with_files(paths.clone()).await;
+            return list(paths.clone()).await;
         }
         let target = proxy::node_target(context, &state, node).ok_or_else(silent)?;
         proxy::post_json(context, &target, "/x/host/paths", paths).await
@@ -89,7 +92,7 @@ pub(super) async fn ask(
 
 /// `POST /x/host/paths`
 pub(super) async fn on_host(mut request: ApiRequest) -> ApiResult {
-    response::json(&with_files(request.json().await?).await?)
+    response::json(&list(request.json().await?).await?)
 }
 
 /// Warns about mounts that do not get the files that the user has, or that limit a service to one node.
@@ -107,7 +110,77 @@ pub(super) fn warnings(
         });
         of_mounts.chain(unmet_constraints(state, &stack.name, service))
     });
-    warnings.collect()
+    let mut warnings: Vec<String> = warnings.collect();
+    warnings.extend(renamed_paths(state, stack, selected, survey));
+    warnings
+}
+
+/// Refuses files of the project that no node has, and that are too large to be sent: containers would see an empty directory.
+pub(super) fn check_available(
+    state: &State,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    survey: &Survey,
+) -> Result<(), EngineError> {
+    let services = (stack.services.iter()).filter(|(name, _)| selected.contains(*name));
+    for (name, service) in services {
+        for mount in bind_mounts(&service.container) {
+            let path = &mount.path;
+            // Containers wait for a node that had the files, and does not respond.
+            let is_expected = match known_location(state, stack, path, survey) {
+                Some(Location::Node(home)) => survey.may_have_files(home, path),
+                Some(Location::AnyOf(nodes)) => {
+                    nodes.iter().any(|node| survey.may_have_files(node, path))
+                }
+                Some(Location::Lost(_)) => true,
+                None => false,
+            };
+            if service.container.bind_copies.get(path) == Some(&BindCopy::TooLarge)
+                && survey.holders(path).is_empty()
+                && !is_expected
+            {
+                return Err(EngineError::Hinted {
+                    status: StatusCode::BAD_REQUEST,
+                    message: format!(
+                        "service {name} mounts {path}, which no node has, and which is too large to be sent with the deployment (1 MiB for a path, 8 MiB in all)"
+                    ),
+                    hint: Some(
+                        "Copy the files to the same path on a node, or put them in an image or a volume.".to_owned(),
+                    ),
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Warns if a new path starts empty while the stack leaves the files of another one behind.
+fn renamed_paths(
+    state: &State,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    survey: &Survey,
+) -> Vec<String> {
+    let services = (stack.services.iter()).filter(|(name, _)| selected.contains(*name));
+    let mut mounts = services.flat_map(|(_, service)| bind_mounts(&service.container));
+    let Some(new) = mounts.find(|mount| {
+        mount.is_writable
+            && !is_template(&mount.path)
+            && !matches!(
+                location(state, &stack.name, &mount.path),
+                Some(Location::Node(_))
+            )
+    }) else {
+        return Vec::new();
+    };
+    let warning = |(former, home): (&str, &NodeId)| {
+        let (new, node) = (&new.path, state.nodes.get(home)?.name());
+        (!survey.has_files(home, new)).then(|| {
+            format!("{new} is new, and no service mounts {former} any more. Its files stay on node {node}.")
+        })
+    };
+    let left = left_behind(state, stack, survey).into_iter();
+    left.filter_map(warning).collect()
 }
 
 /// Removes the copies of host paths that no container will use.
@@ -175,7 +248,7 @@ fn warning(
             other.name
         ));
     }
-    let known = location(state, &stack.name, path);
+    let known = known_location(state, stack, path, survey);
     if let Some(Location::Node(home)) = known
         && *home != survey.origin
         && holders.contains(&survey.origin)
@@ -196,10 +269,10 @@ fn warning(
     })
 }
 
-async fn with_files(mut paths: BTreeSet<String>) -> Result<BTreeSet<String>, EngineError> {
+async fn list(paths: BTreeSet<String>) -> Result<Listing, EngineError> {
     let found = tasks::spawn_blocking(move || {
-        paths.retain(|path| has_files(path));
-        paths
+        let entry = |path: String| contents(&path).map(|contents| (path, contents));
+        paths.into_iter().filter_map(entry).collect()
     });
     found.await.map_err(|error| EngineError::internal(&error))
 }

@@ -1,19 +1,25 @@
 //! `POST /x/stacks/{name}/run`: creates a one-off container for a service of a stack.
 //!
-//! Deploys the service's dependencies first, as `up` does, then creates the container. The client
-//! attaches to it and starts it through the Docker API.
+//! Deploys the service's dependencies first, as `up` does, then creates the container: on this node, or on the one with
+//! the service's data. The client attaches to it and starts it through the Docker API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use http::StatusCode;
 use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Recreate, Reply};
 use scheduler::model::cluster::Secret;
 use scheduler::model::container::NetworkMode;
+use scheduler::model::data::Location;
+use scheduler::model::id::NodeId;
 use scheduler::model::service::ServiceSpec;
+use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
+use scheduler::reconcile::data::one_off_node;
+use scheduler::reconcile::data::survey::{Survey, paths_of};
 
 use super::deploy::check_name;
 use super::pull_override::FilePolicies;
-use super::{RunCreated, RunRequest, deploy_check, image_resolution, login};
+use super::{RunCreated, RunRequest, deploy_check, host_paths, image_resolution, login};
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
@@ -41,8 +47,10 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     if body.no_deps {
         body.spec.depends_on.clear();
     }
-    deploy_dependencies(context, &body, logins).await?;
+    let survey = survey(context, &mut body).await?;
+    deploy_dependencies(context, &body, logins, &survey).await?;
     ensure_resources(context, &body).await?;
+    let node = choose_node(context, &body, &survey)?;
     let container_name = body
         .name
         .take()
@@ -51,7 +59,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
         name: Some(container_name),
         stack: Some(name.to_owned()),
         spec: body.spec,
-        node: Some(context.node.clone()),
+        node: Some(node),
     };
     let answer = context.command(command).await?;
     let Reply::ContainerCreated { id, name } = answer.reply else {
@@ -64,6 +72,67 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
         name,
         revision: answer.revision,
     })
+}
+
+/// Asks the nodes about the host paths of the container and of the stack, and keeps only the copies that a node may need.
+async fn survey(context: &Context, body: &mut RunRequest) -> Result<Survey, EngineError> {
+    let (state, service) = (context.state(), body.spec.name.clone());
+    let mut paths = paths_of(&state, &body.stack);
+    paths.extend(bind_mounts(&body.spec.container).map(|mount| mount.path));
+    let survey = host_paths::survey_of(context, paths).await;
+    let mut selected = Dependencies::Include.select(&body.stack, &dependencies(body));
+    selected.retain(|_| !body.spec.depends_on.is_empty());
+    selected.insert(service.clone());
+    host_paths::check_available(&state, &body.stack, &selected, &survey)?;
+    host_paths::drop_needless_copies(&state, &mut body.stack, &survey);
+    let needed = (body.stack.services.get(&service)).map(|spec| &spec.container.bind_copies);
+    let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
+    copies.retain(|path, _| needed.is_some_and(|needed| needed.contains_key(path)));
+    Ok(survey)
+}
+
+/// The node with the data of the service, if it also has the files that the container would see on this host.
+fn choose_node(
+    context: &Context,
+    body: &RunRequest,
+    survey: &Survey,
+) -> Result<NodeId, EngineError> {
+    let (state, stack) = (context.state(), &body.stack.name);
+    let node = one_off_node(&state, stack, &body.spec, &context.node);
+    let is_only_here = |mount: &BindMount| {
+        let is_data = location(&state, stack, &mount.path) == Some(&Location::Node(node.clone()));
+        let is_here = survey.has_files(&context.node, &mount.path);
+        !is_data && is_here && !mount.has_copy && !survey.has_files(&node, &mount.path)
+    };
+    // Results that a container writes to a new directory would end up on a host where nobody looks for them.
+    let is_new_output = |mount: &BindMount| {
+        node != context.node
+            && mount.is_writable
+            && location(&state, stack, &mount.path).is_none()
+            && !survey.has_files(&node, &mount.path)
+    };
+    let mut mounts = bind_mounts(&body.spec.container);
+    let Some(mount) = mounts.find(|mount| is_only_here(mount) || is_new_output(mount)) else {
+        return Ok(node);
+    };
+    let name = state
+        .nodes
+        .get(&node)
+        .map_or(node.as_str(), |row| row.name());
+    Err(EngineError::Hinted {
+        status: StatusCode::CONFLICT,
+        message: format!(
+            "the data of service {} is on node {name}, which has no files at {}",
+            body.spec.name, mount.path
+        ),
+        hint: Some(format!(
+            "Run this command on {name}, or copy the files there."
+        )),
+    })
+}
+
+fn dependencies(body: &RunRequest) -> Vec<String> {
+    body.spec.depends_on.keys().cloned().collect()
 }
 
 /// Removes the service's aliases from the container, or with `--use-aliases` adds the service's name.
@@ -85,8 +154,9 @@ async fn deploy_dependencies(
     context: &Context,
     body: &RunRequest,
     logins: BTreeMap<String, Secret>,
+    survey: &Survey,
 ) -> Result<(), EngineError> {
-    let services: Vec<String> = body.spec.depends_on.keys().cloned().collect();
+    let services = dependencies(body);
     if services.is_empty() {
         return Ok(());
     }
@@ -101,7 +171,7 @@ async fn deploy_dependencies(
     let options = DeployOptions {
         services,
         pins: images.pins,
-        host_paths: Some(super::host_paths::survey(context, &body.stack).await),
+        host_paths: Some(survey.clone()),
         logins,
         // Running dependencies stay as they are, even if their definition has changed.
         recreate: Recreate::Never,

@@ -254,7 +254,7 @@ async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult 
                 "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {wanted}` first."
             ),
             Data::AnonymousVolumes { .. } => {
-                "Anonymous volumes cannot be moved. Put their data in a named volume, or give it up by removing the container.".to_owned()
+                "Anonymous volumes cannot be moved. Put their data in a named volume, and give them up with `up --force-recreate --renew-anon-volumes`.".to_owned()
             }
         };
         return Err(EngineError::Hinted {
@@ -298,7 +298,8 @@ async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
     let node = node_id(context, &wanted)?;
     if name.starts_with('/') {
         let paths = BTreeSet::from([name.clone()]);
-        if host_paths::ask(context, &node, &paths).await?.is_empty() {
+        let found = host_paths::ask(context, &node, &paths).await?;
+        if found.get(&name) != Some(&Contents::Files) {
             let text = format!("node {wanted} has no files at {name}: copy them there first");
             return Err(EngineError::Conflict(text));
         }

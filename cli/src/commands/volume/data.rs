@@ -116,7 +116,7 @@ impl AdoptArgs {
     }
 }
 
-/// Give up data that was lost with a node, so that its containers start without it
+/// Give up lost data, or the node of an unused bind mount, so that its containers start without it
 #[derive(Debug, clap::Args)]
 pub(super) struct DiscardArgs {
     /// Name of a volume, source path of a bind mount, or name of a container with anonymous volumes

@@ -1,6 +1,6 @@
 //! Bind mounts: which nodes have the files, and which node keeps what containers write.
 //!
-//!     `up` asks all nodes ─► [`Survey`] ─► AnyOf(nodes with files) ─► a container of a written path is placed ─► Node
+//!     `up` asks all nodes ─► [`survey`](super::survey) ─► AnyOf(nodes with files) ─► a container of a written path is placed ─► Node
 //!
 //! A path is *stateful* if a service of the stack mounts it, a directory around it, or a part of it, writable. All its
 //! containers then run on one node, as with a named volume. Other paths only have to exist, unless the deployment carries a
@@ -10,8 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::assignment::build::{filled_container, spec_of};
 use crate::content_template::is_template;
 use crate::model::container::{BindCopy, ContainerSpec, MountSource};
@@ -19,7 +17,6 @@ use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::task::{DesiredState, Task};
-use crate::reconcile::place;
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Every host has its own, and they describe the host instead of holding an application's data.
@@ -45,31 +42,12 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/", "/etc", "/tmp", "/var/log"];
 /// Templates whose value is not known before a container is placed, or changes with each container.
 const UNSTABLE_TEMPLATES: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
 
-/// The host paths of a deployment that each node has files at.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Survey {
-    /// The node that runs the deployment.
-    pub origin: NodeId,
-    /// The paths that the nodes were asked about.
-    pub paths: BTreeSet<String>,
-    /// Nodes that did not respond are absent.
-    pub found: BTreeMap<NodeId, BTreeSet<String>>,
-}
-
 /// A bind mount whose source may hold data.
 pub struct BindMount {
     pub path: String,
     pub is_writable: bool,
     /// The deployment carries a copy for nodes without the path.
-    has_copy: bool,
-}
-
-impl Survey {
-    /// The nodes with files at a path.
-    pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
-        let holders = self.found.iter().filter(|(_, paths)| paths.contains(path));
-        holders.map(|(node, _)| node.clone()).collect()
-    }
+    pub has_copy: bool,
 }
 
 /// The bind mounts of a container, without sockets, devices and other parts of the host system.
@@ -91,19 +69,6 @@ pub fn bind_mounts(container: &ContainerSpec) -> impl Iterator<Item = BindMount>
 pub fn location<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a Location> {
     let record = state.data.get(&data(stack, path).key())?;
     Some(&record.location)
-}
-
-/// Updates the records of a stack after a deployment has stored its services.
-pub(crate) fn record(draft: &mut Draft<'_>, stack: &str, survey: Option<&Survey>) {
-    let services = draft.state().stack_services(stack);
-    let mounts = services.flat_map(|service| bind_mounts(&service.spec.container));
-    let paths: BTreeSet<String> = mounts.map(|mount| mount.path).collect();
-    let shared = StackMounts::of(draft.state(), stack);
-    for path in paths.iter().filter(|path| !is_template(path)) {
-        let survey = survey.filter(|survey| survey.paths.contains(path));
-        let location = locate(draft.state(), stack, path, shared.is_stateful(path), survey);
-        set(draft, data(stack, path), location);
-    }
 }
 
 /// Drops the records of a removed stack that the next deployment can find out again.
@@ -145,7 +110,7 @@ pub(crate) fn set(draft: &mut Draft<'_>, data: Data, location: Option<Location>)
         return;
     }
     draft.push(match location {
-        Some(location) => Change::SetData(Arc::new(DataRecord { data, location })),
+        Some(location) => Change::SetData(Arc::new(DataRecord::new(data, location))),
         None => Change::RemoveData(key),
     });
 }
@@ -222,58 +187,62 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     for data in held_by(draft.state(), service, spec, task) {
         let known = draft.state().data.get(&data.key());
         if known.is_none_or(|known| matches!(known.location, Location::AnyOf(_))) {
-            set(draft, data, Some(Location::Node(node.clone())));
+            let record = DataRecord {
+                is_pending: known.is_none(),
+                ..DataRecord::new(data, Location::Node(node.clone()))
+            };
+            draft.push(Change::SetData(Arc::new(record)));
         }
     }
 }
 
-/// The location of a path after a deployment.
-fn locate(
-    state: &State,
-    stack: &str,
-    path: &str,
-    is_stateful: bool,
-    survey: Option<&Survey>,
-) -> Option<Location> {
-    let known = location(state, stack, path);
-    if is_stateful {
-        let is_abandoned = |home: &NodeId| {
-            let found = survey.and_then(|survey| survey.found.get(home));
-            found.is_some_and(|paths| !paths.contains(path)) && users(state, stack, path).is_empty()
+/// Notes which new paths exist by now, because a node has prepared a container that mounts them.
+pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let exists = |record: &&Arc<DataRecord>| {
+        let Data::HostPath { stack, path } = &record.data else {
+            return false;
         };
-        match known {
-            Some(Location::Node(home)) if is_abandoned(home) => {}
-            Some(Location::Node(_) | Location::Lost(_)) => return known.cloned(),
-            Some(Location::AnyOf(_)) | None => {
-                if let Some(node) = writer_node(state, stack, path) {
-                    return Some(Location::Node(node));
-                }
-            }
-        }
-    }
-    let Some(survey) = survey else {
-        return known.cloned();
+        let was_prepared = |task: &&Arc<Task>| {
+            let held = state.service_of(task).zip(spec_of(state, task));
+            task.status.was_prepared()
+                && held.is_some_and(|(service, spec)| {
+                    held_by(state, service, spec, task).contains(&record.data)
+                })
+        };
+        record.is_pending && users(state, stack, path).iter().any(was_prepared)
     };
-    let mut holders = survey.holders(path);
-    // Read-only mounts still need what was written on another node. Files of the deploying host can be copied instead.
-    if let Some(Location::Node(home)) = known
-        && *home != survey.origin
-        && (holders.contains(home) || !survey.found.contains_key(home))
-    {
-        return known.cloned();
+    let confirmed = state.data.values().filter(exists);
+    let confirmed: Vec<DataRecord> = confirmed
+        .map(|record| DataRecord::new(record.data.clone(), record.location.clone()))
+        .collect();
+    for record in confirmed {
+        draft.push(Change::SetData(Arc::new(record)));
     }
-    let is_silent =
-        |node: &&NodeId| !survey.found.contains_key(*node) && state.nodes.contains_key(*node);
-    match known {
-        Some(Location::AnyOf(nodes)) => holders.extend(nodes.iter().filter(is_silent).cloned()),
-        Some(Location::Lost(_)) if holders.is_empty() => return known.cloned(),
-        Some(Location::Node(_) | Location::Lost(_)) | None => {}
-    }
-    let origin = &survey.origin;
-    if is_stateful && holders.contains(origin) && suits_users(state, stack, path, origin) {
-        return Some(Location::Node(origin.clone()));
-    }
-    (!holders.is_empty()).then_some(Location::AnyOf(holders))
+}
+
+/// Warnings for a container without a stack, whose mounts lead to other files than a stack's containers use at the same path.
+pub fn elsewhere(state: &State, container: &ContainerSpec, node: &NodeId) -> Vec<String> {
+    let warning = |mount: BindMount| {
+        let is_here = |record: &&Arc<DataRecord>| record.location == Location::Node(node.clone());
+        let records = || {
+            state
+                .data
+                .values()
+                .filter(|record| record.data.name() == mount.path)
+        };
+        if records().any(|record| is_here(&record)) {
+            return None;
+        }
+        records().find_map(|record| match (&record.data, &record.location) {
+            (Data::HostPath { stack, path }, Location::Node(home)) => Some(format!(
+                "stack {stack} keeps its data in {path} on node {}; this container mounts that path of its own host",
+                state.nodes.get(home)?.name()
+            )),
+            _ => None,
+        })
+    };
+    bind_mounts(container).filter_map(warning).collect()
 }
 
 /// The paths in a directory that containers have written to, even if no service mounts them any more.
@@ -292,33 +261,11 @@ fn written_below<'a>(
     })
 }
 
-/// The node of a container that writes to a path without a record, such as one that Docker Compose has created.
-fn writer_node(state: &State, stack: &str, path: &str) -> Option<NodeId> {
-    let writes = |task: &&Arc<Task>| {
-        let spec = spec_of(state, task).into_iter();
-        let mut mounts = spec.flat_map(|spec| bind_mounts(&spec.container));
-        mounts.any(|mount| mount.is_writable && mount.path == path)
-    };
-    let writer = users(state, stack, path).into_iter().find(writes)?;
-    writer.node.clone()
-}
-
-/// True if the node can run all services that mount the path.
-fn suits_users(state: &State, stack: &str, path: &str, node: &NodeId) -> bool {
-    let mounts_it = |service: &&Arc<Service>| {
-        let mut mounts = bind_mounts(&service.spec.container);
-        !service.is_on_each_node() && mounts.any(|mount| overlaps(&mount.path, path))
-    };
-    let mut services = state.stack_services(stack).filter(mounts_it);
-    let node = state.nodes.get(node);
-    node.is_some_and(|node| services.all(|service| place::suits(&service.spec, node)))
-}
-
 /// The paths that the services of a stack mount, except global ones, and whether any of them can write there.
-struct StackMounts(BTreeMap<String, bool>);
+pub(super) struct StackMounts(BTreeMap<String, bool>);
 
 impl StackMounts {
-    fn of(state: &State, stack: &str) -> Self {
+    pub(super) fn of(state: &State, stack: &str) -> Self {
         let mut paths: BTreeMap<String, bool> = BTreeMap::new();
         let services = state.stack_services(stack);
         for service in services.filter(|service| !service.is_on_each_node()) {
@@ -329,7 +276,7 @@ impl StackMounts {
         Self(paths)
     }
 
-    fn is_stateful(&self, path: &str) -> bool {
+    pub(super) fn is_stateful(&self, path: &str) -> bool {
         (self.0.iter()).any(|(other, is_written)| *is_written && overlaps(other, path))
     }
 
@@ -368,7 +315,7 @@ pub(super) fn data(stack: &str, path: &str) -> Data {
 }
 
 /// True if one path is the other, or contains it.
-fn overlaps(one: &str, other: &str) -> bool {
+pub(super) fn overlaps(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }
 

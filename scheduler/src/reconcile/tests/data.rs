@@ -9,13 +9,13 @@ use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, Role};
+use crate::model::node::{Availability, NodeStatus, Role};
 use crate::model::node_health::Handover;
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::volume::VolumeSpec;
-use crate::reconcile::data::host_paths::{Survey, bind_mounts};
-use crate::reconcile::data::unmet_constraints;
+use crate::reconcile::data::survey::{Contents, HostPathError, Survey, paths_of};
+use crate::reconcile::data::{loss, one_off_node, unmet_constraints};
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
@@ -25,27 +25,55 @@ use crate::{plan, why};
 /// Each kind of data, as words of a service's line. `anonymous` stands for what its node reports.
 const KINDS: [&str; 3] = ["volume data", "writes /shop/data", "anonymous"];
 
-/// Deploys from `n1`. `files` lists who has which path: `n1:/shop/data n2:/shop/conf`.
+/// Deploys from `n1`. `files` lists who has which path: `n1:/shop/data n2:/shop/conf`, and `n2:/shop/data/` for an empty directory.
 fn up(fleet: &mut Fleet, services: &str, files: &str) {
-    let stack = stack("shop", &services.replace("anonymous", ""));
+    try_up(fleet, "shop", "/shop", services, files).unwrap();
+}
+
+fn try_up(
+    fleet: &mut Fleet,
+    name: &str,
+    directory: &str,
+    services: &str,
+    files: &str,
+) -> Result<(), CommandError> {
+    let mut stack = stack(name, &services.replace("anonymous", ""));
+    stack.working_dir = directory.to_owned();
     let files = files.split_whitespace().filter_map(|at| at.split_once(':'));
+    let entry = |(_, path): (&str, &str)| match path.strip_suffix('/') {
+        Some(path) => (path.to_owned(), Contents::EmptyDirectory),
+        None => (path.to_owned(), Contents::Files),
+    };
     let of = |node: &NodeId| {
         let own = files.clone().filter(|(name, _)| *name == node.as_str());
-        (node.clone(), own.map(|(_, path)| path.to_owned()).collect())
+        (node.clone(), own.map(entry).collect())
     };
-    let mounts = (stack.services.values()).flat_map(|service| bind_mounts(&service.container));
+    let responsive = (fleet.state.nodes.values()).filter(|node| node.status != NodeStatus::Down);
     let survey = Survey {
         origin: NodeId::new("n1"),
-        paths: mounts.map(|mount| mount.path).collect(),
-        found: fleet.state.nodes.keys().map(of).collect(),
+        paths: paths_of(&fleet.state, &stack),
+        found: responsive.map(|node| of(&node.id)).collect(),
     };
     let options = DeployOptions {
         host_paths: Some(survey),
         ..DeployOptions::default()
     };
-    fleet.command(Command::Deploy { stack, options }).unwrap();
+    fleet.command(Command::Deploy { stack, options })?;
     fleet.settle();
     fleet.run(30);
+    Ok(())
+}
+
+/// Two nodes after `down` of a stack that has written to `/shop/data` on `n2`.
+fn with_files_on_a_worker() -> Fleet {
+    let mut fleet = Fleet::new("n1\nn2");
+    up(&mut fleet, "db v1 writes /shop/data", "n2:/shop/data");
+    down(&mut fleet);
+    fleet
+}
+
+fn discard(fleet: &mut Fleet, name: &str) -> Result<(), CommandError> {
+    run(fleet, Command::DiscardData { name: name.into() })
 }
 
 /// A database on `n1` of three nodes.
@@ -318,6 +346,107 @@ fn a_bind_mount_keeps_its_node_through_down_and_scale() {
     up(&mut fleet, "db v1 writes /shop/data", files);
     fleet.scale("db", 3);
     assert_eq!(fleet.shown(), "n1: | n2: db.1 db.2 db.3 | n3:");
+}
+
+#[test]
+fn another_project_name_finds_the_data_at_the_same_path() {
+    let check = |services: &str, files: &str, expected: &str| {
+        let mut fleet = with_files_on_a_worker();
+        try_up(&mut fleet, "other", "/shop", services, files).unwrap();
+        assert_eq!(fleet.shown(), expected, "{services}");
+    };
+    let both = "n1:/shop/data n2:/shop/data";
+    check("db v1 writes /shop/data", both, "n1: | n2: db.1");
+    check("db v1 reads /shop/data", both, "n1: | n2: db.1");
+    let below = "n1:/shop/data/a n2:/shop/data/a";
+    check("db v1 writes /shop/data/a", below, "n1: | n2: db.1");
+    // These mean the files of another host.
+    let constrained = "db v1 writes /shop/data on node.hostname==n1";
+    check(constrained, both, "n1: db.1 | n2:");
+    let only_here = "n1:/shop/data/a";
+    check("db v1 writes /shop/data/a", only_here, "n1: db.1 | n2:");
+}
+
+#[test]
+fn a_moved_project_is_refused_until_its_data_has_moved_or_is_given_up() {
+    let moved = |fleet: &mut Fleet, files: &str| {
+        try_up(fleet, "shop", "/new", "db v1 writes /new/data", files)
+    };
+    let mut fleet = with_files_on_a_worker();
+    for files in ["n2:/shop/data", "n1:/new/data n2:/shop/data"] {
+        let refusal = moved(&mut fleet, files).unwrap_err().to_string();
+        assert!(
+            refusal.contains("still in `/shop/data` on node n2"),
+            "{refusal}"
+        );
+    }
+    moved(&mut fleet, "n1:/new/data n2:/new/data").unwrap();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1");
+    assert_eq!(loss::on_node(&fleet.state, &NodeId::new("n2")).len(), 1);
+
+    let mut fleet = with_files_on_a_worker();
+    fleet.down("n2");
+    assert!(moved(&mut fleet, "").is_err());
+    discard(&mut fleet, "/shop/data").unwrap();
+    moved(&mut fleet, "").unwrap();
+    assert_eq!(fleet.shown(), "n1: db.1 | n2:");
+}
+
+#[test]
+fn a_directory_that_has_vanished_from_another_node_is_not_created_again() {
+    let again = |fleet: &mut Fleet, files: &str| {
+        try_up(fleet, "shop", "/shop", "db v2 writes /shop/data", files)
+    };
+    let mut fleet = with_files_on_a_worker();
+    let (path, node) = ("/shop/data".to_owned(), "n2".to_owned());
+    let missing = CommandError::HostPath(HostPathError::Missing { path, node });
+    assert_eq!(again(&mut fleet, ""), Err(missing.clone()));
+    assert_eq!(again(&mut fleet, "n1:/shop/data"), Err(missing.clone()));
+    // A mount point without its disk keeps the service on its node.
+    again(&mut fleet, "n2:/shop/data/").unwrap();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1");
+    assert_eq!(again(&mut fleet, ""), Err(missing));
+    assert!(discard(&mut fleet, "/shop/data").is_err(), "it is mounted");
+    down(&mut fleet);
+    discard(&mut fleet, "/shop/data").unwrap();
+    again(&mut fleet, "").unwrap();
+}
+
+#[test]
+fn a_directory_that_was_never_created_or_that_the_user_has_reset_is_not_missed() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.fates.insert("v1".into(), Fate::Missing);
+    let on_worker = "writes /shop/data on node.hostname==n2";
+    up(&mut fleet, &format!("db v1 {on_worker}"), "");
+    up(&mut fleet, &format!("db v2 {on_worker}"), "");
+    assert_eq!(fleet.serving("db"), "1:v2");
+    let again = format!("db v3 {on_worker}");
+    assert!(try_up(&mut fleet, "shop", "/shop", &again, "").is_err());
+    down(&mut fleet);
+    up(&mut fleet, "db v1 writes /shop/own", "n1:/shop/own");
+    assert!(loss::on_node(&fleet.state, &NodeId::new("n2")).is_empty());
+    down(&mut fleet);
+    up(&mut fleet, "db v2 writes /shop/own", "");
+    assert_eq!(fleet.serving("db"), "1:v2");
+}
+
+#[test]
+fn a_one_off_container_goes_where_the_data_of_its_service_is() {
+    let check = |service: &str, expected: &str| {
+        let mut fleet = Fleet::new("n1\nn2");
+        up(
+            &mut fleet,
+            "db v1 volume data writes /shop/data",
+            "n2:/shop/data",
+        );
+        let spec = &stack("shop", service).services["db"];
+        let node = one_off_node(&fleet.state, "shop", spec, &NodeId::new("n1"));
+        assert_eq!(node.as_str(), expected, "{service}");
+    };
+    check("db v1 volume data", "n2");
+    check("db v1 reads /shop/data", "n2");
+    check("db v1 on node.hostname==n2", "n2");
+    check("db v1 writes /shop/other", "n1");
 }
 
 #[test]

@@ -1,0 +1,374 @@
+//! What the nodes have at the host paths of a deployment, and the records that follow from it.
+//!
+//! A path takes its node from the first of these that applies:
+//!
+//! 1. the stack's own record;
+//! 2. a running container that writes there;
+//! 3. another stack's record: files on a host belong to no project name;
+//! 4. the record of the same relative path in the project's former directory, if the files have moved with it;
+//! 5. the nodes that have files there, first the one that deploys.
+//!
+//! A deployment is refused if its containers would start empty although they had data on another node ([`HostPathError`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::host_paths::{StackMounts, bind_mounts, data, overlaps, set, users};
+use crate::assignment::build::spec_of;
+use crate::content_template::is_template;
+use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::NodeId;
+use crate::model::service::ServiceSpec;
+use crate::model::stack::Stack;
+use crate::model::task::Task;
+use crate::reconcile::place;
+use crate::state::{Draft, State};
+
+/// What a node has at each path that exists there.
+pub type Listing = BTreeMap<String, Contents>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Contents {
+    /// Nodes create these for bind mounts by themselves.
+    EmptyDirectory,
+    Files,
+}
+
+/// The answers of the nodes about the host paths of a deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    /// The node that runs the deployment.
+    pub origin: NodeId,
+    /// The paths that the nodes were asked about: see [`paths_of`].
+    pub paths: BTreeSet<String>,
+    /// Nodes that did not respond are absent.
+    pub found: BTreeMap<NodeId, Listing>,
+}
+
+/// A deployment would replace data on another node with an empty directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum HostPathError {
+    #[error("`{path}` no longer exists on node {node}, which had its data")]
+    Missing { path: String, node: String },
+    #[error("the data for `{path}` is still in `{former}` on node {node}")]
+    LeftBehind {
+        path: String,
+        former: String,
+        node: String,
+    },
+}
+
+impl HostPathError {
+    /// What the user can do about it.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Missing { path, .. } => format!(
+                "Restore the files or mount their disk. To start with an empty directory, run `wharfie down` and `wharfie volume discard {path}`."
+            ),
+            Self::LeftBehind { path, former, node } => format!(
+                "Run `wharfie down`, and move the files to {path} on {node}. To start without them, run `wharfie volume discard {former}` instead of moving them."
+            ),
+        }
+    }
+}
+
+impl Survey {
+    /// The nodes with files at a path.
+    pub fn holders(&self, path: &str) -> BTreeSet<NodeId> {
+        let holders = self.found.keys().filter(|node| self.has_files(node, path));
+        holders.cloned().collect()
+    }
+
+    /// True if the node has responded that it has files at the path.
+    pub fn has_files(&self, node: &NodeId, path: &str) -> bool {
+        let contents = self.found.get(node).and_then(|listing| listing.get(path));
+        contents == Some(&Contents::Files)
+    }
+
+    /// True unless the node has responded that it has no files at the path.
+    pub fn may_have_files(&self, node: &NodeId, path: &str) -> bool {
+        self.has_files(node, path) || !self.found.contains_key(node) || !self.paths.contains(path)
+    }
+
+    fn is_missing(&self, node: &NodeId, path: &str) -> bool {
+        let listing = self.found.get(node);
+        self.paths.contains(path) && listing.is_some_and(|listing| !listing.contains_key(path))
+    }
+}
+
+/// The paths to ask about: those that the stack mounts, and those that it has written to before.
+pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
+    let services = stack.services.values();
+    let mounts = services.flat_map(|service| bind_mounts(&service.container));
+    let recorded = records(state).filter(|(owner, ..)| *owner == stack.name);
+    (mounts.map(|mount| mount.path))
+        .chain(recorded.map(|(_, path, _)| path.to_owned()))
+        .filter(|path| !is_template(path))
+        .collect()
+}
+
+/// Where a path was last known to be, by this stack, by another one, or in the project's former directory.
+pub fn known_location<'a>(
+    state: &'a State,
+    stack: &Stack,
+    path: &str,
+    survey: &Survey,
+) -> Option<&'a Location> {
+    let own = own_record(state, &stack.name, path).map(|record| &record.location);
+    if matches!(own, Some(Location::Node(_) | Location::Lost(_))) {
+        return own;
+    }
+    let of_other_stack = records(state).find(|(owner, other, record)| {
+        *owner != stack.name
+            && match &record.location {
+                Location::Node(home) => {
+                    let has_it = if *other == path {
+                        survey.may_have_files(home, path)
+                    } else {
+                        Path::new(path).starts_with(other) && survey.has_files(home, path)
+                    };
+                    has_it && meets_constraints(state, stack, path, home)
+                }
+                Location::Lost(_) => *other == path && survey.holders(path).is_empty(),
+                Location::AnyOf(_) => false,
+            }
+    });
+    let moved = || {
+        let mut former = former_paths(state, stack, path);
+        former.find(|(_, home, _)| survey.has_files(home, path))
+    };
+    let inherited = of_other_stack.map(|(.., record)| record);
+    let inherited = inherited.or_else(|| moved().map(|(.., record)| record));
+    inherited.map(|record| &record.location).or(own)
+}
+
+/// The paths with files that the stack has written to and no longer mounts, each with its node.
+pub fn left_behind<'a>(
+    state: &'a State,
+    stack: &Stack,
+    survey: &Survey,
+) -> Vec<(&'a str, &'a NodeId)> {
+    unmounted(state, stack)
+        .filter(|(path, home, _)| survey.may_have_files(home, path))
+        .map(|(path, home, _)| (path, home))
+        .collect()
+}
+
+/// Updates the records of a stack after a deployment has stored its services.
+///
+/// # Errors
+///
+/// Returns [`HostPathError`] if one of the selected services would lose sight of its data.
+pub(crate) fn record(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    survey: Option<&Survey>,
+) -> Result<(), HostPathError> {
+    let mut paths: BTreeMap<String, bool> = BTreeMap::new();
+    for service in draft.state().stack_services(&stack.name) {
+        let is_checked = selected.contains(&service.spec.name) && !service.is_on_each_node();
+        for mount in bind_mounts(&service.spec.container) {
+            *paths.entry(mount.path).or_default() |= is_checked;
+        }
+    }
+    let shared = StackMounts::of(draft.state(), &stack.name);
+    for (path, is_checked) in paths.iter().filter(|(path, _)| !is_template(path)) {
+        let (state, is_stateful) = (draft.state(), shared.is_stateful(path));
+        let location = match survey.filter(|survey| survey.paths.contains(path)) {
+            Some(survey) => match check(state, stack, path, is_stateful, survey) {
+                Ok(()) => locate(state, stack, path, is_stateful, survey),
+                Err(error) if *is_checked => return Err(error),
+                // The record stays for the deployment that starts this service.
+                Err(_) => continue,
+            },
+            None => match writer_node(state, &stack.name, path, is_stateful) {
+                Some(node) => Some(Location::Node(node)),
+                None => continue,
+            },
+        };
+        set(draft, data(&stack.name, path), location);
+    }
+    if let Some(survey) = survey {
+        forget_emptied(draft, stack, survey);
+    }
+    Ok(())
+}
+
+/// The user sees the files of the deploying host, and may reset them as with Docker Compose. That is not so for other nodes.
+fn check(
+    state: &State,
+    stack: &Stack,
+    path: &str,
+    is_stateful: bool,
+    survey: &Survey,
+) -> Result<(), HostPathError> {
+    let other_node = |home: &NodeId| {
+        let node = state.nodes.get(home).filter(|_| *home != survey.origin)?;
+        Some(node.name().to_owned())
+    };
+    let (own, path_name) = (own_record(state, &stack.name, path), path.to_owned());
+    if let Some(record) = own.filter(|record| !record.is_pending)
+        && let Location::Node(home) = &record.location
+        && is_stateful
+        && survey.is_missing(home, path)
+        && let Some(node) = other_node(home)
+    {
+        let path = path_name;
+        return Err(HostPathError::Missing { path, node });
+    }
+    let known = known_location(state, stack, path, survey);
+    if !is_stateful || matches!(known, Some(Location::Node(_) | Location::Lost(_))) {
+        return Ok(());
+    }
+    let left = former_paths(state, stack, path)
+        .filter(|(former, home, _)| survey.may_have_files(home, former))
+        .find_map(|(former, home, _)| Some((former.to_owned(), other_node(home)?)));
+    left.map_or(Ok(()), |(former, node)| {
+        let path = path_name;
+        Err(HostPathError::LeftBehind { path, former, node })
+    })
+}
+
+/// The location of a path after a deployment.
+fn locate(
+    state: &State,
+    stack: &Stack,
+    path: &str,
+    is_stateful: bool,
+    survey: &Survey,
+) -> Option<Location> {
+    if let Some(node) = writer_node(state, &stack.name, path, is_stateful) {
+        return Some(Location::Node(node));
+    }
+    let known = known_location(state, stack, path, survey);
+    let (origin, mut holders) = (&survey.origin, survey.holders(path));
+    let is_kept = match known {
+        Some(Location::Node(home)) if is_stateful => {
+            // An empty directory may be the mount point of a disk that comes back.
+            let has_no_rival = || {
+                home != origin
+                    && holders.is_empty()
+                    && !survey.is_missing(home, path)
+                    && meets_constraints(state, stack, path, home)
+            };
+            survey.may_have_files(home, path)
+                || !users(state, &stack.name, path).is_empty()
+                || has_no_rival()
+        }
+        // Read-only mounts still need what was written on another node. Files of the deploying host can be copied instead.
+        Some(Location::Node(home)) => home != origin && survey.may_have_files(home, path),
+        Some(Location::Lost(_)) => is_stateful || holders.is_empty(),
+        Some(Location::AnyOf(_)) | None => false,
+    };
+    if is_kept {
+        return known.cloned();
+    }
+    if let Some(Location::AnyOf(nodes)) = known {
+        let is_silent =
+            |node: &&NodeId| !survey.found.contains_key(*node) && state.nodes.contains_key(*node);
+        holders.extend(nodes.iter().filter(is_silent).cloned());
+    }
+    if is_stateful && holders.contains(origin) && suits_users(state, &stack.name, path, origin) {
+        return Some(Location::Node(origin.clone()));
+    }
+    (!holders.is_empty()).then_some(Location::AnyOf(holders))
+}
+
+/// Drops the records of paths that the stack no longer mounts, and that have no files on their node.
+fn forget_emptied(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
+    let state = draft.state();
+    let emptied: Vec<Data> = unmounted(state, stack)
+        .filter(|(path, home, _)| !survey.may_have_files(home, path))
+        .filter(|(path, ..)| users(state, &stack.name, path).is_empty())
+        .map(|(.., record)| record.data.clone())
+        .collect();
+    for data in emptied {
+        set(draft, data, None);
+    }
+}
+
+fn own_record<'a>(state: &'a State, stack: &str, path: &str) -> Option<&'a DataRecord> {
+    state.data.get(&data(stack, path).key()).map(AsRef::as_ref)
+}
+
+/// The records of all host paths, each with its stack and its path.
+fn records(state: &State) -> impl Iterator<Item = (&str, &str, &DataRecord)> {
+    state.data.values().filter_map(|record| match &record.data {
+        Data::HostPath { stack, path } => Some((stack.as_str(), path.as_str(), record.as_ref())),
+        Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
+    })
+}
+
+/// The paths that the stack has written to, and of which its new definition mounts no part.
+fn unmounted<'a>(
+    state: &'a State,
+    stack: &Stack,
+) -> impl Iterator<Item = (&'a str, &'a NodeId, &'a DataRecord)> {
+    records(state).filter_map(move |(owner, path, record)| {
+        let Location::Node(home) = &record.location else {
+            return None;
+        };
+        let is_mounted = || {
+            let services = stack.services.values();
+            let mut mounts = services.flat_map(|service| bind_mounts(&service.container));
+            // A template stands for paths that the definition does not spell out.
+            mounts.any(|mount| match mount.path.split_once("{{") {
+                Some((start, _)) => path.starts_with(start),
+                None => overlaps(&mount.path, path),
+            })
+        };
+        (owner == stack.name && !is_mounted()).then_some((path, home, record))
+    })
+}
+
+/// The unmounted paths that end as this one does below the project's directory: the project has moved.
+fn former_paths<'a>(
+    state: &'a State,
+    stack: &Stack,
+    path: &str,
+) -> impl Iterator<Item = (&'a str, &'a NodeId, &'a DataRecord)> {
+    let relative = Path::new(path).strip_prefix(&stack.working_dir).ok();
+    let relative = relative.filter(|_| !stack.working_dir.is_empty());
+    unmounted(state, stack).filter(move |(former, ..)| {
+        relative.is_some_and(|relative| Path::new(former).ends_with(relative))
+    })
+}
+
+/// The node of a container that writes to a path without a node in its record, such as one that Docker Compose has created.
+fn writer_node(state: &State, stack: &str, path: &str, is_stateful: bool) -> Option<NodeId> {
+    let known = own_record(state, stack, path).map(|record| &record.location);
+    if !is_stateful || matches!(known, Some(Location::Node(_) | Location::Lost(_))) {
+        return None;
+    }
+    let writes = |task: &Task| {
+        let spec = spec_of(state, task).into_iter();
+        let mut mounts = spec.flat_map(|spec| bind_mounts(&spec.container));
+        mounts.any(|mount| mount.is_writable && mount.path == path)
+    };
+    let mut users = users(state, stack, path).into_iter();
+    users.find(|task| writes(task))?.node.clone()
+}
+
+/// True if the node can run all services that mount the path.
+fn suits_users(state: &State, stack: &str, path: &str, node: &NodeId) -> bool {
+    let specs = state.stack_services(stack).map(|service| &*service.spec);
+    let mut specs = specs.filter(|spec| mounts(spec, path));
+    let node = state.nodes.get(node);
+    node.is_some_and(|node| specs.all(|spec| place::suits(spec, node)))
+}
+
+/// True if no service that mounts the path excludes the node, which may be down or drained.
+fn meets_constraints(state: &State, stack: &Stack, path: &str, node: &NodeId) -> bool {
+    let mut specs = stack.services.values().filter(|spec| mounts(spec, path));
+    let node = state.nodes.get(node);
+    node.is_some_and(|node| !specs.any(|spec| place::violates_constraints(spec, node)))
+}
+
+fn mounts(spec: &ServiceSpec, path: &str) -> bool {
+    let mut mounts = bind_mounts(&spec.container);
+    !spec.mode.is_on_each_node() && mounts.any(|mount| overlaps(&mount.path, path))
+}
