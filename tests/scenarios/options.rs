@@ -70,3 +70,25 @@ fn objects_are_created_and_listed_with_the_options_of_docker() {
     run("--verbose volume ls").says("debug: GET /volumes");
     leaves_only_the_default_network(&host);
 }
+
+/// Source: dockerd 20.10 with runc 1.1.
+#[test]
+fn an_exec_as_another_user_keeps_a_home_that_was_set() {
+    let host = Host::new();
+    let file = "x-idle: &idle {image: busybox:1.35, init: true, command: sleep 1000}
+services:
+  unset: *idle
+  empty: {<<: *idle, environment: [HOME=]}
+  set: {<<: *idle, environment: [HOME=/root]}
+";
+    host.compose("app", file, "up -d").succeeds();
+    let home = |words: &str| {
+        let words = format!("-p app exec -T {words} sh -c");
+        let args: Vec<&str> = words.split(' ').chain(["echo $HOME"]).collect();
+        host.wharfie_with(&args).succeeds().stdout
+    };
+    assert_eq!(home("-u nobody unset"), "/\n");
+    assert_eq!(home("empty"), "/root\n");
+    assert_eq!(home("-u nobody set"), "/root\n");
+    host.wharfie("-p app down -t 0").succeeds();
+}

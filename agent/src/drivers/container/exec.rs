@@ -125,7 +125,9 @@ impl RunningContainer<'_> {
             };
             let user = user::resolve(name, &[], &files)
                 .map_err(|error| RuntimeError::new("use user", name, error.to_string()))?;
-            set(&mut env, &format!("HOME={}", user.home));
+            if !self.program.has_own_home {
+                set(&mut env, &format!("HOME={}", user.home));
+            }
             (confinement.uid, confinement.gid) = (user.uid, user.gid);
             confinement.groups = user.all_gids();
         }
@@ -133,6 +135,7 @@ impl RunningContainer<'_> {
             set(&mut env, entry);
         }
         Ok(Program {
+            has_own_home: self.program.has_own_home,
             args: request.args.clone(),
             env,
             cwd: request

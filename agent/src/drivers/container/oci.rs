@@ -59,6 +59,9 @@ pub struct Process {
     pub oom_score_adj: Option<i32>,
 }
 
+/// Marks a configuration whose `HOME` is meant for every user, also in an exec.
+pub(super) const OWN_HOME_ANNOTATION: &str = "wharfie.own-home";
+
 /// The size of a terminal in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsoleSize {

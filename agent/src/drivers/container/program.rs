@@ -23,6 +23,8 @@ pub(super) struct Program {
     pub(super) args: Vec<String>,
     pub(super) env: Vec<String>,
     pub(super) cwd: String,
+    /// `HOME` was set by the image or the container, and not looked up for the user.
+    pub(super) has_own_home: bool,
 }
 
 impl Program {

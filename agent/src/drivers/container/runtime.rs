@@ -24,7 +24,7 @@ use nix::unistd::{Pid, Uid, chdir, fchdir, fchown, pivot_root, seteuid, sethostn
 use super::cgroup::{Cgroup, CgroupEntry};
 use super::confine::Confinement;
 use super::kernel::{self, Forked, MountChange};
-use super::oci::{LinuxNamespaceType, Process, Spec};
+use super::oci::{LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec};
 use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
@@ -76,8 +76,10 @@ struct Namespaces {
 }
 
 /// Reads the program from an OCI configuration.
-pub(super) fn program_from(process: &Process) -> Program {
+pub(super) fn program_from(spec: &Spec) -> Program {
+    let process = &spec.process;
     Program {
+        has_own_home: spec.annotations.contains_key(OWN_HOME_ANNOTATION),
         args: process.args.clone(),
         env: process.env.clone(),
         cwd: process.cwd.display().to_string(),

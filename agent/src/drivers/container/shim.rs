@@ -129,7 +129,7 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
         record::read(directory, record::BUNDLE).ok_or_else(|| missing(record::BUNDLE))?;
     let process = &spec.process;
     let confinement = Confinement::read(process, &spec.linux)?;
-    let program = runtime::program_from(process);
+    let program = runtime::program_from(&spec);
     let size = process.console_size.map(|size| (size.height, size.width));
 
     let cgroup_path = cgroup_of(&spec, request.id.as_str());

@@ -235,7 +235,13 @@ pub enum SpecError {
 pub fn build(input: &SpecInput<'_>) -> Result<BuiltSpec, SpecError> {
     let mut warnings = Vec::new();
     let capabilities = capabilities(input, &mut warnings)?;
-    let annotations = &input.container.annotations;
+    let mut annotations = input.container.annotations.clone();
+    if command::has_own_home(input) {
+        annotations.insert(
+            super::oci::OWN_HOME_ANNOTATION.to_owned(),
+            "true".to_owned(),
+        );
+    }
     let spec = Spec {
         version: "1.0.2".to_owned(),
         root: Root {
@@ -246,7 +252,7 @@ pub fn build(input: &SpecInput<'_>) -> Result<BuiltSpec, SpecError> {
         mounts: mounts::mounts(input)?,
         linux: linux(input, capabilities, &mut warnings)?,
         hostname: confinement::hostname(input)?,
-        annotations: annotations.clone().into_iter().collect(),
+        annotations: annotations.into_iter().collect(),
         ..Spec::default()
     };
     Ok(BuiltSpec { spec, warnings })

@@ -69,12 +69,26 @@ pub(super) fn environment(input: &SpecInput<'_>) -> Result<Vec<String>, SpecErro
             None => merged.remove(name),
         }
     }
-    if !merged.positions.contains_key("HOME") {
+    if !has_own_home(input) {
         merged.set(format!("HOME={}", input.user.home));
     }
     let lines: Vec<String> = merged.lines.into_iter().flatten().collect();
     check_no_nul("the environment", lines.iter())?;
     Ok(lines)
+}
+
+/// True if the container or its image sets `HOME`. As in runc, an empty value does not count.
+pub(super) fn has_own_home(input: &SpecInput<'_>) -> bool {
+    let mut lines = input
+        .device_env
+        .iter()
+        .rev()
+        .chain(input.image.env.iter().rev());
+    let value = match input.container.environment.get("HOME") {
+        Some(value) => value.as_deref(),
+        None => lines.find_map(|line| line.strip_prefix("HOME=")),
+    };
+    value.is_some_and(|value| !value.is_empty())
 }
 
 /// Lines `KEY=VALUE`, with each key once.
