@@ -11,7 +11,8 @@ volumes: {data: }
 ";
 
 /// A command, and a change that its dry run prints.
-const COMMANDS: [(&str, &str); 30] = [
+const COMMANDS: [(&str, &str); 31] = [
+    ("wait --down-project db", "remove container app-db-1"),
     ("down -v", "remove volume app_data"),
     ("down --rmi all", "remove image busybox:1.35"),
     ("down web", "remove container app-web-1"),

@@ -31,6 +31,9 @@ impl Args {
                 "no containers for project \"{project}\""
             )));
         }
+        if self.down_project && context.global.dry_run {
+            return super::down::Args::default().run(context).await;
+        }
         let wait = |container: &Container| {
             let path = format!("/containers/{}/wait", container.id);
             let (client, name) = (client.clone(), container.name().to_owned());
