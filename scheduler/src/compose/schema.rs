@@ -173,6 +173,14 @@ pub(super) static ONE_OR_MORE: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::one_or_more,
     long: &TEXT_SET,
 });
+/// As [`ONE_OR_MORE`]; a later `PATH:OPTIONS` replaces an earlier one with the same path.
+pub(super) static TMPFS_MOUNTS: Schema = Schema::ShortSyntax(ShortSyntax {
+    expand: short::one_or_more,
+    long: &Schema::List {
+        item: &Schema::Text,
+        merge: ListMerge::UniqueBy(|item| item.as_str()?.split(':').next().map(str::to_owned)),
+    },
+});
 pub(super) static TEXT_MAP: Schema = Schema::Map(&Schema::Text);
 pub(super) static LABELS: Schema = Schema::KeyValues(MissingValue::EmptyString);
 pub(super) static VARIABLES: Schema = Schema::KeyValues(MissingValue::Null);

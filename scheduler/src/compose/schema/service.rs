@@ -214,7 +214,7 @@ pub(in crate::compose) static ATTRIBUTES: &[Attribute] = &[
         "overlayfs cannot limit the size of a container's files; use volumes, or `tmpfs` with a size",
     ),
     supported("sysctls", &VARIABLES),
-    supported("tmpfs", &ONE_OR_MORE),
+    supported("tmpfs", &super::TMPFS_MOUNTS),
     supported("tty", &Schema::Bool),
     supported("ulimits", &ULIMITS),
     supported("use_api_socket", &Schema::Bool),
