@@ -10,6 +10,7 @@ pub mod id;
 pub mod image;
 pub mod lease;
 pub mod network;
+pub mod network_options;
 pub mod node;
 pub mod node_health;
 pub mod quantity;

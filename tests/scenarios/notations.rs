@@ -105,3 +105,42 @@ volumes: {data: }
     host.compose("app", text, "down -v").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn the_binding_address_of_a_network_keeps_its_ports_private() {
+    let host = Host::new();
+    let option = "com.docker.network.bridge.host_binding_ipv4";
+    let file = format!(
+        "services:
+  web: {{image: busybox:1.35, init: true, command: sleep 1000, ports: ['8080:80', '127.0.0.3:8081:81']}}
+networks: {{default: {{driver_opts: {{{option}: 127.0.0.2}}}}}}
+"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    host.compose("app", &file, "plan --exit-code").succeeds();
+    let ports = |container: &str| host.wharfie(&format!("container port {container}")).stdout;
+    assert_eq!(
+        ports("app-web-1"),
+        "80/tcp -> 127.0.0.2:8080\n81/tcp -> 127.0.0.3:8081\n"
+    );
+    let alone = "container run -d --init --name alone --network app_default -p 8082:80";
+    host.wharfie(&format!("{alone} busybox:1.35 sleep 1000"))
+        .succeeds();
+    assert_eq!(ports("alone"), "80/tcp -> 127.0.0.2:8082\n");
+    let routed = "network create -o com.docker.network.bridge.gateway_mode_ipv4=routed other";
+    host.wharfie(routed).fails_with(1).says("does not support");
+    host.wharfie("container rm -f alone").succeeds();
+    host.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn an_override_replaces_the_options_of_a_tmpfs() {
+    let host = Host::new();
+    let file = "services:
+  base: {image: busybox:1.35, tmpfs: ['/t:size=1m', /u]}
+  web: {extends: base, tmpfs: '/t:size=2m'}
+";
+    let mounts = host.compose("app", file, "run --rm -T web grep /t /proc/mounts");
+    mounts.succeeds().says("size=2048k");
+    host.wharfie("-p app down -t 0").succeeds();
+}

@@ -43,6 +43,7 @@ use crate::model::container::{
 use crate::model::id::{ContainerId, NetworkId, NodeId};
 use crate::model::image::registry_of;
 use crate::model::network::{Attachment, Network};
+use crate::model::network_options::NetworkOptions;
 use crate::model::node_health::Handover;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::StoredContent;
@@ -135,7 +136,7 @@ impl AssignmentInputs {
 
     /// A network as seen from a node, without DNS records and virtual IPs, which are the same on all nodes.
     fn outline(&self, node: &NodeId, network: &Network) -> AssignedNetwork {
-        let option = |name: &str| network.spec.driver_opts.get(name).map(String::as_str);
+        let (options, _) = NetworkOptions::parse(&network.spec.driver_opts);
         let known = self.shared.networks.get(&network.id);
         let endpoints = known.map_or(&[][..], |network| &network.endpoints);
         let targets = known.and_then(|network| network.ingress_targets.get(node));
@@ -149,10 +150,10 @@ impl AssignmentInputs {
             ipv6: network.ipv6,
             internal: network.spec.internal,
             parent: network.spec.parent().ok().flatten(),
-            mtu: option("com.docker.network.driver.mtu").and_then(|mtu| mtu.parse().ok()),
-            bridge_name: option("com.docker.network.bridge.name").map(str::to_owned),
-            inter_container: option("com.docker.network.bridge.enable_icc") != Some("false"),
-            masquerade: option("com.docker.network.bridge.enable_ip_masquerade") != Some("false"),
+            mtu: options.mtu,
+            bridge_name: options.bridge_name,
+            inter_container: options.inter_container,
+            masquerade: options.masquerade,
             names: BTreeMap::new(),
             virtual_addresses: Vec::new(),
             overlay: overlay.filter(|_| self.shared.spans_nodes),

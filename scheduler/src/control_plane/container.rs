@@ -15,6 +15,7 @@ use crate::control_plane::error::CommandError;
 use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::network::Network;
+use crate::model::network_options::apply_host_binding;
 use crate::model::rollout::Rollout;
 use crate::model::service::{
     AnonymousVolumes, PROJECT_LABEL, SERVICE_LABEL, Service, ServiceMode, ServiceSpec,
@@ -59,6 +60,9 @@ pub(super) fn create(
     }
     spec.container_name = Some(name.clone());
     resolve_networks(draft.state(), &mut spec)?;
+    apply_host_binding(&mut spec.container, |name| {
+        Some(&draft.state().network_named(name)?.spec)
+    });
     ensure_volumes(draft, &spec)?;
 
     let spec = Arc::new(spec);

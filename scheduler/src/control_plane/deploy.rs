@@ -19,6 +19,7 @@ use crate::model::container::{ContainerSpec, NetworkMode};
 use crate::model::deployment::DeploymentCause;
 use crate::model::id::NetworkId;
 use crate::model::image::{ImagePin, mount_pin_key};
+use crate::model::network_options::bind_ports;
 use crate::model::rollout::{Rollout, RolloutPhase};
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::{Stack, StackRecord};
@@ -56,6 +57,7 @@ pub(super) fn deploy_because(
     let before = draft.state().clone();
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
+    bind_ports(&before, &mut stack);
     if options.recreate != Recreate::Never {
         takeover::take_over(draft, &stack, &selected);
     }

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use scheduler::control_plane::{Command, Reply};
 use scheduler::model::container::NetworkMode;
 use scheduler::model::network::{Attachment, Ipv6Pool, Network, NetworkDriver, NetworkSpec};
+use scheduler::model::network_options::NetworkOptions;
 use scheduler::model::service::Service;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
@@ -399,6 +400,9 @@ fn network_spec(body: NetworkCreateBody) -> Result<NetworkSpec, EngineError> {
         aux_addresses,
         name: body.name,
     };
+    if let Some(error) = NetworkOptions::parse(&spec.driver_opts).1.first() {
+        return Err(bad_request(error.to_string()));
+    }
     match spec.parent() {
         Ok(Some(_)) if is_rootless() => Err(bad_request(
             "a rootless node cannot use the interfaces of the host, as macvlan and ipvlan do"

@@ -10,6 +10,7 @@ use scheduler::model::cluster::Secret;
 use scheduler::model::container::{NetworkMode, Protocol, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
+use scheduler::model::network_options::bind_ports;
 use scheduler::model::stack::Stack;
 use scheduler::state::State;
 
@@ -86,6 +87,7 @@ impl Prepared {
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
         warnings.extend(drop_unpublished_ports(&mut stack, &state));
+        bind_ports(&state, &mut stack);
         deploy_check::check(context, &stack, &selected, &options.scale).await?;
         Ok(Self {
             options: DeployOptions {

@@ -12,6 +12,7 @@ use scheduler::model::cluster::Secret;
 use scheduler::model::container::NetworkMode;
 use scheduler::model::data::Location;
 use scheduler::model::id::NodeId;
+use scheduler::model::network_options::bind_ports;
 use scheduler::model::service::ServiceSpec;
 use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
 use scheduler::reconcile::data::one_off_node;
@@ -47,6 +48,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     if body.no_deps {
         body.spec.depends_on.clear();
     }
+    bind_ports(&context.state(), &mut body.stack);
     let survey = survey(context, &mut body).await?;
     deploy_dependencies(context, &body, logins, &survey).await?;
     ensure_resources(context, &body).await?;

@@ -10,6 +10,7 @@ use crate::assignment::build::COMPOSE_VERSION;
 use crate::compose::document::Node;
 use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::network::{NetworkDriver, NetworkSpec};
+use crate::model::network_options::NetworkOptions;
 use crate::model::volume::VolumeSpec;
 
 impl Resolver<'_> {
@@ -52,9 +53,12 @@ impl Resolver<'_> {
             ..NetworkSpec::default()
         };
         self.pools(node, &mut spec);
+        let place = node.get("driver_opts").or_else(|| node.get("driver"));
+        let span = place.map_or(node.span, |place| place.span);
         if let Err(error) = spec.parent() {
-            let place = node.get("driver_opts").or_else(|| node.get("driver"));
-            let span = place.map_or(node.span, |place| place.span);
+            self.problems.error(span, error.to_string());
+        }
+        for error in NetworkOptions::parse(&spec.driver_opts).1 {
             self.problems.error(span, error.to_string());
         }
         spec
