@@ -51,6 +51,8 @@ pub struct HostContainer {
     pub hooks: Hooks,
     /// The namespaces of the latest run.
     pub namespaces: NamespaceIds,
+    /// The containers of other services whose mounts the latest run has, directly or through them.
+    pub volume_sources: BTreeSet<ContainerId>,
     pub image_id: Option<String>,
     /// It has volumes without a name.
     pub anonymous_volumes: bool,
@@ -74,6 +76,7 @@ impl HostContainer {
             health: None,
             hooks: Hooks::Idle,
             namespaces: NamespaceIds::new(),
+            volume_sources: BTreeSet::new(),
             image_id: None,
             anonymous_volumes: false,
             ports: BTreeMap::new(),

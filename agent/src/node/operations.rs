@@ -12,7 +12,7 @@ use scheduler::model::time::Timestamp;
 use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
 
-use super::NodeLoop;
+use super::{NodeLoop, task_status};
 use crate::drivers::container::Exit;
 use crate::host::{
     ContainerPhase, Done, Hooks, Host, HostContainer, ObjectRef, Op, OpError, Run, StopStage,
@@ -247,7 +247,9 @@ impl<H: Host> NodeLoop<H> {
                     warnings,
                 },
             ) => {
+                let volume_sources = task_status::volume_sources(&run.task, &self.observed);
                 if let Some(current) = self.observed.containers.get_mut(&run.task.container) {
+                    current.volume_sources = volume_sources;
                     current.ports = ports;
                     current.hooks = hooks;
                     current.namespaces = namespaces;

@@ -1,6 +1,10 @@
 //! Derives the status of a task: a pure function of the assignment and the observed state.
 
+use std::collections::BTreeSet;
+
 use scheduler::assignment::AssignedTask;
+use scheduler::model::container::Sibling;
+use scheduler::model::id::ContainerId;
 use scheduler::model::task::{DesiredState, Fault, TaskState, TaskStatus};
 use scheduler::model::time::Timestamp;
 
@@ -72,7 +76,8 @@ pub fn status(
         .chain(missing_interface)
         .collect();
     status.stale_namespace = status.stale_namespace
-        || status.state == TaskState::Running && has_stale_namespace(task, own, observed);
+        || status.state == TaskState::Running
+            && (has_stale_namespace(task, own, observed) || has_stale_volumes(task, own, observed));
     let is_draining = |draining: &Draining| task.is_draining() && !draining.is_over;
     if status.state == TaskState::Running && own.draining.as_ref().is_some_and(is_draining) {
         status.reason = "draining connections".to_owned();
@@ -101,6 +106,42 @@ fn has_stale_namespace(task: &AssignedTask, own: &HostContainer, observed: &Obse
         let there = owner.and_then(|owner| owner.namespaces.get(kind.as_str()));
         let here = own.namespaces.get(kind.as_str());
         here.is_some() && there.is_some() && here != there
+    })
+}
+
+/// The containers whose mounts a task gets through `volumes_from` of a service, also those that they have borrowed.
+pub(super) fn volume_sources(task: &AssignedTask, observed: &Observed) -> BTreeSet<ContainerId> {
+    let owners = volume_owners(task).filter_map(|owner| observed.containers.get(owner));
+    let indirect = owners.flat_map(|owner| &owner.volume_sources);
+    volume_owners(task).chain(indirect).cloned().collect()
+}
+
+fn volume_owners(task: &AssignedTask) -> impl Iterator<Item = &ContainerId> {
+    let sources = task.spec.volumes_from.iter();
+    let services = sources.filter(|from| matches!(from.container, Sibling::Service(_)));
+    services.filter_map(|from| task.joins.get(&from.key()))
+}
+
+/// True if a container whose mounts this one has was replaced, and its successor has started.
+fn has_stale_volumes(task: &AssignedTask, own: &HostContainer, observed: &Observed) -> bool {
+    if !matches!(own.phase, ContainerPhase::Running { .. }) {
+        return false;
+    }
+    // After a restart of the node, a container may be adopted before the one between, and know only that one.
+    let knows_indirect = own.volume_sources.len() > volume_owners(task).count();
+    volume_owners(task).any(|id| {
+        let has_started = |owner: &&HostContainer| {
+            matches!(
+                owner.phase,
+                ContainerPhase::Running { .. }
+                    | ContainerPhase::Ended(_)
+                    | ContainerPhase::Released(_)
+            )
+        };
+        (observed.containers.get(id).filter(has_started)).is_some_and(|owner| {
+            !own.volume_sources.contains(id)
+                || knows_indirect && !owner.volume_sources.is_subset(&own.volume_sources)
+        })
     })
 }
 

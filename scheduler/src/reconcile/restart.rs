@@ -125,7 +125,8 @@ fn restart_stale_namespaces(draft: &mut Draft<'_>) {
             failures: 0,
             start_after: Timestamp::EPOCH,
         };
-        let reason = "restarting, because the container whose namespace it shares was restarted";
+        let reason =
+            "restarting, because the container whose namespace or volumes it shares was restarted";
         slot::rerun(draft, &task, DesiredState::Running, cause, reason);
     }
 }
