@@ -263,6 +263,88 @@ fn data_on_a_worker_is_found_by_run_and_by_another_project_and_is_missed_when_it
 }
 
 #[test]
+fn volumes_from_follows_the_mounts_of_a_replaced_container() {
+    let mut host = Host::new();
+    let file = |directory: &str| {
+        format!(
+            "services:
+  files: {{image: busybox:1.35, command: sh -c 'echo {directory} >/data/log', volumes: ['./{directory}:/data']}}
+  direct: {{image: busybox:1.35, {SLEEP}, volumes_from: [files]}}
+  indirect: {{image: busybox:1.35, {SLEEP}, volumes_from: [direct]}}
+"
+        )
+    };
+    for directory in ["one", "two"] {
+        host.compose("app", &file(directory), "up -d").succeeds();
+        for service in ["direct", "indirect"] {
+            eventually("it has the new directory", || {
+                let ran = host.exec("app", service, "cat /data/log");
+                (ran.stdout.trim() == directory)
+                    .then_some(())
+                    .ok_or_else(|| ran.to_string())
+            });
+        }
+    }
+    let pids = |host: &Host| {
+        ["app-direct-1", "app-indirect-1"].map(|name| host.inspect(name)["State"]["Pid"].clone())
+    };
+    let before = pids(&host);
+    host.kill_agent();
+    host.start_agent();
+    host.compose("app", &file("two"), "up -d").succeeds();
+    assert_eq!(pids(&host), before);
+    host.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn a_volume_is_not_deleted_while_a_container_has_it_through_volumes_from() {
+    let host = Host::new();
+    let run = |words: &str| host.wharfie(&format!("container {words}")).succeeds();
+    run("run --name owner -v /anonymous -v named:/named busybox:1.35 touch /anonymous/f /named/f");
+    run("run -d --init --name user --volumes-from owner busybox:1.35 sleep 1000");
+    run("rm -v owner");
+    host.wharfie("volume prune -af").succeeds();
+    host.wharfie("volume rm named").fails_with(1).says("in use");
+    run("exec user cat /anonymous/f /named/f");
+    run("rm -f user");
+    host.wharfie("volume prune -af").succeeds();
+    assert_eq!(host.wharfie("volume ls -q").stdout, "");
+}
+
+#[test]
+fn a_restart_or_a_renamed_project_does_not_lose_sight_of_the_data_on_a_worker() {
+    let cluster = Cluster::of(1, 1);
+    let (first, worker) = (cluster.host(0), cluster.host(1));
+    let directory = hide_project(&cluster);
+    let on_worker = |line: &str| {
+        worker
+            .shell(&format!("cd {directory} && {line}"))
+            .succeeds()
+    };
+    on_worker("mkdir data && echo kept >data/log");
+    let file =
+        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}}}");
+    first.compose("app", &file, "up -d").succeeds();
+    on_worker("mv data aside");
+    first
+        .wharfie("-p app restart")
+        .fails_with(1)
+        .says("no longer exists");
+    on_worker("test ! -e data && mv aside data");
+    first.compose("app", &file, "up -d").succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+    first.wharfie("-p app down -t 0").succeeds();
+
+    first
+        .shell(&format!(
+            "cp -r {directory} {directory}2 && rm -r {directory}"
+        ))
+        .succeeds();
+    let renamed = first.wharfie(&format!("-f {directory}2/compose.yaml plan"));
+    renamed.succeeds().says("/app/data on node node1");
+}
+
+#[test]
 fn containers_wait_for_the_data_of_a_removed_node() {
     let mut cluster = Cluster::of(1, 1);
     let file = format!(

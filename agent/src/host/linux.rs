@@ -28,6 +28,7 @@ mod share;
 pub use api_socket::ApiSockets;
 pub(crate) use api_socket::is_docker_socket;
 pub(crate) use hook::run_hook;
+pub(crate) use share::first_to_mount;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -177,6 +178,7 @@ impl LinuxHost {
             if volume
                 .and_then(|volume| volume.anonymous)
                 .is_some_and(|owner| owner.container == *container)
+                && !self.is_borrowed(&name, container).await?
             {
                 drivers.volumes.remove(&name).await?;
             }

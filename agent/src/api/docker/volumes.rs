@@ -1,11 +1,13 @@
 //! Volumes: named ones from the cluster's state, and the anonymous ones of this host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use http::StatusCode;
 use scheduler::control_plane::Command;
 use scheduler::model::container::MountSource;
 use scheduler::model::id::ContainerId;
+use scheduler::model::task::{DesiredState, Task};
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::{Volume, VolumeSpec, is_generated_name};
 use scheduler::reconcile::slot;
@@ -23,6 +25,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::host::linux::first_to_mount;
 use crate::system::time_format;
 
 /// A volume in a list.
@@ -254,6 +257,7 @@ pub(in crate::api) async fn delete(
 
 /// Removes a volume, and waits until its data is deleted.
 pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineError> {
+    check_not_borrowed(context, name).await?;
     if !context.state().volumes.contains_key(name) {
         return remove_anonymous(context, name).await;
     }
@@ -265,6 +269,26 @@ pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineEr
         (!state.volumes.contains_key(name)).then_some(())
     })
     .await
+}
+
+/// A container with `volumes_from` keeps its mounts when the other container is gone. Only its node knows them then.
+async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineError> {
+    let state = context.state();
+    let borrows = |task: &&Arc<Task>| {
+        let service = state.service_of(task);
+        task.desired != DesiredState::Remove
+            && service.is_some_and(|service| !service.spec.container.volumes_from.is_empty())
+    };
+    let tasks = state.node_tasks(&context.node).filter(borrows);
+    let candidates = tasks.map(|task| task.container.clone()).collect();
+    let data = context.volumes.data_path(name);
+    let user = first_to_mount(&context.containers, candidates, &data).await;
+    match user.map_err(|error| EngineError::internal(&error))? {
+        Some(user) => Err(EngineError::Conflict(format!(
+            "remove {name}: volume is in use - [{user}]"
+        ))),
+        None => Ok(()),
+    }
 }
 
 async fn remove_anonymous(context: &Context, name: &str) -> Result<(), EngineError> {

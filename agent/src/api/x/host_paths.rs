@@ -16,7 +16,9 @@ use scheduler::model::node::NodeState;
 use scheduler::model::service::{ServiceMode, ServiceSpec};
 use scheduler::model::stack::{BIND_LABEL, ContentSpec, Stack};
 use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
-use scheduler::reconcile::data::survey::{Listing, Survey, known_location, left_behind, paths_of};
+use scheduler::reconcile::data::survey::{
+    Listing, Survey, known_location, left_behind, of_removed_stacks, paths_of,
+};
 use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
@@ -232,6 +234,15 @@ fn warning(
     }
     if !mount.is_writable || is_global || is_template(path) || state.nodes.len() <= 1 {
         return None;
+    }
+    let mut renamed = of_removed_stacks(state, stack, path).into_iter();
+    if let Some((former, home, _)) = renamed.find(|(_, home, directory)| {
+        **home != survey.origin && !holders.contains(*home) && !directory.exists()
+    }) {
+        let home = state.nodes.get(home)?.name();
+        return Some(format!(
+            "{path} is new. If this project was renamed, its data is still in {former} on node {home}: run `wharfie down`, move the files to the new path there, and run `wharfie volume adopt {path} {home}`."
+        ));
     }
     let is_constrained_apart = |other: &&ServiceSpec| {
         let (own, others) = (&service.placement.constraints, &other.placement.constraints);

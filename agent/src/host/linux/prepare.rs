@@ -208,6 +208,7 @@ impl LinuxHost {
                     let copy = bind_copy::place(&run.task.spec, &run.configs, path, &own).await?;
                     is_copy = copy.is_some();
                     if copy.is_none() {
+                        self.check_not_vanished(run, path).await?;
                         let of_image = layers::locate(layers, Path::new(&mount.target));
                         let is_file = of_image.first().is_some_and(|part| part.is_file());
                         bind_source(Path::new(path), *create, &mount.target, is_file).await?;

@@ -8,10 +8,14 @@ use std::io;
 use std::path::{Component, Path};
 
 use scheduler::model::id::ContainerId;
+use scheduler::model::node::Role;
+use scheduler::model::task::DesiredState;
 use scheduler::model::volume::is_generated_name;
+use scheduler::reconcile::data::host_paths::bind_mounts;
 
 use super::LinuxHost;
 use crate::distribution::puller::ImageRequest;
+use crate::drivers::container::Containers;
 use crate::drivers::container::spec::{ResolvedMount, ResolvedSource, normalize_path};
 use crate::drivers::container::user::layers;
 use crate::host::{OpError, Run};
@@ -19,6 +23,29 @@ use crate::system::error_chain::ErrorChain;
 
 /// The volumes of a container, in its directory.
 const VOLUMES: &str = "volumes.json";
+
+/// The first of these containers whose recorded mounts include a path of the host, or something below it.
+pub(crate) async fn first_to_mount(
+    containers: &Containers,
+    candidates: Vec<ContainerId>,
+    source: &Path,
+) -> io::Result<Option<ContainerId>> {
+    let is_below = |mount: &ResolvedMount| matches!(&mount.source, ResolvedSource::Host { path, .. } if path.starts_with(source));
+    for id in candidates {
+        if read_mounts(containers, &id).await?.iter().any(is_below) {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Vec<ResolvedMount>> {
+    match tokio::fs::read(containers.directory(id).join(VOLUMES)).await {
+        Ok(text) => Ok(serde_json::from_slice(&text)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
 
 impl LinuxHost {
     /// Records the mounts that other containers can share.
@@ -45,11 +72,42 @@ impl LinuxHost {
 
     /// The recorded mounts of a container; none if it is not prepared yet.
     async fn recorded_mounts(&self, id: &ContainerId) -> Result<Vec<ResolvedMount>, OpError> {
-        let file = self.drivers.containers.directory(id).join(VOLUMES);
-        match tokio::fs::read(&file).await {
-            Ok(text) => Ok(serde_json::from_slice(&text)?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error.into()),
+        Ok(read_mounts(&self.drivers.containers, id).await?)
+    }
+
+    /// True if another container of this node has the volume through `volumes_from`.
+    pub(super) async fn is_borrowed(&self, volume: &str, owner: &ContainerId) -> io::Result<bool> {
+        let assignment = self.announced_tx.borrow().clone();
+        let others = (assignment.tasks.iter())
+            .filter(|task| task.container != *owner && task.desired != DesiredState::Remove)
+            .filter(|task| !task.spec.volumes_from.is_empty());
+        let others = others.map(|task| task.container.clone()).collect();
+        let data = self.drivers.volumes.data_path(volume);
+        Ok((first_to_mount(&self.drivers.containers, others, &data).await?).is_some())
+    }
+
+    /// Refuses to create a directory again that the container has written to before. Users of a single host reset their data
+    /// that way, as with Docker; on a worker, nobody would notice that it is gone.
+    pub(super) async fn check_not_vanished(&self, run: &Run, source: &str) -> Result<(), OpError> {
+        let is_worker = self.announced_tx.borrow().role == Some(Role::Worker);
+        let is_data = || bind_mounts(&run.task.spec).any(|it| it.is_writable && it.path == source);
+        if !is_worker
+            || run.task.stack.is_none()
+            || !is_data()
+            || tokio::fs::try_exists(source).await?
+        {
+            return Ok(());
+        }
+        let own = std::iter::once(&run.task.container).chain(&run.task.replaces);
+        let (containers, own) = (&self.drivers.containers, own.cloned().collect());
+        match first_to_mount(containers, own, Path::new(source)).await? {
+            None => Ok(()),
+            Some(_) => Err(OpError {
+                reason: format!(
+                    "bind source path {source} no longer exists: restore its files, or create an empty directory"
+                ),
+                exit_code: Some(125),
+            }),
         }
     }
 

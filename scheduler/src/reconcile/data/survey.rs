@@ -157,6 +157,30 @@ pub fn left_behind<'a>(
         .collect()
 }
 
+/// The records of removed stacks that end as this new path does below the project's directory. Each comes with the directory
+/// that its project would have had: if that is gone from the deploying host, this may be the same project under a new name.
+pub fn of_removed_stacks<'a>(
+    state: &'a State,
+    stack: &Stack,
+    path: &str,
+) -> Vec<(&'a str, &'a NodeId, &'a Path)> {
+    let relative = Path::new(path).strip_prefix(&stack.working_dir).ok();
+    let is_new = own_record(state, &stack.name, path).is_none() && !stack.working_dir.is_empty();
+    let Some(relative) = relative.filter(|_| is_new) else {
+        return Vec::new();
+    };
+    let similar = records(state).filter_map(|(owner, former, record)| {
+        let Location::Node(home) = &record.location else {
+            return None;
+        };
+        let is_removed = owner != stack.name && !state.stacks.contains_key(owner);
+        let directory = Path::new(former).ancestors().nth(relative.iter().count())?;
+        (is_removed && former != path && Path::new(former).ends_with(relative))
+            .then_some((former, home, directory))
+    });
+    similar.collect()
+}
+
 /// Updates the records of a stack after a deployment has stored its services.
 ///
 /// # Errors
