@@ -305,7 +305,15 @@ volumes:
 
 #[test]
 fn a_network_with_a_bridge_of_its_own_name_gets_its_subnet_again_in_a_cluster() {
-    let cluster = Cluster::of(1, 1);
+    let cluster = Cluster::of(2, 0);
+    // As on a real host, `/sys` must show the host's own interfaces.
+    let sys = cluster.host(1).path("sys").display().to_string();
+    let show = format!(
+        "mkdir {sys} && mount -t sysfs sysfs {sys} && for part in class/net devices/virtual/net; do
+           mount --bind {sys}/$part /sys/$part || exit 1
+         done && umount {sys}"
+    );
+    cluster.host(1).shell(&show).succeeds();
     let host = cluster.host(0);
     let file = "services:
   db:
@@ -321,10 +329,9 @@ networks: {named: {driver_opts: {com.docker.network.bridge.name: shop0}}}
     };
     let first = addresses();
     // Creating a network makes its node report the routes of its host, as each node does every few seconds.
-    host.wharfie("network create other").succeeds();
+    cluster.host(1).wharfie("network create other").succeeds();
     host.wharfie("-p shop down -t0").succeeds();
-    cluster.host(0).wharfie("network create third").succeeds();
     assert_eq!(addresses(), first);
     host.wharfie("-p shop down -v -t0").succeeds();
-    host.wharfie("network rm other third").succeeds();
+    host.wharfie("network rm other").succeeds();
 }
