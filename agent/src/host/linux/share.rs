@@ -1,7 +1,8 @@
 //! Mounts that belong to other objects: volumes of another container (`volumes_from`), and files of an image.
 //!
 //! Each container's volumes and bind mounts are recorded beside its bundle, so that other containers can mount
-//! them, and the next one can take them over.
+//! them, and the next one can take them over. The records also tell whether a volume is still borrowed, and whether a missing
+//! bind source has existed before.
 
 use std::collections::BTreeSet;
 use std::io;
