@@ -6,7 +6,7 @@
 
 pub mod build;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,6 +103,9 @@ pub struct AssignedTask {
     pub virtual_addresses: BTreeMap<IpAddr, IpAddr>,
     /// Containers whose network, pid or ipc namespace or volumes it shares, by kind.
     pub joins: BTreeMap<String, ContainerId>,
+    /// Sources of bind mounts that hold data on this node. If one is missing, the container fails.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub existing_paths: BTreeSet<String>,
     /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,

@@ -241,7 +241,7 @@ fn data_on_a_worker_is_found_by_run_and_by_another_project_and_is_missed_when_it
     let export = format!("run --rm -T -v {directory}/out:/out db true");
     first
         .compose("app", &file, &export)
-        .says("is on node node1");
+        .says("runs on node node1");
     let alone = format!("container run --rm -v {directory}/data:/data busybox:1.35 true");
     first.wharfie(&alone).succeeds().says("on node node1");
     first.wharfie("-p app down -t 0").succeeds();
@@ -342,6 +342,70 @@ fn a_restart_or_a_renamed_project_does_not_lose_sight_of_the_data_on_a_worker() 
         .succeeds();
     let renamed = first.wharfie(&format!("-f {directory}2/compose.yaml plan"));
     renamed.succeeds().says("/app/data on node node1");
+}
+
+#[test]
+fn in_a_cluster_only_up_on_its_host_creates_a_vanished_directory_again() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let directory = hide_project(&cluster);
+    let shell = |line: &str| first.shell(&format!("cd {directory} && {line}")).succeeds();
+    shell("mkdir data && echo kept >data/log");
+    let file =
+        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}}}");
+    let compose = |words: &str| first.compose("app", &file, words);
+    compose("up -d").succeeds();
+    shell("mv data aside");
+    for words in ["run --rm db true", "restart"] {
+        compose(words).says("no longer exists");
+        shell("test ! -e data");
+    }
+    shell("mv aside data");
+    compose("up -d").succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+
+    for (before, after) in [("stop", ""), ("ps", "--force-recreate")] {
+        compose(before).succeeds();
+        shell("rm -r data");
+        compose(&format!("up -d {after}")).succeeds();
+        first.exec("app", "db", "touch /data/new").succeeds();
+        shell("test -e data/new");
+    }
+    shell("rm -r data");
+    compose("restart").fails_with(1).says("no longer exists");
+    compose("down -t 0").succeeds();
+}
+
+#[test]
+fn two_projects_on_one_empty_directory_run_on_one_node() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let directory = hide_project(&cluster);
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['{directory}/data:/data']}}}}"
+    );
+    for project in ["other", "app"] {
+        first.compose(project, &file, "up -d").succeeds();
+    }
+    first.exec("other", "db", "echo kept >/data/log").succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+    for project in ["other", "app"] {
+        first.compose(project, &file, "down -t 0").succeeds();
+    }
+}
+
+#[test]
+fn another_manager_does_not_delete_a_volume_that_a_container_has_through_volumes_from() {
+    let cluster = Cluster::of(2, 0);
+    let (first, second) = (cluster.host(0), cluster.host(1));
+    let run = |words: &str| first.wharfie(&format!("container {words}")).succeeds();
+    run("run --name owner -v named:/named busybox:1.35 touch /named/f");
+    run("run -d --init --name user --volumes-from owner busybox:1.35 sleep 1000");
+    run("rm owner");
+    second.wharfie("volume rm named").fails_with(1).says("user");
+    run("exec user cat /named/f");
+    run("rm -f user");
+    second.wharfie("volume rm named").succeeds();
 }
 
 #[test]

@@ -178,7 +178,7 @@ impl LinuxHost {
             if volume
                 .and_then(|volume| volume.anonymous)
                 .is_some_and(|owner| owner.container == *container)
-                && !self.is_borrowed(&name, container).await?
+                && self.borrower(&name).await?.is_none()
             {
                 drivers.volumes.remove(&name).await?;
             }

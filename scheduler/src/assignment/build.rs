@@ -48,6 +48,7 @@ use crate::model::node_health::Handover;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::StoredContent;
 use crate::model::task::{DesiredState, Task, TaskState};
+use crate::reconcile::data::host_paths;
 use crate::reconcile::slot;
 use crate::state::{State, Table, is_on_node};
 
@@ -207,6 +208,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),
         joins: joined_containers(state, service, &spec.container, task),
+        existing_paths: host_paths::existing(state, service, spec, task),
         depends_on: spec.depends_on.keys().cloned().collect(),
         is_standalone: service.is_standalone(),
         replaces: task.replaces.clone(),

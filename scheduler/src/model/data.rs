@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::id::{NodeId, ServiceId};
+use super::time::Timestamp;
 
 /// Files that a container expects to find again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,9 +35,9 @@ pub enum Data {
 pub struct DataRecord {
     pub data: Data,
     pub location: Location,
-    /// The node was chosen for a new path, and has not created the directory yet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_pending: bool,
+    /// The path was new to its node at this time, or a user had reset it. The next container creates the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_since: Option<Timestamp>,
 }
 
 impl DataRecord {
@@ -44,7 +45,7 @@ impl DataRecord {
         Self {
             data,
             location,
-            is_pending: false,
+            pending_since: None,
         }
     }
 }

@@ -50,6 +50,8 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     }
     bind_ports(&context.state(), &mut body.stack);
     let survey = survey(context, &mut body).await?;
+    // A refusal leaves nothing behind. The choice is made again, as dependencies may give new data its node.
+    choose_node(context, &body, &survey)?;
     deploy_dependencies(context, &body, logins, &survey).await?;
     ensure_resources(context, &body).await?;
     let node = choose_node(context, &body, &survey)?;
@@ -124,7 +126,7 @@ fn choose_node(
     Err(EngineError::Hinted {
         status: StatusCode::CONFLICT,
         message: format!(
-            "the data of service {} is on node {name}, which has no files at {}",
+            "service {} runs on node {name}, which has no files at {}",
             body.spec.name, mount.path
         ),
         hint: Some(format!(

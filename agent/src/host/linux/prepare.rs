@@ -208,7 +208,7 @@ impl LinuxHost {
                     let copy = bind_copy::place(&run.task.spec, &run.configs, path, &own).await?;
                     is_copy = copy.is_some();
                     if copy.is_none() {
-                        self.check_not_vanished(run, path).await?;
+                        check_not_vanished(run, path).await?;
                         let of_image = layers::locate(layers, Path::new(&mount.target));
                         let is_file = of_image.first().is_some_and(|part| part.is_file());
                         bind_source(Path::new(path), *create, &mount.target, is_file).await?;
@@ -428,6 +428,19 @@ impl LinuxHost {
             _ => Namespace::Private,
         }
     }
+}
+
+/// Refuses to create the source of a bind mount again that has held data.
+async fn check_not_vanished(run: &Run, source: &str) -> Result<(), OpError> {
+    if !run.task.existing_paths.contains(source) || tokio::fs::try_exists(source).await? {
+        return Ok(());
+    }
+    Err(OpError {
+        reason: format!(
+            "bind source path {source} no longer exists: restore its files, or create an empty directory"
+        ),
+        exit_code: Some(125),
+    })
 }
 
 /// True if the container has a volume without a name, by its definition or by its image.

@@ -1,18 +1,15 @@
 //! Mounts that belong to other objects: volumes of another container (`volumes_from`), and files of an image.
 //!
 //! Each container's volumes and bind mounts are recorded beside its bundle, so that other containers can mount
-//! them, and the next one can take them over. The records also tell whether a volume is still borrowed, and whether a missing
-//! bind source has existed before.
+//! them, and the next one can take them over. The records also tell whether a volume is still borrowed.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path};
 
 use scheduler::model::id::ContainerId;
-use scheduler::model::node::Role;
 use scheduler::model::task::DesiredState;
 use scheduler::model::volume::is_generated_name;
-use scheduler::reconcile::data::host_paths::bind_mounts;
 
 use super::LinuxHost;
 use crate::distribution::puller::ImageRequest;
@@ -76,40 +73,15 @@ impl LinuxHost {
         Ok(read_mounts(&self.drivers.containers, id).await?)
     }
 
-    /// True if another container of this node has the volume through `volumes_from`.
-    pub(super) async fn is_borrowed(&self, volume: &str, owner: &ContainerId) -> io::Result<bool> {
+    /// A container of this node that has the volume through `volumes_from`, and is to stay.
+    pub(super) async fn borrower(&self, volume: &str) -> io::Result<Option<ContainerId>> {
         let assignment = self.announced_tx.borrow().clone();
         let others = (assignment.tasks.iter())
-            .filter(|task| task.container != *owner && task.desired != DesiredState::Remove)
+            .filter(|task| task.desired != DesiredState::Remove)
             .filter(|task| !task.spec.volumes_from.is_empty());
         let others = others.map(|task| task.container.clone()).collect();
         let data = self.drivers.volumes.data_path(volume);
-        Ok((first_to_mount(&self.drivers.containers, others, &data).await?).is_some())
-    }
-
-    /// Refuses to create a directory again that the container has written to before. Users of a single host reset their data
-    /// that way, as with Docker; on a worker, nobody would notice that it is gone.
-    pub(super) async fn check_not_vanished(&self, run: &Run, source: &str) -> Result<(), OpError> {
-        let is_worker = self.announced_tx.borrow().role == Some(Role::Worker);
-        let is_data = || bind_mounts(&run.task.spec).any(|it| it.is_writable && it.path == source);
-        if !is_worker
-            || run.task.stack.is_none()
-            || !is_data()
-            || tokio::fs::try_exists(source).await?
-        {
-            return Ok(());
-        }
-        let own = std::iter::once(&run.task.container).chain(&run.task.replaces);
-        let (containers, own) = (&self.drivers.containers, own.cloned().collect());
-        match first_to_mount(containers, own, Path::new(source)).await? {
-            None => Ok(()),
-            Some(_) => Err(OpError {
-                reason: format!(
-                    "bind source path {source} no longer exists: restore its files, or create an empty directory"
-                ),
-                exit_code: Some(125),
-            }),
-        }
+        first_to_mount(&self.drivers.containers, others, &data).await
     }
 
     /// Gives a container the anonymous volume back that it has mounted by its generated name, as Docker Compose does it with

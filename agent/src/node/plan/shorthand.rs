@@ -1,6 +1,6 @@
 //! Makes tasks for tests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use scheduler::assignment::{AssignedInterface, AssignedNetwork, AssignedTask};
@@ -28,6 +28,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         interfaces: Vec::new(),
         virtual_addresses: BTreeMap::new(),
         joins: BTreeMap::new(),
+        existing_paths: BTreeSet::new(),
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,

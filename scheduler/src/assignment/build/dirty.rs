@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::model::container::ContainerSpec;
+use crate::model::data::Data;
 use crate::model::http_route::HttpRoute;
 use crate::model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::model::node::{Node, Role};
@@ -89,6 +90,8 @@ impl DirtyNodes {
             Change::RemoveNetwork(id) => drop(self.networks.insert(id.clone())),
             Change::SetVolume(row) => self.volume(&row.spec.name, states),
             Change::RemoveVolume(name) => self.volume(name, states),
+            Change::SetData(row) => self.data(&row.data.key(), states),
+            Change::RemoveData(key) => self.data(key, states),
             Change::SetSecret(row) => {
                 self.content(&row.spec.name, states, |spec| spec.secret_names().collect())
             }
@@ -110,8 +113,6 @@ impl DirtyNodes {
             }
             Change::SteadySince(_)
             | Change::SetAddressCursor(..)
-            | Change::SetData(_)
-            | Change::RemoveData(_)
             | Change::SetDeployment(_)
             | Change::RemoveDeployment(_)
             | Change::SetAcmeAccount(_)
@@ -138,6 +139,14 @@ impl DirtyNodes {
             .into_iter()
             .flat_map(|state| state.stack_services(name));
         self.rows.extend(services.map(|service| service.id.clone()));
+    }
+
+    fn data(&mut self, key: &str, states: [&State; 2]) {
+        for record in states.into_iter().filter_map(|state| state.data.get(key)) {
+            if let Data::HostPath { stack, .. } = &record.data {
+                self.stack(stack, states);
+            }
+        }
     }
 
     /// Other nodes know a manager's address and role, the endpoints on a node while it is up, its key for encrypted

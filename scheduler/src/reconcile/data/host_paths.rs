@@ -188,7 +188,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
         let known = draft.state().data.get(&data.key());
         if known.is_none_or(|known| matches!(known.location, Location::AnyOf(_))) {
             let record = DataRecord {
-                is_pending: known.is_none(),
+                pending_since: known.is_none().then_some(task.created_at),
                 ..DataRecord::new(data, Location::Node(node.clone()))
             };
             draft.push(Change::SetData(Arc::new(record)));
@@ -196,21 +196,65 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     }
 }
 
+/// The paths of a container that have existed on its node. The node must not create them again: it would hide a loss.
+/// On a single host that is how users reset their data, as with Docker.
+pub(crate) fn existing(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: &Task,
+) -> BTreeSet<String> {
+    let (Some(stack), Some(node)) = (&service.stack, &task.node) else {
+        return BTreeSet::new();
+    };
+    if state.nodes.len() <= 1 {
+        return BTreeSet::new();
+    }
+    let has_existed = |path: &String| {
+        state
+            .data
+            .get(&data(stack, path).key())
+            .is_some_and(|record| {
+                record.pending_since.is_none() && record.location == Location::Node(node.clone())
+            })
+    };
+    let mounts = mounts_of(state, spec, Some(task)).into_iter();
+    let paths = mounts
+        .filter(|mount| mount.is_writable || !mount.has_copy)
+        .map(|mount| mount.path);
+    paths.filter(has_existed).collect()
+}
+
+/// Records the node of a path that it does not have, and lets the next container create it.
+pub(super) fn set_pending(draft: &mut Draft<'_>, data: Data, location: Location) {
+    let known = draft.state().data.get(&data.key());
+    if known.is_some_and(|known| known.location == location && known.pending_since.is_some()) {
+        return;
+    }
+    let record = DataRecord {
+        pending_since: Some(draft.now),
+        ..DataRecord::new(data, location)
+    };
+    draft.push(Change::SetData(Arc::new(record)));
+}
+
 /// Notes which new paths exist by now, because a node has prepared a container that mounts them.
 pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
     let state = draft.state();
     let exists = |record: &&Arc<DataRecord>| {
-        let Data::HostPath { stack, path } = &record.data else {
+        let (Data::HostPath { stack, path }, Some(since)) = (&record.data, record.pending_since)
+        else {
             return false;
         };
         let was_prepared = |task: &&Arc<Task>| {
             let held = state.service_of(task).zip(spec_of(state, task));
             task.status.was_prepared()
+                && task.created_at >= since
                 && held.is_some_and(|(service, spec)| {
                     held_by(state, service, spec, task).contains(&record.data)
                 })
         };
-        record.is_pending && users(state, stack, path).iter().any(was_prepared)
+        users(state, stack, path).iter().any(was_prepared)
     };
     let confirmed = state.data.values().filter(exists);
     let confirmed: Vec<DataRecord> = confirmed

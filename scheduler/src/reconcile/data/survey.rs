@@ -15,7 +15,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::host_paths::{StackMounts, bind_mounts, data, overlaps, set, users};
+use super::host_paths::{StackMounts, bind_mounts, data, overlaps, set, set_pending, users};
 use crate::assignment::build::spec_of;
 use crate::content_template::is_template;
 use crate::model::data::{Data, DataRecord, Location};
@@ -126,7 +126,7 @@ pub fn known_location<'a>(
             && match &record.location {
                 Location::Node(home) => {
                     let has_it = if *other == path {
-                        survey.may_have_files(home, path)
+                        survey.may_have_files(home, path) || !users(state, owner, path).is_empty()
                     } else {
                         Path::new(path).starts_with(other) && survey.has_files(home, path)
                     };
@@ -214,7 +214,13 @@ pub(crate) fn record(
                 None => continue,
             },
         };
-        set(draft, data(&stack.name, path), location);
+        let data = data(&stack.name, path);
+        match (location, survey) {
+            (Some(Location::Node(home)), Some(survey)) if survey.is_missing(&home, path) => {
+                set_pending(draft, data, Location::Node(home));
+            }
+            (location, _) => set(draft, data, location),
+        }
     }
     if let Some(survey) = survey {
         forget_emptied(draft, stack, survey);
@@ -235,7 +241,7 @@ fn check(
         Some(node.name().to_owned())
     };
     let (own, path_name) = (own_record(state, &stack.name, path), path.to_owned());
-    if let Some(record) = own.filter(|record| !record.is_pending)
+    if let Some(record) = own.filter(|record| record.pending_since.is_none())
         && let Location::Node(home) = &record.location
         && is_stateful
         && survey.is_missing(home, path)
