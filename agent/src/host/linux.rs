@@ -311,6 +311,12 @@ impl Host for LinuxHost {
                 drivers.volumes.ensure(spec, drivers.clock.now()).await?;
             }
             Op::RemoveVolume(name) => {
+                if let Some(user) = self.borrower(name).await? {
+                    return Err(OpError {
+                        reason: format!("volume is in use - [{user}]"),
+                        exit_code: None,
+                    });
+                }
                 drivers.volumes.remove(name).await?;
             }
             Op::Prepare(run) => return self.prepare(run).await,

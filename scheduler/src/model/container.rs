@@ -207,6 +207,11 @@ impl ContainerSpec {
 
     /// True if it shares a namespace or volumes with other containers, and must run on their node.
     pub fn shares_with_others(&self) -> bool {
+        self.shares_namespace() || !self.volumes_from.is_empty()
+    }
+
+    /// True if it joins the network, pid or ipc namespace of another container.
+    pub fn shares_namespace(&self) -> bool {
         let joins = |mode: &NamespaceMode| {
             matches!(
                 mode,
@@ -217,7 +222,7 @@ impl ContainerSpec {
             self.network,
             NetworkMode::Container(_) | NetworkMode::Service(_)
         );
-        network || joins(&self.pid) || joins(&self.ipc) || !self.volumes_from.is_empty()
+        network || joins(&self.pid) || joins(&self.ipc)
     }
 }
 

@@ -154,6 +154,10 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
     // A standalone container is left alone, unless it has a restart policy.
     let has_policy =
         !service.is_standalone() || service.spec.restart.condition != RestartCondition::Never;
+    // A job finishes with the volumes that it has begun with.
+    if service.is_job() && !service.spec.container.shares_namespace() {
+        return false;
+    }
     let last = state.slots(&service.id).get(&task.slot);
     has_policy && last.is_some_and(|last| last.id == task.id) && is_wanted(state, service, task)
 }

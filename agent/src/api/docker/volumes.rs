@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::StatusCode;
+use scheduler::assignment::build::spec_of;
 use scheduler::control_plane::Command;
-use scheduler::model::container::MountSource;
+use scheduler::model::container::{MountSource, Sibling};
 use scheduler::model::id::ContainerId;
 use scheduler::model::task::{DesiredState, Task};
 use scheduler::model::time::Timestamp;
@@ -279,6 +280,20 @@ async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineE
         task.desired != DesiredState::Remove
             && service.is_some_and(|service| !service.spec.container.volumes_from.is_empty())
     };
+    let homes = state
+        .volumes
+        .get(name)
+        .into_iter()
+        .flat_map(|volume| volume.nodes());
+    for node in homes.filter(|node| **node != context.node) {
+        let mut tasks = state.node_tasks(node).filter(borrows);
+        if let Some(task) = tasks.find(|task| has_lost_volume_source(&state, task)) {
+            return Err(EngineError::Conflict(format!(
+                "remove {name}: container {} on its node may use it, through the volumes of a removed container: remove {0} first",
+                task.name
+            )));
+        }
+    }
     let tasks = state.node_tasks(&context.node).filter(borrows);
     let candidates = tasks.map(|task| task.container.clone()).collect();
     let data = context.volumes.data_path(name);
@@ -289,6 +304,16 @@ async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineE
         ))),
         None => Ok(()),
     }
+}
+
+fn has_lost_volume_source(state: &State, task: &Task) -> bool {
+    let spec = spec_of(state, task).into_iter();
+    spec.flat_map(|spec| &spec.container.volumes_from)
+        .any(|from| match &from.container {
+            Sibling::Container(name) => lookup::container(state, name).is_err(),
+            // Such a container follows the service's mounts.
+            Sibling::Service(_) => false,
+        })
 }
 
 async fn remove_anonymous(context: &Context, name: &str) -> Result<(), EngineError> {
