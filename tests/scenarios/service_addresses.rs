@@ -88,6 +88,18 @@ fn nginx_still_reaches_a_service_after_updates_rollbacks_and_scaling() {
 }
 
 #[test]
+fn nginx_still_reaches_a_single_container_without_a_virtual_ip() {
+    let host = Host::new();
+    host.import("nginx", "nginx", &[]);
+    for version in 1..=3 {
+        let file = behind_nginx(version, "deploy: {endpoint_mode: dnsrr}");
+        host.compose("shop", &file, "up -d --wait").succeeds();
+        nginx_answers(&host, version);
+    }
+    host.wharfie("-p shop down -t0").succeeds();
+}
+
+#[test]
 fn nginx_still_reaches_a_service_that_moves_to_another_node() {
     let cluster = Cluster::of(1, 1);
     let host = cluster.host(0);

@@ -3,7 +3,7 @@
 //! A service gets them with its first task, and keeps them until it is removed. A service with one replica does without one
 //! where the address of its container is stable, because the old container always stops first and [passes it on](super::reuse):
 //!
-//! - with `container_name` or a static address;
+//! - with `container_name`, a static address or `endpoint_mode: dnsrr`;
 //! - on a network that is too small for two addresses per service;
 //! - on a macvlan or ipvlan network. There, no service has a virtual IP: the address may belong to another host.
 
@@ -73,10 +73,10 @@ pub(super) fn allocate(
     Ok(())
 }
 
-/// The name of a network on which the only replica of a service has no virtual IP and will get none, although it wants one.
+/// The name of a network on which the only replica of a service has no virtual IP and will get none.
 pub fn lacking(state: &State, service: &Service) -> Option<String> {
     let is_single = service.spec.mode == ServiceMode::Replicated { replicas: 1 };
-    if !is_single || service.spec.endpoint_mode != EndpointMode::Vip {
+    if !is_single {
         return None;
     }
     let lacks = |request: &&NetworkAttachment| {
