@@ -80,6 +80,17 @@ fn files_that_change_here_change_in_the_containers() {
     inside(&host, "a new file is copied", "cat /app/deep/er/new", "2");
     fs::remove_file(here("src/first")).unwrap();
     inside(&host, "a removed file goes", "ls /app", "deep");
+    fs::rename(here("src/deep"), here("aside")).unwrap();
+    fs::write(here("src/deep"), "3").unwrap();
+    inside(&host, "a file replaces a directory", "cat /app/deep", "3");
+    fs::remove_file(here("src/deep")).unwrap();
+    fs::rename(here("aside"), here("src/deep")).unwrap();
+    inside(
+        &host,
+        "and the other way round",
+        "cat /app/deep/er/new",
+        "2",
+    );
     fs::write(here("only/a.txt"), "").unwrap();
     fs::write(here("only/b.html"), "").unwrap();
     inside(

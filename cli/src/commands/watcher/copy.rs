@@ -68,11 +68,14 @@ pub(super) async fn apply_changes(
     .await
 }
 
-/// The removed file, or the uppermost directory above it that was removed as well.
+/// The removed file, or the uppermost directory above it that was removed as well, or replaced with a file.
 fn topmost_missing(source: &Path, name: &str) -> String {
     let above = Path::new(name).ancestors().skip(1);
-    let missing =
-        above.take_while(|parent| !parent.as_os_str().is_empty() && !source.join(parent).exists());
+    let is_gone = |parent: &&Path| {
+        let metadata = std::fs::symlink_metadata(source.join(parent));
+        !parent.as_os_str().is_empty() && !metadata.is_ok_and(|metadata| metadata.is_dir())
+    };
+    let missing = above.filter(is_gone);
     let topmost = missing
         .last()
         .map(|parent| parent.to_string_lossy().into_owned());
