@@ -26,6 +26,11 @@ fn no_deps_and_pull_leave_the_stored_definition_alone() {
     host.compose("app", &file(2), "up -d --no-deps --pull never app")
         .succeeds();
     host.compose("app", &file(2), "plan").says("Nothing to do");
+    host.compose("app", &file(2), "stop sidecar db").succeeds();
+    host.compose("app", &file(2), "up -d --no-deps sidecar")
+        .fails_with(1)
+        .says("which is not running");
+    host.compose("app", &file(2), "up -d").succeeds();
 
     let started = || host.inspect("app-app-1")["State"]["StartedAt"].clone();
     let before = started();

@@ -263,6 +263,15 @@ pub enum CommandError {
         kind: StaticText,
         owner: String,
     },
+    #[error(
+        "service `{service}` cannot share `{kind}` with service `{owner}`, which is not running"
+    )]
+    SharedServiceStopped {
+        service: String,
+        /// `network`, `pid` or `ipc`.
+        kind: StaticText,
+        owner: String,
+    },
     #[error("cannot link to a non running container: {name} as {alias}")]
     LinksStoppedContainer { name: String, alias: String },
     #[error("cannot link to {name}, as it does not belong to the default network")]
@@ -340,6 +349,9 @@ impl CommandError {
             )),
             Self::SharedServiceMissing { owner, .. } => {
                 Some(format!("Create it first with `wharfie up -d {owner}`."))
+            }
+            Self::SharedServiceStopped { owner, .. } => {
+                Some(format!("Start it first with `wharfie up -d {owner}`."))
             }
             Self::VolumeChanged { .. } => Some(
                 "Restore its `driver_opts`, or give it another name. `wharfie up --yes` recreates the volume, which deletes its data.".into(),

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::control_plane::command::{DeployOptions, Orphans};
+use crate::control_plane::command::{DeployOptions, Orphans, Start};
 use crate::control_plane::deploy::is_orphan;
 use crate::control_plane::error::{CommandError, ExternalResource};
 use crate::control_plane::resource::{self, ContentKind};
+use crate::control_plane::services::is_up;
 use crate::dependency::{DependencyGraph, shared_with};
 use crate::model::container::{
     ContainerSpec, NamespaceMode, NetworkMode, Protocol, PublishMode, PublishedPort, Sibling,
@@ -37,7 +38,7 @@ pub(super) fn check(
     cycles(state, stack, selected)?;
     external(state, stack, selected)?;
     joined(state, stack, selected)?;
-    shared_services(state, stack, selected)?;
+    shared_services(state, stack, selected, options.start)?;
     names(state, stack, selected, &is_replaced)?;
     ports(state, stack, selected, &is_replaced)?;
     routes(state, stack, selected, &is_replaced)
@@ -215,11 +216,13 @@ fn joined(state: &State, stack: &Stack, selected: &BTreeSet<String>) -> Result<(
     Ok(())
 }
 
-/// A service whose namespaces or volumes are shared must have a container, unless it is deployed now.
+/// A service whose namespaces or volumes are shared must have a container, unless it is deployed now. For a namespace, the
+/// container must run.
 fn shared_services(
     state: &State,
     stack: &Stack,
     selected: &BTreeSet<String>,
+    start: Start,
 ) -> Result<(), CommandError> {
     let has_container = |name: &str| {
         let owner = state.service_named(&stack.name, name);
@@ -228,10 +231,22 @@ fn shared_services(
             owner.removal.is_none() && tasks.any(|task| task.desired != DesiredState::Remove)
         })
     };
+    let runs = |name: &str| {
+        let owner = state.service_named(&stack.name, name);
+        owner.is_some_and(|owner| state.service_tasks(&owner.id).any(|task| is_up(task)))
+    };
     for spec in services(stack, selected) {
         for (kind, owner) in shared_with(spec) {
             if !selected.contains(owner) && !has_container(owner) {
                 return Err(CommandError::SharedServiceMissing {
+                    service: spec.name.clone(),
+                    kind: kind.into(),
+                    owner: owner.to_owned(),
+                });
+            }
+            if start == Start::Now && kind != "volumes" && !selected.contains(owner) && !runs(owner)
+            {
+                return Err(CommandError::SharedServiceStopped {
                     service: spec.name.clone(),
                     kind: kind.into(),
                     owner: owner.to_owned(),
