@@ -10,6 +10,7 @@
 //! | tmpfs | `/run:size=10%,exec` | [`tmpfs`] |
 //! | device | `/dev/sda:/dev/disk:r` | [`device`] |
 //! | extra host, ulimit, security option, log rotation | `db=10.0.0.2`, `nofile=1024:2048` | [`option`] |
+//! | restart policy | `on-failure:3` | [`restart`] |
 //! | signal | `SIGTERM`, `15` | [`signal`] |
 //! | variable, label | `NAME`, `NAME=VALUE` | [`variable`] |
 //! | size, duration | `1.5g`, `1m30s` | [`parse_bytes`](crate::compose::parse_bytes), [`parse_duration`](crate::compose::parse_duration) |
@@ -20,6 +21,7 @@
 pub mod device;
 pub mod option;
 pub mod port;
+pub mod restart;
 pub mod signal;
 pub mod tmpfs;
 pub mod variable;

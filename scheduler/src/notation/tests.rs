@@ -2,7 +2,7 @@
 
 use super::option::{SecurityOption, parse_extra_host, parse_max_size, parse_ulimit};
 use super::volume::{VolumeMapping, parse_volumes_from};
-use super::{device, port, tmpfs, variable};
+use super::{device, port, restart, tmpfs, variable};
 use crate::model::container::{Mount, MountSource, PublishedPort};
 
 /// The ports that mappings publish together, or the first error.
@@ -127,4 +127,14 @@ fn a_variable_without_a_value_is_looked_up_or_removed() {
     let lines = variable::resolve_all(&texts, &lookup).unwrap();
     assert_eq!(lines, ["SET=1", "SET=", "GONE", "A=b=c"]);
     assert!(variable::resolve("=x", &lookup).is_err());
+}
+
+#[test]
+fn only_on_failure_has_a_limit_of_attempts() {
+    let attempts = |text| restart::parse(text).map(|policy| policy.max_attempts);
+    assert_eq!(attempts("on-failure:3"), Ok(3));
+    assert_eq!(attempts("always:0"), Ok(0));
+    for invalid in ["always:3", "no:1", ":3", "on-failure:-1", "sometimes"] {
+        assert!(attempts(invalid).is_err(), "{invalid}");
+    }
 }

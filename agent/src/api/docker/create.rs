@@ -15,6 +15,7 @@ use scheduler::model::container::{
 use scheduler::model::device_request::DeviceRequest;
 use scheduler::model::service::{RestartCondition, RestartPolicy, ServiceMode, ServiceSpec};
 use scheduler::notation::option::{self, OptionError, SecurityOption};
+use scheduler::notation::restart;
 use scheduler::notation::{variable, volume};
 
 use super::config::{Config, CreateBody, EndpointConfig, HealthConfig, HostConfig, LogConfig};
@@ -612,25 +613,15 @@ fn namespace(field: &str, mode: &str) -> Result<NamespaceMode, EngineError> {
 }
 
 pub(super) fn restart(host: &HostConfig) -> Result<RestartPolicy, EngineError> {
-    let policy = &host.restart_policy;
-    let condition = match policy.name.as_str() {
-        "" | "no" => RestartCondition::Never,
-        "always" => RestartCondition::Always,
-        "unless-stopped" => RestartCondition::UnlessStopped,
-        "on-failure" => RestartCondition::OnFailure,
-        other => return Err(bad_request(format!("invalid restart policy '{other}'"))),
-    };
-    if host.auto_remove && condition != RestartCondition::Never {
+    let written = &host.restart_policy;
+    let policy = restart::policy(&written.name, written.maximum_retry_count)
+        .map_err(|error| bad_request(error.to_string()))?;
+    if host.auto_remove && policy.condition != RestartCondition::Never {
         return Err(bad_request(
             "can't create 'AutoRemove' container with restart policy",
         ));
     }
-    let max_attempts = policy.maximum_retry_count;
-    Ok(RestartPolicy {
-        condition,
-        max_attempts,
-        ..RestartPolicy::default()
-    })
+    Ok(policy)
 }
 
 fn network(body: &CreateBody, env: &CreateEnv<'_>) -> Result<NetworkMode, EngineError> {

@@ -122,16 +122,8 @@ impl ContainerOptions {
 
 /// Parses `always` or `on-failure:3`. The node knows which policies exist.
 pub(super) fn parse_restart(text: &str) -> Result<RestartPolicy, String> {
-    let (name, count) = text.split_once(':').unwrap_or((text, ""));
-    if name.is_empty() && !text.is_empty() {
-        return Err("invalid restart policy format: no policy provided before colon".to_owned());
-    }
-    let maximum_retry_count = match count {
-        "" => 0,
-        count => count.parse().map_err(|_| {
-            "invalid restart policy format: maximum retry count must be an integer".to_owned()
-        })?,
-    };
+    let (name, maximum_retry_count) =
+        scheduler::notation::restart::split(text).map_err(|error| error.to_string())?;
     Ok(RestartPolicy {
         name: name.to_owned(),
         maximum_retry_count,

@@ -11,6 +11,7 @@ use crate::model::service::{
     Dependency, DependencyCondition, EndpointMode, FailureAction, Placement, RestartCondition,
     RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder,
 };
+use crate::notation::restart;
 
 pub(super) fn mode(service: &Node) -> ServiceMode {
     let deploy = service.get("deploy");
@@ -123,15 +124,8 @@ impl Resolver<'_> {
             return RestartPolicy::default();
         };
         let text = restart.as_str().unwrap_or_default();
-        let (word, attempts) = text.split_once(':').unwrap_or((text, "0"));
-        let condition = match word {
-            "no" | "false" | "" => Some(RestartCondition::Never),
-            "always" => Some(RestartCondition::Always),
-            "unless-stopped" => Some(RestartCondition::UnlessStopped),
-            "on-failure" => Some(RestartCondition::OnFailure),
-            _ => None,
-        };
-        let (Some(condition), Ok(max_attempts)) = (condition, attempts.parse()) else {
+        // An unquoted `no` is a boolean in YAML 1.1.
+        let Ok(policy) = restart::parse(if text == "false" { "no" } else { text }) else {
             let help = "write `\"no\"`, `always`, `unless-stopped`, `on-failure` or `on-failure:3`";
             let similar = nearest(text, ["always", "unless-stopped", "on-failure"].into_iter());
             let diagnostic = self
@@ -143,11 +137,7 @@ impl Resolver<'_> {
             };
             return RestartPolicy::default();
         };
-        RestartPolicy {
-            condition,
-            max_attempts,
-            ..RestartPolicy::default()
-        }
+        policy
     }
 
     pub(super) fn placement(&mut self, service: &Node) -> Placement {

@@ -17,6 +17,7 @@ use crate::dockerfile::problem::{Check, Problem};
 use crate::dockerfile::reader::Heredoc;
 use crate::dockerfile::redact_urls;
 use crate::dockerfile::{Dockerfile, Stage};
+use crate::notation::port;
 use crate::notation::signal;
 
 /// The variables that an instruction sees. Arguments without a value are `None`: using them is no mistake.
@@ -762,13 +763,16 @@ fn exposed(text: &str) -> Option<Vec<String>> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, ""));
     let protocol = if protocol.is_empty() { "tcp" } else { protocol };
     let ports = ports.rsplit(':').next()?;
-    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-    let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+    // Unlike a container, an image may name port 0 and SCTP.
+    let (first, last) = match ports {
+        "0" => (0, 0),
+        ports => port::parse_range(ports).ok()??,
+    };
     let is_known = matches!(protocol, "tcp" | "udp" | "sctp");
     let ports = (first..=last)
         .map(|port| format!("{port}/{protocol}"))
         .collect();
-    (is_known && first <= last).then_some(ports)
+    is_known.then_some(ports)
 }
 
 fn healthcheck(check: Option<&Healthcheck>) -> HealthcheckSettings {
