@@ -51,6 +51,7 @@ impl<'a> Comparison<'a> {
         let (before, after) = (&self.before.state, &self.after.state);
         let is_same = epoch(before) == epoch(after)
             && before.cluster.is_some() == after.cluster.is_some()
+            && (before.nodes.len() > 1) == (after.nodes.len() > 1)
             && old.spans_nodes == new.spans_nodes
             && old.managers == new.managers
             && old.trusted_cas == new.trusted_cas
@@ -147,6 +148,7 @@ impl<'a> Comparison<'a> {
         let (before, after) = (stack(self.before, old), stack(self.after, new));
         let same_logins = before.map(|stack| &stack.logins) == after.map(|stack| &stack.logins);
         same_logins
+            && self.before.state.data.is_same(&self.after.state.data)
             && !specs(new).any(|spec| spec.container.shares_with_others())
             && old.stack == new.stack
             && old.all_virtual_addresses().eq(new.all_virtual_addresses())

@@ -184,7 +184,8 @@ fn updates_only_affected_nodes() {
         &mut state,
         Change::SetNode(other.clone().into()),
     );
-    assert_eq!(changed, "n2");
+    // With a second node, the first one may no longer create missing host paths.
+    assert_eq!(changed, "n1 n2");
     other.labels.insert("disk".to_owned(), "ssd".to_owned());
     let changed = publish(
         &mut publisher,
