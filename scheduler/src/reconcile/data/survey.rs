@@ -285,7 +285,9 @@ fn locate(
                     && !survey.is_missing(home, path)
                     && meets_constraints(state, stack, path, home)
             };
+            let mut owners = records(state).filter(|(_, other, _)| *other == path);
             survey.may_have_files(home, path)
+                || owners.any(|(owner, ..)| !users(state, owner, path).is_empty())
                 || !users(state, &stack.name, path).is_empty()
                 || has_no_rival()
         }
