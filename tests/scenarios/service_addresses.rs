@@ -123,6 +123,30 @@ fn nginx_still_reaches_a_service_that_moves_to_another_node() {
 }
 
 #[test]
+fn a_third_node_still_reaches_a_static_address_that_has_moved() {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    for node in [1, 2, 1] {
+        let common = "image: busybox:1.35, init: true, command: sleep 1000";
+        let file = format!(
+            "services:
+  client: {{{common}, deploy: {{placement: {{constraints: [node.hostname == node0]}}}}}}
+  fixed:
+    <<: {{{common}, deploy: {{placement: {{constraints: [node.hostname == node{node}]}}}}}}
+    networks: {{default: {{ipv4_address: 10.9.2.10}}}}
+networks: {{default: {{ipam: {{config: [{{subnet: 10.9.2.0/24}}]}}}}}}
+"
+        );
+        host.compose("shop", &file, "up -d --wait").succeeds();
+        eventually("it answers", || {
+            let ran = host.exec("shop", "client", "ping -c1 -W1 10.9.2.10");
+            (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+        });
+    }
+    host.wharfie("-p shop down -t0").succeeds();
+}
+
+#[test]
 fn nginx_still_reaches_a_container_that_docker_compose_has_recreated() {
     let host = Host::new();
     host.import("nginx", "nginx", &[]);

@@ -174,7 +174,8 @@ async fn sync_entries(
 ) -> Result<(), NetworkError> {
     let wanted = entries(overlay);
     let before = applied.overlay().map(entries).unwrap_or_default();
-    for entry in before.difference(&wanted) {
+    let outdated: Vec<&ForwardingEntry> = before.difference(&wanted).collect();
+    for entry in &outdated {
         let deleted = netlink.delete_forwarding_entry(link.index, entry).await;
         deleted.map_err(kernel(format!(
             "delete the forwarding entry of {}",
@@ -182,7 +183,10 @@ async fn sync_entries(
         )))?;
     }
     let is_applied = |entry: &&ForwardingEntry| {
-        matches!(applied, AppliedOverlay::Complete(_)) && before.contains(entry)
+        // The kernel has one entry for an address, and one for a MAC address.
+        let was_deleted =
+            (outdated.iter()).any(|old| old.address == entry.address || old.mac == entry.mac);
+        matches!(applied, AppliedOverlay::Complete(_)) && before.contains(entry) && !was_deleted
     };
     for entry in wanted.iter().filter(|entry| !is_applied(entry)) {
         let added = netlink.add_forwarding_entry(link.index, entry).await;

@@ -28,15 +28,24 @@ pub(crate) fn spans_nodes(state: &State) -> bool {
 pub(super) type EndpointOnNode = (RemoteEndpoint, NodeId);
 
 /// The endpoints of a service by network. They include prepared containers, so that the routes exist before
-/// the start.
+/// the start. A static address leads to only one of the containers that have it: the one that runs.
 pub(super) fn endpoints(
     state: &State,
     service: &ServiceId,
 ) -> BTreeMap<NetworkId, Vec<EndpointOnNode>> {
     let mut endpoints: BTreeMap<NetworkId, Vec<EndpointOnNode>> = BTreeMap::new();
-    for task in state.service_tasks(service).filter(|task| is_present(task)) {
+    let mut taken = BTreeSet::new();
+    let mut tasks: Vec<&Arc<Task>> = state
+        .service_tasks(service)
+        .filter(|task| is_present(task))
+        .collect();
+    tasks.sort_by_key(|task| task.status.state < TaskState::Starting);
+    for task in tasks {
         for attachment in &task.attachments {
             let Some(node) = &task.node else { continue };
+            if !taken.insert((&attachment.network, attachment.address)) {
+                continue;
+            }
             let of_network = endpoints.entry(attachment.network.clone()).or_default();
             let endpoint = |address| endpoint(state, address, attachment.mac.clone(), node);
             of_network.extend(attachment.addresses().filter_map(endpoint));
