@@ -73,6 +73,7 @@ mod sick_nodes;
 mod spread;
 mod storage;
 mod swarm;
+mod templates;
 mod tools;
 mod traffic;
 mod true_status;

@@ -24,7 +24,7 @@ pub use labels::labels;
 pub use overlay::ingress_networks;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
-pub use placeholders::filled_container;
+pub use placeholders::{filled_container, filled_for_slot};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -18,7 +18,8 @@ pub mod survey;
 use std::collections::BTreeSet;
 
 use super::{own_volumes, place, slot};
-use crate::assignment::build::{joined_containers, spec_of};
+use crate::assignment::build::{filled_for_slot, joined_containers, spec_of};
+use crate::content_template::is_template;
 use crate::model::container::{ContainerSpec, VOLUMES_OF};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
@@ -87,6 +88,10 @@ pub fn remaining_requirements(
 /// The node for a one-off container: the caller's own, unless the data or the constraints of the service lead to another one.
 pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId) -> NodeId {
     // The service itself need not be deployed: users run migrations first.
+    let spec = &ServiceSpec {
+        container: filled_for_slot(stack, spec, 1),
+        ..spec.clone()
+    };
     let volumes = volume_records(state, spec, None).into_iter();
     let paths = host_paths::bind_mounts(&spec.container)
         .filter_map(|mount| host_paths::location(state, stack, &mount.path).cloned());
@@ -154,6 +159,14 @@ pub(super) fn hosts_stateful_container(state: &State, task: &Task) -> bool {
             && joins_it(other)
             && !held_by(state, other).is_empty()
     })
+}
+
+/// True if a template names a volume or a written path after the node: on another one, the container would start empty.
+pub(super) fn is_named_after_node(spec: &ServiceSpec) -> bool {
+    let names_node = |text: &str| is_template(text) && text.contains(".Node.");
+    let mut paths = host_paths::bind_mounts(&spec.container);
+    slot::volumes(&spec.container).any(names_node)
+        || paths.any(|mount| mount.is_writable && names_node(&mount.path))
 }
 
 /// Warnings about containers that cannot follow the placement constraints of a new definition, because of their data.

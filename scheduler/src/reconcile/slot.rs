@@ -124,8 +124,11 @@ pub fn make(
     };
     let heir_of =
         replaces.filter(|old| keeps_volumes(old) && data::keeps_anonymous_volumes(service, old));
-    let stays_with = heir_of
-        .or_else(|| replaces.filter(|old| data::hosts_stateful_container(draft.state(), old)));
+    let has_local_data = |old: &&Task| {
+        data::is_named_after_node(&service.spec) && is_on_node(old)
+            || data::hosts_stateful_container(draft.state(), old)
+    };
+    let stays_with = heir_of.or_else(|| replaces.filter(has_local_data));
     let mut status = TaskStatus::new(TaskState::New, draft.now, "created");
     status.anonymous_volumes = heir_of.is_some();
     let task = Task {

@@ -14,7 +14,7 @@ use scheduler::model::data::Location;
 use scheduler::model::id::NodeId;
 use scheduler::model::network_options::bind_ports;
 use scheduler::model::service::ServiceSpec;
-use scheduler::reconcile::data::host_paths::{BindMount, bind_mounts, location};
+use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
 use scheduler::reconcile::data::one_off_node;
 use scheduler::reconcile::data::survey::{Survey, paths_of};
 
@@ -82,7 +82,8 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
 async fn survey(context: &Context, body: &mut RunRequest) -> Result<Survey, EngineError> {
     let (state, service) = (context.state(), body.spec.name.clone());
     let mut paths = paths_of(&state, &body.stack);
-    paths.extend(bind_mounts(&body.spec.container).map(|mount| mount.path));
+    let mounts = replica_mounts(&body.stack.name, &body.spec, 1);
+    paths.extend(mounts.into_iter().map(|mount| mount.path));
     let survey = host_paths::survey_of(context, paths).await;
     let mut selected = Dependencies::Include.select(&body.stack, &dependencies(body));
     selected.retain(|_| !body.spec.depends_on.is_empty());
@@ -115,7 +116,7 @@ fn choose_node(
             && location(&state, stack, &mount.path).is_none()
             && !survey.has_files(&node, &mount.path)
     };
-    let mut mounts = bind_mounts(&body.spec.container);
+    let mut mounts = replica_mounts(stack, &body.spec, 1).into_iter();
     let Some(mount) = mounts.find(|mount| is_only_here(mount) || is_new_output(mount)) else {
         return Ok(node);
     };

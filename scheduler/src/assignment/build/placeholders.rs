@@ -23,15 +23,38 @@ pub fn filled_container(state: &State, spec: &ServiceSpec, task: &Task) -> Arc<C
     if !has_templates(&spec.container) {
         return spec.container.clone();
     }
-    let data = container_data(state, spec, task);
-    let mut container = ContainerSpec::clone(&spec.container);
+    fill(&spec.container, &container_data(state, spec, task))
+}
+
+/// The definition of a replica that has no task yet. Texts that name the node stay as they are, and ids are empty.
+pub fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc<ContainerSpec> {
+    if !has_templates(&spec.container) {
+        return spec.container.clone();
+    }
+    let data = ContainerData {
+        service: ServiceData {
+            name: format!("{stack}_{}", spec.name),
+            labels: spec.labels.clone(),
+            ..ServiceData::default()
+        },
+        node: None,
+        task: TaskData {
+            slot: slot.to_string(),
+            ..TaskData::default()
+        },
+    };
+    fill(&spec.container, &data)
+}
+
+fn fill(container: &ContainerSpec, data: &ContainerData) -> Arc<ContainerSpec> {
+    let mut container = container.clone();
     let environment = container.environment.values_mut().flatten();
     let mounts = container.mounts.iter_mut().flat_map(mount_texts);
     for text in (container.hostname.iter_mut())
         .chain(environment)
         .chain(mounts)
     {
-        if let Cow::Owned(filled) = content_template::fill(text, &data) {
+        if let Cow::Owned(filled) = content_template::fill(text, data) {
             *text = filled;
         }
     }

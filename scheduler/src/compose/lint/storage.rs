@@ -46,7 +46,10 @@ impl Linter<'_> {
                 continue;
             };
             let path = source.as_str().unwrap_or_default();
-            if !path.starts_with('/') || self.files.exists(Path::new(path)) {
+            if !path.starts_with('/')
+                || crate::content_template::is_template(path)
+                || self.files.exists(Path::new(path))
+            {
                 continue;
             }
             let details = volume.get("bind");

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::assignment::build::{filled_container, spec_of};
+use crate::assignment::build::{filled_container, filled_for_slot, spec_of};
 use crate::content_template::is_template;
 use crate::model::container::{BindCopy, ContainerSpec, MountSource};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
-use crate::model::service::{Service, ServiceSpec};
+use crate::model::service::{Service, ServiceMode, ServiceSpec};
 use crate::model::task::{DesiredState, Task};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -42,6 +42,9 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/", "/etc", "/tmp", "/var/log"];
 /// Templates whose value is not known before a container is placed, or changes with each container.
 const UNSTABLE_TEMPLATES: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
 
+/// The paths of this many replicas beyond those of the file are looked for.
+const SPARE_REPLICAS: u32 = 32;
+
 /// A bind mount whose source may hold data.
 pub struct BindMount {
     pub path: String,
@@ -63,6 +66,36 @@ pub fn bind_mounts(container: &ContainerSpec) -> impl Iterator<Item = BindMount>
             has_copy: matches!(copy, Some(BindCopy::Content { .. })),
         })
     })
+}
+
+/// The bind mounts of the first replicas of a service, with templates such as `{{.Task.Slot}}` filled in.
+pub fn replica_mounts(stack: &str, spec: &ServiceSpec, replicas: u32) -> Vec<BindMount> {
+    let mounts: Vec<BindMount> = bind_mounts(&spec.container).collect();
+    let has = |text: &str| mounts.iter().any(|mount| mount.path.contains(text));
+    let is_predictable = !UNSTABLE_TEMPLATES.into_iter().any(has) && !has(".Service.ID");
+    if !is_predictable || !mounts.iter().any(|mount| is_template(&mount.path)) {
+        return mounts;
+    }
+    let of_slot = |slot| bind_mounts(&filled_for_slot(stack, spec, slot)).collect::<Vec<_>>();
+    (1..=replicas).flat_map(of_slot).collect()
+}
+
+/// The bind mounts of all replicas of a service.
+pub(super) fn current_mounts(stack: &str, spec: &ServiceSpec) -> Vec<BindMount> {
+    replica_mounts(stack, spec, replicas(spec))
+}
+
+/// The same with replicas that `scale` may add.
+pub(super) fn possible_mounts(stack: &str, spec: &ServiceSpec) -> Vec<BindMount> {
+    replica_mounts(stack, spec, replicas(spec).saturating_add(SPARE_REPLICAS))
+}
+
+fn replicas(spec: &ServiceSpec) -> u32 {
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas.max(1),
+        ServiceMode::ReplicatedJob { completions, .. } => completions,
+        ServiceMode::Global | ServiceMode::GlobalJob | ServiceMode::Standalone { .. } => 1,
+    }
 }
 
 /// The recorded location of a host path.

@@ -15,7 +15,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::host_paths::{StackMounts, bind_mounts, data, overlaps, set, set_pending, users};
+use super::host_paths::{
+    StackMounts, bind_mounts, current_mounts, data, overlaps, possible_mounts, set, set_pending,
+    users,
+};
 use crate::assignment::build::spec_of;
 use crate::content_template::is_template;
 use crate::model::data::{Data, DataRecord, Location};
@@ -102,7 +105,7 @@ impl Survey {
 /// The paths to ask about: those that the stack mounts, and those that it has written to before.
 pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let services = stack.services.values();
-    let mounts = services.flat_map(|service| bind_mounts(&service.container));
+    let mounts = services.flat_map(|service| possible_mounts(&stack.name, service));
     let recorded = records(state).filter(|(owner, ..)| *owner == stack.name);
     (mounts.map(|mount| mount.path))
         .chain(recorded.map(|(_, path, _)| path.to_owned()))
@@ -192,20 +195,29 @@ pub(crate) fn record(
     selected: &BTreeSet<String>,
     survey: Option<&Survey>,
 ) -> Result<(), HostPathError> {
-    let mut paths: BTreeMap<String, bool> = BTreeMap::new();
+    let mut paths = BTreeSet::new();
+    let (mut checked, mut written) = (BTreeSet::new(), BTreeSet::new());
     for service in draft.state().stack_services(&stack.name) {
-        let is_checked = selected.contains(&service.spec.name) && !service.is_on_each_node();
-        for mount in bind_mounts(&service.spec.container) {
-            *paths.entry(mount.path).or_default() |= is_checked;
+        let is_global = service.is_on_each_node();
+        if selected.contains(&service.spec.name) && !is_global {
+            let mounts = current_mounts(&stack.name, &service.spec);
+            checked.extend(mounts.into_iter().map(|mount| mount.path));
+        }
+        for mount in possible_mounts(&stack.name, &service.spec) {
+            written.extend((mount.is_writable && !is_global).then(|| mount.path.clone()));
+            paths.insert(mount.path);
         }
     }
     let shared = StackMounts::of(draft.state(), &stack.name);
-    for (path, is_checked) in paths.iter().filter(|(path, _)| !is_template(path)) {
-        let (state, is_stateful) = (draft.state(), shared.is_stateful(path));
+    for path in paths.iter().filter(|path| !is_template(path)) {
+        let (state, is_stateful) = (
+            draft.state(),
+            written.contains(path) || shared.is_stateful(path),
+        );
         let location = match survey.filter(|survey| survey.paths.contains(path)) {
             Some(survey) => match check(state, stack, path, is_stateful, survey) {
                 Ok(()) => locate(state, stack, path, is_stateful, survey),
-                Err(error) if *is_checked => return Err(error),
+                Err(error) if checked.contains(path) => return Err(error),
                 // The record stays for the deployment that starts this service.
                 Err(_) => continue,
             },
@@ -388,19 +400,22 @@ fn writer_node(state: &State, stack: &str, path: &str, is_stateful: bool) -> Opt
 /// True if the node can run all services that mount the path.
 fn suits_users(state: &State, stack: &str, path: &str, node: &NodeId) -> bool {
     let specs = state.stack_services(stack).map(|service| &*service.spec);
-    let mut specs = specs.filter(|spec| mounts(spec, path));
+    let mut specs = specs.filter(|spec| mounts(stack, spec, path));
     let node = state.nodes.get(node);
     node.is_some_and(|node| specs.all(|spec| place::suits(spec, node)))
 }
 
 /// True if no service that mounts the path excludes the node, which may be down or drained.
 fn meets_constraints(state: &State, stack: &Stack, path: &str, node: &NodeId) -> bool {
-    let mut specs = stack.services.values().filter(|spec| mounts(spec, path));
+    let mut specs = stack
+        .services
+        .values()
+        .filter(|spec| mounts(&stack.name, spec, path));
     let node = state.nodes.get(node);
     node.is_some_and(|node| !specs.any(|spec| place::violates_constraints(spec, node)))
 }
 
-fn mounts(spec: &ServiceSpec, path: &str) -> bool {
-    let mut mounts = bind_mounts(&spec.container);
+fn mounts(stack: &str, spec: &ServiceSpec, path: &str) -> bool {
+    let mut mounts = possible_mounts(stack, spec).into_iter();
     !spec.mode.is_on_each_node() && mounts.any(|mount| overlaps(&mount.path, path))
 }
