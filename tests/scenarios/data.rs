@@ -7,10 +7,10 @@ use std::process::Stdio;
 use crate::support::cluster::{Cluster, Role, secs};
 use crate::support::{Host, binary, eventually};
 
-const SLEEP: &str = "init: true, command: sleep 1000000";
+pub(super) const SLEEP: &str = "init: true, command: sleep 1000000";
 
 /// The hosts of a test share a disk: only the first one may see the project's directory.
-fn hide_project(cluster: &Cluster) -> String {
+pub(super) fn hide_project(cluster: &Cluster) -> String {
     let file = cluster.host(0).project("app", "");
     let directory = file.parent().unwrap().display().to_string();
     for index in 1..cluster.count() {
@@ -21,7 +21,7 @@ fn hide_project(cluster: &Cluster) -> String {
 }
 
 #[track_caller]
-fn has_data(cluster: &Cluster, manager: usize, service: &str, expected: &str) {
+pub(super) fn has_data(cluster: &Cluster, manager: usize, service: &str, expected: &str) {
     cluster.within(secs(90), "the container runs with its data", || {
         let ran = cluster.host(manager).exec("app", service, "cat /data/log");
         let is_there = ran.code == 0 && ran.stdout == expected;
@@ -188,6 +188,23 @@ fn an_anonymous_volume_survives_an_update_whose_container_cannot_be_created() {
     up("0").succeeds();
     assert_eq!(host.exec("app", "db", "cat /data/log").stdout, "kept\n");
     host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_failed_renewal_of_anonymous_volumes_does_not_affect_the_next_update() {
+    let host = Host::new();
+    let file = |command: &str| {
+        format!(
+            "services: {{db: {{image: busybox:1.35, init: true, command: {command}, volumes: [/data]}}}}"
+        )
+    };
+    host.compose("app", &file("sleep 1000"), "up -d").succeeds();
+    host.exec("app", "db", "echo kept >/data/log").succeeds();
+    host.compose("app", &file("sh -c 'exit 3'"), "up -d -V")
+        .fails_with(1);
+    host.compose("app", &file("sleep 2000"), "up -d").succeeds();
+    assert_eq!(host.exec("app", "db", "cat /data/log").stdout, "kept\n");
+    host.wharfie("-p app down -t 0").succeeds();
 }
 
 #[test]

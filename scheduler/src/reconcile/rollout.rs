@@ -467,7 +467,11 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     } else {
         DesiredState::Ready
     };
-    let replaces = slot.displaced.is_none().then_some(&**predecessor);
+    // After a failed update with `--renew-anon-volumes`, the data is still with the container that serves.
+    let with_data = longest_serving(&slot.old)
+        .filter(|old| predecessor.replaces.is_none() && slot::is_serving(old))
+        .unwrap_or(predecessor);
+    let replaces = slot.displaced.is_none().then_some(&**with_data);
     let node = predecessor
         .node
         .as_ref()
