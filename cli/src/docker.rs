@@ -112,8 +112,14 @@ impl Container {
         self.label(ONE_OFF_LABEL).eq_ignore_ascii_case("true")
     }
 
+    /// True if it runs, as far as is known. A command for a stale container gets the reason from the API.
     pub(crate) fn is_running(&self) -> bool {
-        self.state == "running"
+        self.state == "running" || self.is_stale()
+    }
+
+    /// True if it was running when its node stopped responding.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.state == "dead"
     }
 
     /// `12B (virtual 1.24MB)`

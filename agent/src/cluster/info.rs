@@ -117,6 +117,9 @@ pub struct TaskView {
     pub stack: Option<String>,
     pub service: String,
     pub image: String,
+    /// Its node does not respond: the state is the last known one.
+    #[serde(default)]
+    pub is_stale: bool,
     pub node: String,
     pub state: TaskState,
     pub desired: DesiredState,
@@ -250,6 +253,7 @@ pub fn tasks(state: &State, node: &Node) -> Vec<TaskView> {
             stack: service.stack.clone(),
             service: service.spec.name.clone(),
             image: spec.container.image.clone(),
+            is_stale: state.is_status_stale(task),
             node: node.name().to_owned(),
             state: task.status.state,
             desired: task.desired,

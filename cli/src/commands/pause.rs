@@ -80,7 +80,7 @@ impl PauseAction {
         let mut progress = context.progress("Running");
         let mut failures = Vec::new();
         for container in &containers {
-            if container.state != self.from_state {
+            if container.state != self.from_state && !container.is_stale() {
                 continue;
             }
             if context.global.dry_run {

@@ -142,7 +142,8 @@ impl Args {
             states.any(|selected| selected.word() == state)
         } else {
             self.all
-                || matches!(state, "running" | "restarting" | "paused") && !container.is_one_off()
+                || matches!(state, "running" | "restarting" | "paused" | "dead")
+                    && !container.is_one_off()
         };
         let is_named =
             self.names.is_empty() || self.names.iter().any(|name| name == container.service());

@@ -224,7 +224,7 @@ fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
     };
     filters.match_labels(&view.labels)
         && filters.any("id", |filter| container.id.as_str().starts_with(filter))
-        && filters.any("status", |filter| phase.as_str() == filter)
+        && filters.any("status", |filter| phase.listed(state, task) == filter)
         && filters.any("exited", |filter| {
             phase == Phase::Exited && filter == exit_code.to_string()
         })

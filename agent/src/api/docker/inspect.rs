@@ -98,7 +98,8 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
     } else {
         Vec::new()
     };
-    let status = if view.phase.is_active() && view.state.is_status_stale(task) {
+    let listed_state = view.phase.listed(view.state, task);
+    let status = if listed_state == Phase::STALE {
         "Unknown (node is not responding)".to_owned()
     } else {
         view.phase.status_text(task, last_ended_run, view.now)
@@ -113,7 +114,7 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
         "Created": unix_seconds(view.container.task.container_created_at),
         "Ports": ports,
         "Labels": view.labels,
-        "State": view.phase.as_str(),
+        "State": listed_state,
         "Status": status,
         "HostConfig": { "NetworkMode": host_config(view).network_mode, "Annotations": spec.annotations },
         "Health": {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use scheduler::model::time::Timestamp;
+use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 
 use crate::system::time_format::human;
@@ -29,7 +30,10 @@ pub(crate) enum FreezerState {
 }
 
 impl Phase {
-    /// All of Docker's names, including `dead`, which no container has here.
+    /// The state in lists while the container's node does not respond. Typed clients accept only Docker's names.
+    pub(crate) const STALE: &str = "dead";
+
+    /// All of Docker's names.
     pub(crate) const NAMES: [&str; 7] = [
         "created",
         "running",
@@ -89,6 +93,15 @@ impl Phase {
             Self::Restarting => "restarting",
             Self::Removing => "removing",
             Self::Exited => "exited",
+        }
+    }
+
+    /// The state in lists, filters and counts: never better than what is known.
+    pub(crate) fn listed(self, state: &State, task: &Task) -> &'static str {
+        if self.is_active() && state.is_status_stale(task) {
+            Self::STALE
+        } else {
+            self.as_str()
         }
     }
 

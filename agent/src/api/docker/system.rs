@@ -98,6 +98,7 @@ pub(in crate::api) async fn info(context: &Context, request: &ApiRequest) -> Api
         .filter(|container| {
             let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
             Phase::of(runs, FreezerState::Thawed) == Phase::Running
+                && !state.is_status_stale(&container.task)
         })
         .count();
     let description = &context.description;

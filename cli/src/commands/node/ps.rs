@@ -64,7 +64,7 @@ impl Args {
     fn row(&self, task: &TaskView) -> Value {
         json!({
             "ID": self.id(task), "Name": task.name, "Image": task.image, "Node": task.node,
-            "DesiredState": desired(task.desired), "CurrentState": state(task.state),
+            "DesiredState": desired(task.desired), "CurrentState": current_state(task),
             "Since": task.since, "Error": error(task), "Service": task.service,
             "Project": task.stack.as_deref().unwrap_or_default(),
         })
@@ -89,7 +89,7 @@ impl Args {
                 task.image.clone(),
                 task.node.clone(),
                 desired(task.desired).to_owned(),
-                format!("{} {}", state(task.state), ago(&task.since, now)),
+                format!("{} {}", current_state(task), ago(&task.since, now)),
                 if self.no_trunc {
                     reason.to_owned()
                 } else {
@@ -120,8 +120,9 @@ fn desired(desired: DesiredState) -> &'static str {
     }
 }
 
-fn state(state: TaskState) -> &'static str {
-    match state {
+fn current_state(task: &TaskView) -> &'static str {
+    match task.state {
+        _ if task.is_stale => "Unknown",
         TaskState::New => "New",
         TaskState::Pending => "Pending",
         TaskState::Assigned => "Assigned",

@@ -55,7 +55,7 @@ pub(in crate::commands) fn object(container: &Container, no_trunc: bool) -> Valu
         "RunningFor": format!("{} ago", age(container.created, Timestamp::now())),
         "Service": container.service(),
         "Size": container.size(),
-        "State": container.state,
+        "State": if container.is_stale() { "unknown" } else { &container.state },
         "Status": container.status,
     })
 }
