@@ -265,23 +265,34 @@ pub(crate) fn settled(stack: &StackStatus, services: &[String]) -> Convergence {
     }
 }
 
-/// The goal of `stop` and `kill`: no container of the services runs.
+/// The goal of `stop` and `kill`: no container of the services runs. It fails if only those on down nodes are left.
 pub(crate) fn stopped(stack: &StackStatus, services: &[String]) -> Convergence {
     let has_stopped = |container: &ContainerStatus| {
         container.one_off
             || container.state.is_terminal()
             || container.desired == DesiredState::Ready
     };
-    let all_stopped = stack
-        .services
-        .iter()
-        .filter(|service| services.is_empty() || services.contains(&service.name))
-        .flat_map(|service| &service.containers)
-        .all(has_stopped);
-    if all_stopped {
+    let scope = (stack.services.iter())
+        .filter(|service| services.is_empty() || services.contains(&service.name));
+    let mut unreachable = Vec::new();
+    for service in scope {
+        let mut running = service
+            .containers
+            .iter()
+            .filter(|it| !has_stopped(it))
+            .peekable();
+        if running.peek().is_none() {
+            continue;
+        }
+        if !(stack.has_down_nodes && running.all(|container| container.is_stale)) {
+            return Convergence::Pending;
+        }
+        unreachable.push(service.name.clone());
+    }
+    if unreachable.is_empty() {
         Convergence::Reached
     } else {
-        Convergence::Pending
+        Convergence::Failed(unreachable)
     }
 }
 

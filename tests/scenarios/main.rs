@@ -26,6 +26,7 @@ mod data;
 mod docker_compose;
 mod dockerfiles;
 mod docs;
+mod down_nodes;
 mod dry_run;
 mod encryption;
 mod endings;

@@ -77,6 +77,17 @@ pub(super) fn message(causes: &[&ServiceStatus], status: &StackStatus) -> String
 }
 
 fn cause(service: &ServiceStatus) -> String {
+    let is_unreachable =
+        |it: &&ContainerStatus| it.is_stale && it.desired == DesiredState::Shutdown;
+    if let Some(container) = service.containers.iter().find(is_unreachable) {
+        let (name, node) = (
+            &container.name,
+            container.node.as_deref().unwrap_or_default(),
+        );
+        return format!(
+            "container {name} is on node {node}, which does not respond; it stops when the node returns"
+        );
+    }
     if was_stopped_in_update(service) {
         return "it was stopped before its update had completed".to_owned();
     }

@@ -57,6 +57,9 @@ pub struct Rollout {
     /// and restarts do.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped_dependencies: BTreeSet<String>,
+    /// The slots of a global service that a finished rollout has left out, because their nodes were down.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipped_slots: BTreeSet<u32>,
 }
 
 /// The moment in which a phase of a rollout starts.
@@ -154,6 +157,17 @@ impl Rollout {
         self.ended_at = None;
         self.has_replaced = false;
         self.is_promoted = false;
+        self.skipped_slots.clear();
+    }
+
+    /// Continues a finished rollout for its skipped slots.
+    pub fn catch_up(&mut self, start: PhaseStart) {
+        if self.phase == RolloutPhase::RolledBack {
+            self.enter(RolloutPhase::RollingBack, self.reason.clone(), start);
+        } else {
+            self.enter(RolloutPhase::Updating, String::new(), start);
+        }
+        self.is_promoted = true;
     }
 
     /// Lets the containers after the canaries follow.

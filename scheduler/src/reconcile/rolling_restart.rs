@@ -54,7 +54,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     if restart.version != service.version || service.removal.is_some() {
         restart.pending.clear();
     }
-    let active = slot::active(draft.state(), service);
+    let active = slot::reachable(draft.state(), service);
     restart.pending.retain(|slot| active.contains(slot));
     let (mut busy, mut wake_at) = (0, None);
     for task in restarted(draft.state(), service, &restart) {

@@ -98,9 +98,12 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                     | RolloutOutcome::Failed { .. }
                     | RolloutOutcome::CanariesServe
                     | RolloutOutcome::Promoted) => {
-                        if let Some(changed) =
+                        if let Some(mut changed) =
                             outcome::write(&service, outcome, draft.phase_start())
                         {
+                            if changed.rollout.is_finished() {
+                                changed.rollout.skipped_slots = slot::unreachable(state, &service);
+                            }
                             store(draft, changed);
                         }
                         None
@@ -167,6 +170,7 @@ fn is_updating(state: &State, service: &Service) -> bool {
 }
 
 fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
+    let service = &catch_up(draft, service);
     remember_serving_version(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
@@ -184,6 +188,19 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         advance(draft, service, slot, mode, &mut free);
     }
     start_slots(draft, service, &slots, mode)
+}
+
+/// Continues a finished rollout when a node returns that it has left out. Returns the current row of the service.
+fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
+    let skipped = &service.rollout.skipped_slots;
+    if skipped.is_empty() || skipped.is_disjoint(&slot::reachable(draft.state(), service)) {
+        return service.clone();
+    }
+    let mut changed = Service::clone(service);
+    changed.rollout.catch_up(draft.phase_start());
+    let changed = Arc::new(changed);
+    draft.push(Change::SetService(changed.clone()));
+    changed
 }
 
 /// Gives an update a way back if it began before any version had completed: an older version that serves by now.

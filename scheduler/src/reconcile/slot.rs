@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::{data, place, rollout};
 use crate::model::container::{ContainerSpec, MountSource};
 use crate::model::id::{ContainerId, NodeId};
+use crate::model::node::NodeStatus;
 use crate::model::schedule::JobRun;
 use crate::model::service::{
     AnonymousVolumes, DependencyCondition, RestartCondition, Service, ServiceMode,
@@ -395,6 +396,26 @@ pub fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
 pub fn active(state: &State, service: &Service) -> BTreeSet<u32> {
     let mut slots: BTreeSet<u32> = layout(state, service).into_keys().collect();
     slots.retain(|slot| !service.stopped_slots.contains(slot));
+    slots
+}
+
+/// The slots of a global service whose node is down. No update, restart or command waits for them.
+pub fn unreachable(state: &State, service: &Service) -> BTreeSet<u32> {
+    if service.spec.mode != ServiceMode::Global {
+        return BTreeSet::new();
+    }
+    let is_down = |task: &&Arc<Task>| {
+        let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+        node.is_some_and(|node| node.status == NodeStatus::Down)
+    };
+    let tasks = state.slots(&service.id).values();
+    tasks.filter(is_down).map(|task| task.slot).collect()
+}
+
+/// The [`active`] slots, without the [`unreachable`] ones.
+pub fn reachable(state: &State, service: &Service) -> BTreeSet<u32> {
+    let (mut slots, unreachable) = (active(state, service), unreachable(state, service));
+    slots.retain(|slot| !unreachable.contains(slot));
     slots
 }
 

@@ -18,7 +18,7 @@ use crate::model::id::ContainerId;
 use crate::model::network::Network;
 use crate::model::node::{NodeState, NodeStatus};
 use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
-use crate::model::service::{DependencyCondition, Service};
+use crate::model::service::{DependencyCondition, Service, ServiceMode};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::gate::{Gate, gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
@@ -309,7 +309,7 @@ fn evaluate(state: &State, service: &Service) -> PhaseAndReason {
         return PhaseAndReason::SETTLED;
     }
     let slots = state.slots(&service.id);
-    let wanted = slot::active(state, service);
+    let wanted = slot::reachable(state, service);
     let mut worst = leftovers(state, service, &wanted)
         .or_worse(of_rollout(state, service))
         .or_worse(of_restart(state, service));
@@ -340,7 +340,9 @@ fn leftovers(state: &State, service: &Service, wanted: &BTreeSet<u32>) -> PhaseA
     let mut worst = PhaseAndReason::SETTLED;
     for task in state.service_tasks(&service.id) {
         let is_live = !task.status.state.is_terminal();
-        let phase = if task.desired >= DesiredState::Shutdown && is_on_down_node(state, task) {
+        let can_wait =
+            task.desired >= DesiredState::Shutdown || service.spec.mode == ServiceMode::Global;
+        let phase = if can_wait && is_on_down_node(state, task) {
             PhaseAndReason::SETTLED
         } else if is_live && task.version != service.version {
             old_version(state, service, task).or_worse(waits_for_node(state, service, task))

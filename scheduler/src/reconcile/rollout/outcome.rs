@@ -45,7 +45,7 @@ pub(super) fn of(
     for slot in slots {
         tally.add(slot_state(state, service, slot, now));
     }
-    let active = slot::active(state, service);
+    let active = slot::reachable(state, service);
     let is_stopped = active.is_empty() && !service.stopped_slots.is_empty();
     let has_missing = active.len() > slots.len();
     if let Some(failure) = tally.too_many(service, slots) {

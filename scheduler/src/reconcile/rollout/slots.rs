@@ -76,7 +76,7 @@ pub(super) fn of(state: &State, service: &Service, mode: RolloutMode) -> Vec<Slo
     for task in state.service_tasks(&service.id) {
         tasks.entry(task.slot).or_default().push(task.clone());
     }
-    let active = slot::active(state, service);
+    let active = slot::reachable(state, service);
     tasks.retain(|number, _| active.contains(number));
     let displaced = Displaced::of(state, service);
     // The first version of a large stack need not be searched for dependents: it replaces nothing.

@@ -1,0 +1,65 @@
+//! A node that is down holds up no command, and its containers are not shown as running.
+
+use super::data::SLEEP;
+use crate::support::cluster::{Cluster, secs};
+
+#[test]
+fn a_global_service_is_updated_without_a_down_node_and_there_when_it_returns() {
+    let mut cluster = Cluster::of(1, 2);
+    let file = |version: u32| {
+        format!(
+            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, deploy: {{mode: global}}}}}}"
+        )
+    };
+    let have_version = |cluster: &Cluster, version: &str, count: usize| {
+        cluster.within(secs(90), "the running containers have the version", || {
+            let first = cluster.host(0);
+            let ids = first.wharfie("-p app ps -q --status running").stdout;
+            let read = |id: &str| {
+                first
+                    .wharfie(&format!("container exec {id} sh -c env"))
+                    .stdout
+            };
+            let all: Vec<String> = ids.lines().map(read).collect();
+            let is_done = all.len() == count
+                && all
+                    .iter()
+                    .all(|env| env.contains(&format!("V={version}\n")));
+            is_done.then_some(()).ok_or_else(|| all.concat())
+        });
+    };
+    let lose = |cluster: &mut Cluster| {
+        cluster.kill(1);
+        cluster.within(secs(60), "the node is down", || {
+            let shown = cluster
+                .host(0)
+                .wharfie("node ls --format {{.Status}}")
+                .stdout;
+            shown.contains("Down").then_some(()).ok_or(shown)
+        });
+    };
+    cluster.host(0).compose("app", &file(1), "up -d").succeeds();
+    lose(&mut cluster);
+    let first = cluster.host(0);
+    first.wharfie("node ps node1").says("Unknown");
+    first
+        .wharfie("-p app ps --format json")
+        .says(r#""State":"unknown""#);
+    first.compose("app", &file(2), "up -d").succeeds();
+    first.wharfie("-p app restart -t 0").succeeds();
+    have_version(&cluster, "v2", 2);
+    cluster.start(1);
+    have_version(&cluster, "v2", 3);
+
+    lose(&mut cluster);
+    let stopped = cluster.host(0).wharfie("-p app stop -t 0");
+    stopped
+        .fails_with(1)
+        .says("node node1, which does not respond");
+    cluster.start(1);
+    cluster.within(secs(60), "its container stops, too", || {
+        let shown = cluster.host(0).wharfie("-p app ps -q").stdout;
+        shown.is_empty().then_some(()).ok_or(shown)
+    });
+    cluster.host(0).wharfie("-p app down -t 0").succeeds();
+}
