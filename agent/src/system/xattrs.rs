@@ -98,6 +98,12 @@ pub(crate) fn belongs_to_file(name: &[u8]) -> bool {
     !name.starts_with(b"trusted.") && name != b"security.selinux" && !is_user_overlay(name)
 }
 
+/// True for an attribute that the backup of a volume has. A volume may hold the layers of another container engine, whose
+/// removed files would come back without the attributes of overlayfs.
+pub(crate) fn belongs_to_volume(name: &[u8]) -> bool {
+    name != b"security.selinux"
+}
+
 /// True for an attribute that overlayfs reads in a user namespace, in place of those below `trusted.overlay.`.
 pub(crate) fn is_user_overlay(name: &[u8]) -> bool {
     name.starts_with(b"user.overlay.") && in_user_namespace()

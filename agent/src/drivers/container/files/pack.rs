@@ -26,7 +26,7 @@ use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
 use crate::drivers::container::user_namespace::IdMap;
-use crate::system::xattrs::{CAPABILITY, belongs_to_file, if_supported};
+use crate::system::xattrs::{CAPABILITY, belongs_to_volume, if_supported};
 
 /// One descriptor stays open for each level.
 const MAX_DEPTH: usize = 256;
@@ -327,7 +327,9 @@ impl<W: Write> Packer<W> {
                 add_record(&mut records, key.as_bytes(), text);
             }
         }
-        if stat.st_mtime >= 0 && stat.st_mtime_nsec != 0 {
+        if stat.st_mtime < 0 {
+            add_record(&mut records, b"mtime", stat.st_mtime.to_string().as_bytes());
+        } else if stat.st_mtime_nsec != 0 {
             let time = format!("{}.{:09}", stat.st_mtime, stat.st_mtime_nsec);
             add_record(&mut records, b"mtime", time.as_bytes());
         }
@@ -390,7 +392,7 @@ fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
         Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => return Ok(records),
         names => names?,
     };
-    for name in names.filter(|name| belongs_to_file(name.as_bytes())) {
+    for name in names.filter(|name| belongs_to_volume(name.as_bytes())) {
         if let Some(value) = xattr::get_deref(&path, &name)? {
             let key = [&b"SCHILY.xattr."[..], name.as_bytes()].concat();
             add_record(&mut records, &key, &value);

@@ -61,6 +61,10 @@ fn an_exact_archive_restores_owners_modes_attributes_times_links_and_holes() {
     sparse.write_all(b"middle").unwrap();
     sparse.set_len(128 << 20).unwrap();
     sparse.set_modified(time).unwrap();
+    xattr::set(from("private"), "trusted.overlay.opaque", b"y").unwrap();
+    let before_1970 = UNIX_EPOCH - Duration::from_secs(86_400);
+    let old = fs::File::create(from("old")).unwrap();
+    old.set_modified(before_1970).unwrap();
     chown(source.path(), Some(999), Some(998)).unwrap();
     fs::set_permissions(source.path(), fs::Permissions::from_mode(0o750)).unwrap();
 
@@ -90,6 +94,10 @@ fn an_exact_archive_restores_owners_modes_attributes_times_links_and_holes() {
     let capability = xattr::get(to("private/program"), "security.capability").unwrap();
     assert_eq!(capability.as_deref(), Some(&CAPABILITY[..]));
     assert_eq!(fs::read_to_string(to("link")).unwrap(), "text");
+    let opaque = xattr::get(to("private"), "trusted.overlay.opaque").unwrap();
+    assert_eq!(opaque.as_deref(), Some(&b"y"[..]));
+    let old = fs::metadata(to("old")).unwrap();
+    assert_eq!(old.modified().unwrap(), before_1970);
     let sparse = fs::metadata(to("sparse")).unwrap();
     assert_eq!(sparse.len(), 128 << 20);
     assert!(

@@ -28,7 +28,7 @@ use super::Root;
 use super::path::{ContainerPath, file_name, file_type};
 use crate::system::namespace::is_mapped;
 use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::xattrs::{belongs_to_file, belongs_to_layer, set_on_node};
+use crate::system::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node};
 
 /// An error while unpacking. Earlier entries of the archive stay in the container.
 #[derive(Debug, Error)]
@@ -493,7 +493,7 @@ fn set_xattrs(
     }
     let set = || -> io::Result<()> {
         let file = File::from(file.try_clone()?);
-        for (key, value) in xattrs.iter().filter(|(key, _)| belongs_to_file(key)) {
+        for (key, value) in xattrs.iter().filter(|(key, _)| belongs_to_volume(key)) {
             match file.set_xattr(OsStr::from_bytes(key), value) {
                 // The file system has none.
                 Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {}
