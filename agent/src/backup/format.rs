@@ -162,15 +162,13 @@ pub(crate) fn unpack_volume(
     }
     let mut archive = Tarball::new(input);
     unpack_exactly(root, &mut archive)?;
-    if !archive.has_end() {
-        return Err(if archive.has_begun() {
-            BackupError::Incomplete
-        } else {
-            BackupError::Empty
-        });
+    if !archive.has_begun() {
+        return Err(BackupError::Empty);
     }
-    // A damaged compressed file shows at its end.
-    archive.drain()?;
+    // A damaged compressed file shows at its end. In a plain one, a block that was overwritten with zeros looks like the end.
+    if !archive.has_end() || archive.has_trailing_data()? {
+        return Err(BackupError::Incomplete);
+    }
     Ok(())
 }
 

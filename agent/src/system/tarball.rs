@@ -171,6 +171,18 @@ impl<R: Read> Tarball<R> {
         }
     }
 
+    /// Reads the rest of the stream after the end mark. Returns true if it has other bytes than zeros.
+    pub(crate) fn has_trailing_data(mut self) -> Result<bool, TarError> {
+        let mut buffer = [0; 16 * 1024];
+        loop {
+            match self.reader.read(&mut buffer).map_err(TarError::Read)? {
+                0 => return Ok(false),
+                read if buffer[..read].iter().any(|byte| *byte != 0) => return Ok(true),
+                _ => {}
+            }
+        }
+    }
+
     /// Reads the rest of the stream: a layer's digest includes what follows the last entry.
     pub(crate) fn drain(mut self) -> Result<R, TarError> {
         io::copy(&mut self.reader, &mut io::sink()).map_err(TarError::Read)?;

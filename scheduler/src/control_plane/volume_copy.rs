@@ -91,6 +91,13 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
         return Some("its node is down");
     }
     let to = to?;
+    let users = volume_copies::users(state, &volume.spec.name);
+    if users
+        .iter()
+        .any(|task| volume_copies::must_finish(state, task))
+    {
+        return Some("a job or a one-off container is using it; wait for its end, or stop it");
+    }
     if !volume.spec.driver_opts.is_empty() {
         return Some("its driver options say where it is");
     }
@@ -113,7 +120,6 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if node.availability != Availability::Active {
         return Some("the node takes no new containers");
     }
-    let users = volume_copies::users(state, &volume.spec.name);
     let mut services = users.iter().filter_map(|task| state.service_of(task));
     services
         .any(|service| service.is_on_each_node())

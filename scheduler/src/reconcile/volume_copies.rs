@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::data::{self, MAX_SHARING_DEPTH};
-use super::own_volumes;
 use super::slot::{self, RerunCause};
+use super::{own_volumes, place};
 use crate::assignment::build::{joined_containers, spec_of};
 use crate::model::container::VOLUMES_OF;
 use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
-use crate::model::node::NodeState;
-use crate::model::service::Service;
+use crate::model::node::{Node, NodeState};
+use crate::model::service::{Service, ServiceMode};
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::model::time::Timestamp;
 use crate::model::volume::{Volume, VolumeCopy};
@@ -57,6 +57,9 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
 /// Stops the containers, and adds their next runs, which wait for the end of the copy.
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
     for task in users(draft.state(), volume) {
+        if must_finish(draft.state(), &task) {
+            continue;
+        }
         if slot::is_live(&task) {
             draft.retire(&task, DesiredState::Shutdown, None);
         } else if was_stopped(draft.state(), &task) {
@@ -65,6 +68,36 @@ fn stop_users(draft: &mut Draft<'_>, volume: &str) {
             slot::rerun(draft, &task, DesiredState::Running, cause, reason);
         }
     }
+}
+
+/// True for a running job, migration or one-off command. A copy never stops it: its next run would do the work again.
+pub fn must_finish(state: &State, task: &Task) -> bool {
+    let runs_once = |service: &Arc<Service>| {
+        let is_removed_at_end = service.spec.mode == ServiceMode::Standalone { auto_remove: true };
+        service.is_job()
+            || service.is_one_off()
+            || is_removed_at_end
+            || slot::is_one_shot(state, service)
+    };
+    task.status.state == TaskState::Running
+        && task.desired == DesiredState::Running
+        && state.service_of(task).is_some_and(runs_once)
+}
+
+/// The node for restored data that has none: the caller's own, unless the containers of the volume cannot run there.
+pub fn restore_target(state: &State, volume: &str, own: &NodeId) -> NodeId {
+    let users = users(state, volume);
+    let suits = |node: &&Arc<Node>| {
+        users.iter().all(|task| {
+            let Some((service, spec)) = state.service_of(task).zip(spec_of(state, task)) else {
+                return true;
+            };
+            let other_data = data::remaining_requirements(state, service, spec, Some(task));
+            place::suits(spec, node) && other_data.iter().all(|data| data.nodes.contains(&node.id))
+        })
+    };
+    let mut nodes = state.nodes.get(own).into_iter().chain(state.nodes.values());
+    nodes.find(suits).map_or(own, |node| &node.id).clone()
 }
 
 /// True if the task was stopped although its service wants it to run.
@@ -126,8 +159,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
-/// Moves containers to another node, with their names and addresses. What they have written outside of volumes stays
-/// behind, and is deleted there.
+/// Moves the containers of a volume to another node.
 pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
     let containers: BTreeSet<ContainerId> = users(draft.state(), volume)
         .iter()
@@ -135,21 +167,26 @@ pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
         .map(|task| task.container.clone())
         .collect();
     for container in containers {
-        let runs: Vec<Arc<Task>> = draft.state().container_tasks(&container).cloned().collect();
-        let Some((last, earlier)) = runs.split_last() else {
-            continue;
-        };
-        for run in earlier {
-            draft.push(Change::RemoveTask(run.id.clone()));
-        }
-        // One that is to run is placed like a new one, so that the node must have room for it.
-        let is_waiting = last.status.state < TaskState::Assigned;
-        draft.set_task(Task {
-            node: (!is_waiting).then(|| to.clone()),
-            resources: BTreeMap::new(),
-            ..Task::clone(last)
-        });
+        move_container(draft, &container, to);
     }
+}
+
+/// Moves a container with its name and addresses. What it has written outside of volumes stays behind, and is deleted there.
+pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
+    let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
+    let Some((last, earlier)) = runs.split_last() else {
+        return;
+    };
+    for run in earlier {
+        draft.push(Change::RemoveTask(run.id.clone()));
+    }
+    // One that is to run is placed like a new one, so that the node must have room for it.
+    let is_waiting = last.status.state < TaskState::Assigned;
+    draft.set_task(Task {
+        node: (!is_waiting).then(|| to.clone()),
+        resources: BTreeMap::new(),
+        ..Task::clone(last)
+    });
 }
 
 /// The names of the volumes that are being copied.

@@ -73,7 +73,7 @@ pub struct MoveRequest {
 /// `POST /x/volumes/adopt`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AdoptRequest {
-    /// The name of a volume, or an absolute host path.
+    /// The name of a volume or of a container with anonymous volumes, or an absolute host path.
     pub name: String,
     /// As in [`MoveRequest::node`].
     pub node: String,
@@ -192,6 +192,12 @@ pub(super) async fn open(
     }
     users.check_restartable(&state, name, node)?;
     let lease = CopyLease::begin(context, name, None).await?;
+    let state = context.state();
+    let tasks = volume_copies::users(&state, name).into_iter();
+    let unstopped = tasks.filter(|task| {
+        volume_copies::must_finish(&state, task) && task.node.as_ref() == Some(node)
+    });
+    request.pause = unstopped.map(|task| task.container.clone()).collect();
     let chunks = read_from(context, node, name, request).await?;
     Ok(lease.until_end_of(chunks, users))
 }
@@ -204,7 +210,8 @@ async fn restore(context: &Arc<Context>, mut request: ApiRequest, name: &str) ->
         .volumes
         .get(name)
         .and_then(|volume| volume.node.as_ref());
-    let node = home.unwrap_or(&context.node);
+    let node = &(home.cloned())
+        .unwrap_or_else(|| volume_copies::restore_target(&state, name, &context.node));
     wait_for_cleanup(context, name, node).await;
     let users = VolumeUsers::of(context, &[name.to_owned()]).await;
     users.check_restartable(&state, name, node)?;

@@ -2,10 +2,11 @@
 //!
 //!     backup.before, pause ─► directory ─► archive ─► resume, backup.after
 //!
-//! A file for each paused container says so on disk: if this process dies, the next one resumes them ([`resume_paused`]).
+//! A file for each paused container, and for each `after` command that is due, says so on disk: if this process dies, the
+//! next one does the rest ([`resume_paused`]).
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,9 @@ use crate::system::durable;
 use crate::system::error_chain::ErrorChain;
 use crate::system::tasks;
 
+/// Directories in the data root, with a file for each container.
+const PAUSED: &str = "paused-for-copy";
+const DUE_HOOKS: &str = "due-after-copy";
 /// Chunks that wait for a slow client.
 const CHUNK_QUEUE_LEN: usize = 16;
 /// A command after the backup that needs longer goes on without the client.
@@ -73,7 +77,9 @@ pub(super) async fn read(
     let directory = context.volumes.attach(name, None).await?;
     let root = request.root.clone();
     let is_in_use = !request.hooks.is_empty();
-    let mut quiet = Quiet::begin(context.clone(), request).await?;
+    // In a task of its own: if the client disconnects, `after` must still wait for the end of `before`.
+    let quiet = tasks::spawn(Quiet::begin(context.clone(), request)).await;
+    let mut quiet = quiet.map_err(|error| EngineError::internal(&error))??;
     let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
     let name = name.to_owned();
     tasks::spawn(async move {
@@ -85,13 +91,15 @@ pub(super) async fn read(
                 pack_exactly(files, &root, output)
             }
         });
-        let error = match packed.await {
+        let mut error = match packed.await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error),
             Err(error) => Some(io::Error::other(error)),
         };
-        if let Some(resumed) = quiet.end() {
-            let _ = timeout(RESUME_TIMEOUT, resumed).await;
+        if let Some(resumed) = quiet.end()
+            && let Ok(Ok(Some(reason))) = timeout(RESUME_TIMEOUT, resumed).await
+        {
+            error.get_or_insert(io::Error::other(reason));
         }
         if let Some(error) = error {
             warn!(%error, volume = name, "cannot complete the archive of a volume");
@@ -135,6 +143,8 @@ impl Quiet {
         for hooks in request.hooks {
             let (service, container) = (hooks.service.clone(), hooks.container.clone());
             let before = hooks.hooks.before.clone();
+            let due = serde_json::to_vec(&hooks).map_err(|error| EngineError::internal(&error))?;
+            remember(&hooks_file(&context, &container), &due)?;
             quiet.hooks.push(hooks);
             run(&context.containers, &container, "backup.before", before)
                 .await
@@ -145,10 +155,7 @@ impl Quiet {
             if context.containers.is_paused(&container)? {
                 continue;
             }
-            let file = paused_file(&context, &container);
-            let written = std::fs::create_dir_all(file.parent().unwrap_or(&file))
-                .and_then(|()| durable::replace(&file, b""));
-            written.map_err(|error| EngineError::internal(&error))?;
+            remember(&paused_file(&context, &container), b"")?;
             quiet.paused.push(container.clone());
             match context.containers.pause(&container).await {
                 // It has ended meanwhile.
@@ -159,8 +166,9 @@ impl Quiet {
         Ok(quiet)
     }
 
-    /// Lets the containers go on, in a task that outlives the client. Returns `None` if none has to.
-    fn end(&mut self) -> Option<JoinHandle<()>> {
+    /// Lets the containers go on, in a task that outlives the client. Returns `None` if none has to. The task returns
+    /// the first failure of a command.
+    fn end(&mut self) -> Option<JoinHandle<Option<String>>> {
         let (paused, hooks) = (
             std::mem::take(&mut self.paused),
             std::mem::take(&mut self.hooks),
@@ -173,18 +181,11 @@ impl Quiet {
             for container in paused {
                 resume(&context, &container).await;
             }
-            for ContainerHooks {
-                container, hooks, ..
-            } in hooks
-            {
-                if hooks.after.is_empty() {
-                    continue;
-                }
-                let after = run(&context.containers, &container, "backup.after", hooks.after);
-                if let Err(error) = after.await {
-                    warn!(%container, %error, "a command after the backup of a volume failed");
-                }
+            let mut failure = None;
+            for hooks in hooks {
+                failure = failure.or(run_after(&context, hooks).await.err());
             }
+            failure
         }))
     }
 }
@@ -208,6 +209,31 @@ async fn run(
     run_hook(containers, id, kind, &hook, None).await
 }
 
+async fn run_after(context: &Context, due: ContainerHooks) -> Result<(), String> {
+    let ContainerHooks {
+        service,
+        container,
+        hooks,
+    } = due;
+    let result = if hooks.after.is_empty() {
+        Ok(())
+    } else {
+        run(&context.containers, &container, "backup.after", hooks.after).await
+    };
+    // If the file stays, the next start runs the command once more.
+    let _ = std::fs::remove_file(hooks_file(context, &container));
+    result.map_err(|error| {
+        warn!(%container, %error, "a command after the backup of a volume failed");
+        format!("{service}: {}", error.reason)
+    })
+}
+
+fn remember(file: &Path, content: &[u8]) -> Result<(), EngineError> {
+    let written = std::fs::create_dir_all(file.parent().unwrap_or(file))
+        .and_then(|()| durable::replace(file, content));
+    written.map_err(|error| EngineError::internal(&error))
+}
+
 async fn resume(context: &Context, container: &ContainerId) {
     if let Err(error) = context.containers.unpause(container).await {
         tracing::debug!(%container, %error, "a container that was paused for a copy has ended");
@@ -217,19 +243,31 @@ async fn resume(context: &Context, container: &ContainerId) {
 }
 
 fn paused_file(context: &Context, container: &ContainerId) -> PathBuf {
-    context
-        .data_root
-        .join("paused-for-copy")
-        .join(container.as_str())
+    context.data_root.join(PAUSED).join(container.as_str())
 }
 
-/// Resumes the containers that the last process had paused for a copy when it died.
+fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
+    context.data_root.join(DUE_HOOKS).join(container.as_str())
+}
+
+/// Resumes the containers that were quiet for a copy when the last process died.
 pub(in crate::api) async fn resume_paused(context: &Context) {
-    let Ok(entries) = std::fs::read_dir(context.data_root.join("paused-for-copy")) else {
-        return;
+    let files = |directory: &str| {
+        let entries = std::fs::read_dir(context.data_root.join(directory));
+        entries.into_iter().flatten().flatten().collect::<Vec<_>>()
     };
-    for entry in entries.flatten() {
-        let id = ContainerId::new(&*entry.file_name().to_string_lossy());
+    for file in files(PAUSED) {
+        let id = ContainerId::new(&*file.file_name().to_string_lossy());
         resume(context, &id).await;
+    }
+    for file in files(DUE_HOOKS) {
+        let due = std::fs::read(file.path()).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        match due {
+            // A failure is logged.
+            Ok(due) => drop(timeout(RESUME_TIMEOUT, run_after(context, due)).await),
+            Err(error) => {
+                warn!(%error, "cannot read the command to run after an interrupted backup")
+            }
+        }
     }
 }

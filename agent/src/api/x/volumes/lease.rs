@@ -62,6 +62,8 @@ impl CopyLease {
             step,
         };
         let manager = &context.manager;
+        // A command would wait long for a leader.
+        manager.read_index().await?;
         manager.command(command(CopyStep::Begin { to })).await?;
         let lost = CancellationToken::new();
         let (progress_tx, progress_rx) = watch::channel(None);
@@ -82,7 +84,9 @@ impl CopyLease {
         };
         let has_stopped = wait_for_state(context, |state| {
             let users = volume_copies::users(state, volume);
-            let is_used = users.iter().any(|task| slot::is_live(task));
+            let is_used = users
+                .iter()
+                .any(|task| slot::is_live(task) && !volume_copies::must_finish(state, task));
             let row = state.volumes.get(volume);
             let is_unreachable = row.is_some_and(|row| volume_copies::is_unreachable(state, row));
             (!is_used || is_unreachable).then_some(!is_used)

@@ -89,7 +89,7 @@ impl VolumeUsers {
         let have_started = wait_for_state(context, |state| {
             let mut containers = self.0.keys();
             containers
-                .all(|container| has_started(state, container))
+                .all(|container| has_started(state, container) || stays_stopped(state, container))
                 .then_some(())
         });
         // A container that does not start is no failure of the copy: the client warns about it.
@@ -110,6 +110,14 @@ impl VolumeUsers {
             }
         }
     }
+}
+
+/// True if a user has stopped the container meanwhile.
+fn stays_stopped(state: &State, container: &ContainerId) -> bool {
+    state.container(container).is_some_and(|task| {
+        let service = state.service_of(task);
+        service.is_none_or(|service| service.stopped_slots.contains(&task.slot))
+    })
 }
 
 /// True if the last run of a container has begun, or failed. One that was only stopped is about to start again.
