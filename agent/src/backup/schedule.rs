@@ -29,14 +29,17 @@ const SUFFIX: &str = ".backup";
 /// At most: a short interval is looked at more often.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// With daily backups: after 10 minutes, 100 minutes, 17 hours, and then once a day.
+const BACKOFF_FACTOR: u32 = 10;
 /// Data that waits for the disk.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Runs on every node with the setting; only the leader makes backups.
 pub(crate) async fn run(context: Arc<Context>, settings: BackupSettings) {
     let pause = (settings.interval / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+    let mut failures = 0;
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(backoff(pause, failures, settings.interval)).await;
         let is_leader = context.manager.raft_status().borrow().is_leader;
         if !is_leader || context.state().nodes.is_empty() {
             continue;
@@ -45,9 +48,17 @@ pub(crate) async fn run(context: Arc<Context>, settings: BackupSettings) {
         let directory = &settings.directory;
         let is_due = existing(directory).map(|names| is_due(&names, now, settings.interval));
         let made = match is_due {
-            Ok(false) => continue,
+            Ok(false) => {
+                failures = 0;
+                continue;
+            }
             Ok(true) => make(&context, &settings, now).await,
             Err(error) => Err(error.to_string()),
+        };
+        failures = if made.is_ok() {
+            0
+        } else {
+            failures.saturating_add(1)
         };
         let directory = directory.display();
         match made {
@@ -57,6 +68,12 @@ pub(crate) async fn run(context: Arc<Context>, settings: BackupSettings) {
             }
         }
     }
+}
+
+/// The time until the next check. Each attempt may stop containers, so failed ones soon become as rare as backups.
+fn backoff(pause: Duration, failures: u32, interval: Duration) -> Duration {
+    let longer = pause.saturating_mul(BACKOFF_FACTOR.saturating_pow(failures));
+    longer.min(interval).max(pause)
 }
 
 /// Makes a backup, and deletes the oldest ones. Returns the name of its file.
@@ -107,7 +124,24 @@ async fn make(
         (Ok(Ok(())), Ok(())) => {}
     }
     let names = existing(&settings.directory).map_err(|error| error.to_string())?;
-    for old in surplus(&names, &name, settings.keep) {
+    let state = context.state();
+    if settings.volumes {
+        for data in cluster_backup::omitted_data(&state) {
+            warn!(name, "the backup does not contain {data}");
+        }
+    }
+    // The oldest files are from before the loss, and the only ones with that volume.
+    let is_any_lost = state
+        .volumes
+        .values()
+        .any(|volume| volume.lost_on.is_some());
+    let protected = if settings.volumes && is_any_lost {
+        settings.keep
+    } else {
+        0
+    };
+    let rotated = names.get(protected..).unwrap_or_default();
+    for old in surplus(rotated, &name, settings.keep) {
         let removed = fs::remove_file(settings.directory.join(old));
         removed.map_err(|error| format!("cannot delete {old}: {error}"))?;
     }
@@ -183,6 +217,15 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
     const NOW: Timestamp = Timestamp::from_nanos(1_700_000_000_000_000_000);
+
+    #[test]
+    fn failed_backups_soon_become_as_rare_as_good_ones() {
+        let minutes = |failures| backoff(MAX_CHECK_INTERVAL, failures, HOUR * 24).as_secs() / 60;
+        assert_eq!(
+            [0, 1, 2, 3, 4, 99].map(minutes),
+            [1, 10, 100, 1000, 1440, 1440]
+        );
+    }
 
     #[test]
     fn a_backup_is_due_when_the_newest_one_is_older_than_the_interval() {

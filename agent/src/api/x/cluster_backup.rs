@@ -94,8 +94,12 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
 /// `GET /x/cluster/backup/omitted`
 pub(super) fn omitted(context: &Context) -> ApiResult {
     require_manager(context)?;
-    let state = context.state();
-    let included = volumes_with_data(&state);
+    response::json(&omitted_data(&context.state()))
+}
+
+/// Describes the data that a backup with volumes does not contain.
+pub(crate) fn omitted_data(state: &State) -> BTreeSet<String> {
+    let included = volumes_with_data(state);
     let describe = |node: &Node, data: Data| match &data {
         Data::Volume { name } if included.contains(name) => {
             let is_included = state.volumes.get(name)?.node.as_ref() == Some(&node.id);
@@ -106,16 +110,16 @@ pub(super) fn omitted(context: &Context) -> ApiResult {
         }
     };
     let of_node = |node: &Arc<Node>| -> Vec<String> {
-        let data = loss::on_node(&state, &node.id).into_iter();
+        let data = loss::on_node(state, &node.id).into_iter();
         data.filter_map(|data| describe(node, data)).collect()
     };
     let mut omitted: BTreeSet<String> = state.nodes.values().flat_map(of_node).collect();
     omitted.extend(
-        loss::lost(&state)
+        loss::lost(state)
             .iter()
             .map(|data| format!("{data}, which is lost")),
     );
-    response::json(&omitted)
+    omitted
 }
 
 /// Writes the archive of the whole cluster.
