@@ -66,6 +66,8 @@ pub struct Restored {
     /// Volumes that stay on their workers, and the names of those.
     pub worker_volumes: BTreeMap<String, String>,
     pub has_workers: bool,
+    /// Volumes of global services whose data on the lost host is not in the backup: they start empty on this one.
+    pub emptied: Vec<String>,
 }
 
 /// `GET /x/cluster/backup?volumes=`
@@ -235,6 +237,13 @@ fn describe(backup: &ClusterBackup) -> Restored {
     Restored {
         stacks: state.stacks.keys().cloned().collect(),
         lost: Vec::new(),
+        emptied: (state.volumes.values())
+            .filter(|volume| {
+                !volume.also_on.is_empty() && volume.nodes().any(|node| *node == backup.node)
+            })
+            .map(|volume| volume.spec.name.clone())
+            .filter(|name| !volumes.contains(name))
+            .collect(),
         has_workers: state.nodes.values().any(|node| node.role == Role::Worker),
         worker_volumes: (state.volumes.keys())
             .filter_map(|name| Some((name.clone(), worker_with(state, name)?.name().to_owned())))

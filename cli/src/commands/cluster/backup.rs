@@ -100,8 +100,13 @@ impl RestoreArgs {
         }
         if restored.has_workers {
             output::note(
-                "Workers remove the containers of stacks that were deployed after the backup, as `down` does. Their volumes stay on the workers, but `up` creates new anonymous volumes.",
+                "Workers remove the containers of stacks that were deployed after the backup. The next `up` finds their data.\nHosts that joined after the backup are unknown, and keep running their containers: run `wharfie leave --force` there, and join them again.",
             );
+        }
+        for volume in &restored.emptied {
+            output::note(format!(
+                "warning: the backup lacks this host's data in volume {volume}: the container of its global service starts empty"
+            ));
         }
         volume::warn_about_lost_data(&restored.lost);
         Ok(ExitCode::SUCCESS)

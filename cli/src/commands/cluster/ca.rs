@@ -62,6 +62,11 @@ impl Args {
         } else {
             client.get("/x/cluster/ca").await?
         };
+        if self.rotate && !self.quiet {
+            output::note(
+                "Make a new backup afterwards: workers do not trust a manager that is restored from an earlier one.",
+            );
+        }
         if self.detach {
             return Ok(ExitCode::SUCCESS);
         }
