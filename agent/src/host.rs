@@ -34,6 +34,8 @@ pub struct Observed {
     pub networks: BTreeMap<NetworkId, Option<Arc<AssignedNetwork>>>,
     /// `None` if the volume's record is damaged, which must be written again.
     pub volumes: BTreeMap<String, Option<VolumeSpec>>,
+    /// See [`Report::abandoned_volumes`](scheduler::task_report::Report::abandoned_volumes).
+    pub abandoned_volumes: BTreeMap<String, Timestamp>,
     /// Epoch and generation of the last assignment that the load balancers of all nodes have applied.
     pub balancers_applied: (u64, u64),
 }
@@ -240,6 +242,8 @@ pub enum Op {
 pub enum AnonymousVolumes {
     Keep,
     Remove,
+    /// No user has asked for the removal: a later container with the same name may take them over.
+    Abandon,
 }
 
 /// The object of an operation. A host executes one operation at a time for each object.
@@ -298,6 +302,8 @@ impl Op {
 pub enum Done {
     /// Success, without further data.
     Ok,
+    /// The name and the creation time of a removed container that has left anonymous volumes.
+    Abandoned(String, Timestamp),
     Prepared {
         image_id: String,
         /// See [`HostContainer::anonymous_volumes`].

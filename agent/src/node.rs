@@ -27,7 +27,7 @@ use scheduler::assignment::Assignment;
 use scheduler::model::id::TaskId;
 use scheduler::model::task::TaskStatus;
 use scheduler::model::time::Timestamp;
-use scheduler::task_report::Report;
+use scheduler::task_report::{FormerPath, Report};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -114,6 +114,7 @@ pub async fn run<H: Host>(
         last_operation: 0,
         reported_removals: BTreeSet::new(),
         reported_volumes: None,
+        former_paths: Vec::new(),
         backoffs: BTreeMap::new(),
         reported: BTreeMap::new(),
         own_balancers: OwnBalancers::default(),
@@ -198,6 +199,8 @@ struct NodeLoop<H> {
     reported_removals: BTreeSet<String>,
     /// The named volumes in the last report; `None` if the leader needs them again.
     reported_volumes: Option<Vec<String>>,
+    /// They are reported with the volumes.
+    former_paths: Vec<FormerPath>,
     backoffs: BTreeMap<ObjectRef, OperationBackoff>,
     /// The last reported status of each task.
     reported: BTreeMap<TaskId, TaskStatus>,
@@ -261,6 +264,12 @@ impl<H: Host> NodeLoop<H> {
             .as_ref()
             .map(|before| &before.assignment.volumes);
         if before != Some(&wanted.assignment.volumes) {
+            self.reported_volumes = None;
+        }
+        if let Some(former) = self.wanted.as_ref().map(|former| &former.assignment)
+            && former.epoch != wanted.assignment.epoch
+        {
+            self.former_paths = reporter::paths_with_data(former);
             self.reported_volumes = None;
         }
         self.wanted = Some(wanted);

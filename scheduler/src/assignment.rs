@@ -106,6 +106,9 @@ pub struct AssignedTask {
     /// Sources of bind mounts that hold data on this node. If one is missing, the container fails.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub existing_paths: BTreeSet<String>,
+    /// It takes over the abandoned anonymous volumes of its name, and fails if the node has none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopts_volumes: bool,
     /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
@@ -122,6 +125,9 @@ pub struct AssignedTask {
     pub failures: u32,
     pub start_after: Timestamp,
     pub created_at: Timestamp,
+    /// The creation time of the container's first task.
+    #[serde(default)]
+    pub container_created_at: Timestamp,
 }
 
 impl AssignedTask {

@@ -114,6 +114,8 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     if let Some(volumes) = &report.volumes {
         data::inventory::observe(draft, node, volumes);
     }
+    data::inventory::observe_paths(draft, node, &report.former_paths);
+    data::abandoned::observe(draft, node, &report.abandoned_volumes);
     for (id, status) in &report.tasks {
         let Some(task) = draft.state().tasks.get(id) else {
             continue;

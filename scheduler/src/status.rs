@@ -15,7 +15,7 @@ use crate::model::id::{ContainerId, TaskId};
 use crate::model::schedule::JobState;
 use crate::model::task::{DesiredState, Fault, Health, TaskState};
 use crate::model::time::Timestamp;
-use crate::reconcile::place::unschedulable::NO_NODE;
+use crate::reconcile::place::unschedulable::{DATA_LOST, NO_NODE};
 
 pub use build::{all, of};
 pub use rollout::RolloutStatus;
@@ -140,7 +140,9 @@ impl ContainerStatus {
     /// True if it waits for a node, or if the node that its data ties it to refuses it.
     pub fn is_unplaced(&self) -> bool {
         self.state == TaskState::Pending
-            && (self.node.is_none() || self.reason.starts_with(NO_NODE))
+            && (self.node.is_none()
+                || self.reason.starts_with(NO_NODE)
+                || self.reason.starts_with(DATA_LOST))
     }
 }
 

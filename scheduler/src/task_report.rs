@@ -3,7 +3,7 @@
 //! A session begins with a full report; later ones contain only changes. Each entry is a state, not an event, so that
 //! late and repeated reports do no harm.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,13 @@ pub struct Report {
     /// All named volumes on the node; absent if neither they nor the assigned ones have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes: Option<Vec<VolumeSpec>>,
+    /// The names of removed containers whose anonymous volumes no user has given up, each with the container's creation
+    /// time. Empty if the leader knows them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub abandoned_volumes: BTreeMap<String, Timestamp>,
+    /// The host paths whose data was on the node before the cluster was restored. Empty if the leader knows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_paths: Vec<FormerPath>,
     /// Containers that the node restarted itself while no manager was reachable.
     #[serde(default)]
     pub offline_restarts: Vec<OfflineRestart>,
@@ -39,6 +46,15 @@ pub struct Report {
     /// in the last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancers_applied: Option<(u64, u64)>,
+}
+
+/// A bind mount in the last assignment of an earlier epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerPath {
+    pub stack: String,
+    pub path: String,
+    /// The creation time of the container that mounted it.
+    pub used_since: Timestamp,
 }
 
 /// The health of a node's host.
@@ -74,6 +90,8 @@ impl Report {
             && self.removed_containers.is_empty()
             && self.removed_volumes.is_empty()
             && self.volumes.is_none()
+            && self.abandoned_volumes.is_empty()
+            && self.former_paths.is_empty()
             && self.offline_restarts.is_empty()
             && self.unreachable_peers.is_none()
             && self.health.is_none()

@@ -35,11 +35,13 @@ use crate::system::durable;
 use crate::system::tasks::blocking;
 use options::MountOptions;
 
+mod abandoned;
 mod mounts;
 mod options;
 mod populate;
 mod staging;
 
+pub use abandoned::Replica;
 pub(crate) use staging::{StagedVolume, install_restored};
 
 /// The record of a volume, as stored in `volume.json`.
@@ -78,6 +80,12 @@ pub struct AnonymousOwner {
     /// The containers that had it before that one, the latest first. A cluster that is restored from a backup runs one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<ContainerId>,
+    /// `None` for a container without a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<Replica>,
+    /// The container was removed although no user had asked for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_abandoned: bool,
 }
 
 impl AnonymousOwner {
@@ -87,6 +95,8 @@ impl AnonymousOwner {
             target: target.to_owned(),
             before: None,
             earlier: Vec::new(),
+            replica: None,
+            is_abandoned: false,
         }
     }
 

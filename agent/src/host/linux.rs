@@ -160,8 +160,13 @@ impl LinuxHost {
         container: &ContainerId,
         volumes: AnonymousVolumes,
         former: Option<&FormerContainer>,
-    ) -> Result<(), OpError> {
+    ) -> Result<Done, OpError> {
         let drivers = &self.drivers;
+        // First, so that a crash repeats it.
+        let abandoned = match volumes {
+            AnonymousVolumes::Abandon => drivers.volumes.abandon(container).await?,
+            AnonymousVolumes::Keep | AnonymousVolumes::Remove => None,
+        };
         // A container that was prepared but never started has not been released.
         drivers.secrets.remove(container).await?;
         if let Some(former) = former
@@ -170,8 +175,10 @@ impl LinuxHost {
             warn!(%container, %error, "cannot keep the log of a removed container");
         }
         drivers.containers.remove(container).await?;
-        if volumes == AnonymousVolumes::Keep {
-            return Ok(());
+        if volumes != AnonymousVolumes::Remove {
+            return Ok(abandoned.map_or(Done::Ok, |replica| {
+                Done::Abandoned(replica.name, replica.created_at)
+            }));
         }
         let all = drivers.volumes.list().await?;
         for (name, volume) in all {
@@ -183,7 +190,7 @@ impl LinuxHost {
                 drivers.volumes.remove(&name).await?;
             }
         }
-        Ok(())
+        Ok(Done::Ok)
     }
 
     async fn observe_all(&self) -> Result<Observed, OpError> {
@@ -203,6 +210,13 @@ impl LinuxHost {
             let container = owner.and_then(|owner| observed.containers.get_mut(&owner.container));
             if let Some(container) = container {
                 container.anonymous_volumes = true;
+            }
+            if let Some(replica) = owner.and_then(|owner| owner.abandoned_by()) {
+                let latest = observed
+                    .abandoned_volumes
+                    .entry(replica.name.clone())
+                    .or_default();
+                *latest = replica.created_at.max(*latest);
             }
             observed
                 .volumes
@@ -341,7 +355,7 @@ impl Host for LinuxHost {
                 container,
                 volumes,
                 former,
-            } => self.remove(container, *volumes, former.as_deref()).await?,
+            } => return self.remove(container, *volumes, former.as_deref()).await,
         }
         Ok(Done::Ok)
     }

@@ -281,7 +281,11 @@ impl<H: Host> NodeLoop<H> {
                     current.phase = ContainerPhase::Released(exit.clone());
                 }
             }
-            (Op::Remove { container, .. }, _) => {
+            (Op::Remove { container, .. }, done) => {
+                if let Done::Abandoned(name, created_at) = done {
+                    self.observed.abandoned_volumes.insert(name, created_at);
+                    self.reported_volumes = None;
+                }
                 self.observed.containers.remove(&container);
             }
             (Op::Drain { container, .. }, _) => self.end_draining(&container),

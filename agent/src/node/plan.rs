@@ -274,7 +274,7 @@ impl Planner<'_> {
 
     fn container(&mut self, task: &Arc<AssignedTask>, current: Option<&HostContainer>) {
         let Some(current) = current else {
-            if task.desired <= DesiredState::Running {
+            if task.desired <= DesiredState::Running && !self.waits_for_orphans(task) {
                 self.prepare(task, "it is assigned, but missing");
             }
             return;
@@ -347,6 +347,20 @@ impl Planner<'_> {
                 _,
             ) => {}
         }
+    }
+
+    /// True while a container that is not in the assignment may have the data of a new one. After `cluster restore` the two
+    /// are versions of one database, which must not run at the same time.
+    fn waits_for_orphans(&self, task: &AssignedTask) -> bool {
+        if self.wanted.source == AssignmentSource::Disk || task.is_standalone {
+            return false;
+        }
+        let has_files = task.spec.mounts.iter().any(|mount| !mount.read_only);
+        let mut containers = self.observed.containers.iter();
+        containers.any(|(id, other)| {
+            (other.anonymous_volumes || has_files && other.phase.is_alive())
+                && self.wanted.task(id).is_none()
+        })
     }
 
     /// Stops and removes containers that are not in the assignment.
@@ -499,6 +513,7 @@ impl Planner<'_> {
     fn remove(&mut self, id: &ContainerId, request: Option<&StopRequest>, because: &str) {
         let volumes = match request {
             Some(request) if request.remove_volumes => AnonymousVolumes::Remove,
+            _ if self.wanted.task(id).is_none() => AnonymousVolumes::Abandon,
             _ => AnonymousVolumes::Keep,
         };
         self.step(

@@ -3,16 +3,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduler::assignment::AssignedTask;
+use scheduler::assignment::{AssignedTask, Assignment};
 use scheduler::model::id::TaskId;
 use scheduler::model::task::{DesiredState, TaskStatus};
 use scheduler::model::volume::{VolumeSpec, is_generated_name};
-use scheduler::task_report::Report;
+use scheduler::task_report::{FormerPath, Report};
 
 use super::{ManagerLink, NodeLoop, OwnBalancers, ReportScope, SessionReport};
 use crate::host::{ContainerPhase, Host, ObjectRef};
 use crate::node::task_status;
 use crate::node::task_status::Activity;
+
+/// The host paths whose data an assignment expects on this node.
+pub(super) fn paths_with_data(assignment: &Assignment) -> Vec<FormerPath> {
+    let mounts = (assignment.tasks.iter())
+        .flat_map(|task| task.existing_paths.iter().map(move |path| (task, path)));
+    let former = mounts.filter_map(|(task, path)| {
+        Some(FormerPath {
+            stack: task.stack.clone()?,
+            path: path.clone(),
+            used_since: task.container_created_at,
+        })
+    });
+    former.collect()
+}
 
 impl<H: Host> NodeLoop<H> {
     /// Publishes the status of every task to the API of this node, if that watches it.
@@ -77,6 +91,10 @@ impl<H: Host> NodeLoop<H> {
                 *reported = *applied;
             }
             report.volumes = self.changed_volumes();
+            if report.volumes.is_some() {
+                (report.abandoned_volumes).clone_from(&self.observed.abandoned_volumes);
+                report.former_paths.clone_from(&self.former_paths);
+            }
             report.offline_restarts = self.offline_restarter.take_unreported();
             self.report_scope = ReportScope::Changes;
         }
@@ -92,7 +110,12 @@ impl<H: Host> NodeLoop<H> {
         let names = named.clone().map(|(name, _)| name);
         let is_known = match &self.reported_volumes {
             Some(reported) => names.clone().eq(reported),
-            None => assigned.is_empty() && names.clone().next().is_none(),
+            None => {
+                assigned.is_empty()
+                    && names.clone().next().is_none()
+                    && self.observed.abandoned_volumes.is_empty()
+                    && self.former_paths.is_empty()
+            }
         };
         if is_known {
             return None;

@@ -48,7 +48,7 @@ use crate::model::node_health::Handover;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::StoredContent;
 use crate::model::task::{DesiredState, Task, TaskState};
-use crate::reconcile::data::host_paths;
+use crate::reconcile::data::{abandoned, host_paths};
 use crate::reconcile::slot;
 use crate::state::{State, Table, is_on_node};
 
@@ -209,6 +209,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         virtual_addresses: virtual_addresses(service, task),
         joins: joined_containers(state, service, &spec.container, task),
         existing_paths: host_paths::existing(state, service, spec, task),
+        adopts_volumes: abandoned::is_adopting(state, task),
         depends_on: spec.depends_on.keys().cloned().collect(),
         is_standalone: service.is_standalone(),
         replaces: task.replaces.clone(),
@@ -217,6 +218,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         failures: task.failures,
         start_after: task.start_after,
         created_at: task.created_at,
+        container_created_at: task.container_created_at,
     }
 }
 

@@ -11,9 +11,9 @@ use crate::model::id::NodeId;
 use crate::model::node::NodeStatus;
 use crate::model::task::Task;
 use crate::model::volume::Volume;
-use crate::reconcile::data::{host_paths, inventory, loss};
+use crate::reconcile::data::{abandoned, host_paths, inventory, loss};
 use crate::reconcile::{slot, volume_copies};
-use crate::state::{Change, Draft};
+use crate::state::{Change, Draft, State};
 
 /// Gives up lost data, or forgets the node of a host path that no container mounts: containers start without it.
 pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, CommandError> {
@@ -22,9 +22,13 @@ pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, Comman
     lost.retain(|data| data.name() == name);
     if lost.is_empty() {
         let recorded = draft.state().data.values().map(|record| &record.data);
-        let is_unused = |data: &&Data| {
-            matches!(data, Data::HostPath { stack, path }
-                if path == name && host_paths::users(draft.state(), stack, path).is_empty())
+        let is_unused = |data: &&Data| match data {
+            Data::HostPath { stack, path } => {
+                path == name && host_paths::users(draft.state(), stack, path).is_empty()
+            }
+            // Such a record ends when a container has taken the volumes.
+            Data::AnonymousVolumes { container, .. } => container == name,
+            Data::Volume { .. } => false,
         };
         lost.extend(recorded.filter(is_unused).cloned());
     }
@@ -57,10 +61,22 @@ pub(super) fn adopt(
     }
     if name.starts_with('/') {
         adopt_path(draft, name, node)?;
+    } else if let Some(task) = with_anonymous_volumes(draft.state(), name) {
+        if slot::is_live(task) && abandoned::is_on_live_node(draft.state(), task) {
+            return Err(not_adopted(name, "the container is running; stop it first"));
+        }
+        abandoned::adopt(draft, name, node);
     } else {
         adopt_volume(draft, name, node)?;
     }
     Ok(Reply::Done)
+}
+
+/// The replica with this name, unless a volume has the name.
+fn with_anonymous_volumes<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
+    let task = slot::named(state, name).filter(|_| !state.volumes.contains_key(name))?;
+    let service = state.service_of(task)?;
+    (!service.is_standalone() && !service.is_on_each_node()).then_some(task)
 }
 
 fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), CommandError> {

@@ -139,6 +139,13 @@ pub fn bound_report(report: &mut Report) {
     if let Some(volumes) = &mut report.volumes {
         volumes.retain(|volume| volume.name.bytes().all(|byte| byte.is_ascii_graphic()));
     }
+    if json_len(&report.abandoned_volumes) > MAX_VOLUMES_BYTES {
+        report.abandoned_volumes.clear();
+    }
+    (report.abandoned_volumes).retain(|name, _| name.bytes().all(|byte| byte.is_ascii_graphic()));
+    if json_len(&report.former_paths) > MAX_VOLUMES_BYTES {
+        report.former_paths.clear();
+    }
     for (_, status) in &mut report.tasks {
         if json_len(&*status) > MAX_STATUS_BYTES {
             let reason = "the node reported a status that is too large";

@@ -1,7 +1,7 @@
 //! Persistent data, and the records of where it is.
 //!
 //! A named volume has its node in its own row, and an anonymous volume is on the node of its container. [`DataRecord`]s
-//! cover the rest: bind-mounted host paths, and anonymous volumes that were lost with their node.
+//! cover the rest: bind-mounted host paths, and anonymous volumes that were lost, or found without their container.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +25,8 @@ pub enum Data {
     },
     /// All anonymous volumes of a container, including those of its image's `VOLUME` instructions.
     AnonymousVolumes {
-        service: ServiceId,
+        /// `None` if a node has found them for a container that the cluster does not know.
+        service: Option<ServiceId>,
         container: String,
     },
 }
@@ -76,9 +77,7 @@ impl Data {
         match self {
             Self::Volume { name } => format!("volume:{name}"),
             Self::HostPath { stack, path } => format!("path:{stack}:{path}"),
-            Self::AnonymousVolumes { service, container } => {
-                format!("anonymous:{service}:{container}")
-            }
+            Self::AnonymousVolumes { container, .. } => format!("anonymous:{container}"),
         }
     }
 }

@@ -10,6 +10,7 @@
 //! When a node is gone for good, its data is *lost* ([`loss`]). Containers never start on an empty replacement by
 //! themselves: they wait until a user restores, adopts or discards the data.
 
+pub(crate) mod abandoned;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
@@ -211,7 +212,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
 
 fn anonymous_volumes(task: &Task) -> Data {
     Data::AnonymousVolumes {
-        service: task.service.clone(),
+        service: Some(task.service.clone()),
         container: task.name.clone(),
     }
 }

@@ -43,6 +43,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     forget_volumes(draft);
     data::loss::forget_unneeded(draft);
     data::host_paths::confirm_pending(draft);
+    data::abandoned::forget_adopted(draft);
 }
 
 /// Forgets the copies of volumes on removed nodes. The removal itself has marked their data as lost.

@@ -27,6 +27,7 @@ use crate::drivers::container::{Bundle, ContainerImage, Containers, Phase, Stdin
 use crate::drivers::dns;
 use crate::drivers::image::{Credentials, Image, Platform};
 use crate::drivers::secret::SecretFile;
+use crate::drivers::volume::Replica;
 use crate::host::{Done, OpError, Run};
 use crate::system::error_chain::ErrorChain;
 use crate::system::host_network;
@@ -56,16 +57,51 @@ impl LinuxHost {
                 })?
             }
         };
+        let replica = (!run.task.is_standalone).then(|| Replica {
+            name: run.task.name.clone(),
+            created_at: run.task.container_created_at,
+        });
+        let mut has_taken_over = match &replica {
+            Some(replica) if run.task.adopts_volumes || has_anonymous_volumes(spec, &image) => {
+                self.recover_volumes(run, replica).await?
+            }
+            Some(_) | None => false,
+        };
         self.write_bundle(run, &image).await?;
-        let mut has_taken_over = false;
         if let Some(replaced) = &run.task.replaces {
             let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
-            has_taken_over = (volumes.take_over(&run.task.container, replaced, now)).await?;
+            has_taken_over |= (volumes.take_over(&run.task.container, replaced, now)).await?;
+        }
+        let anonymous_volumes = has_taken_over || has_anonymous_volumes(spec, &image);
+        if let Some(replica) = replica.filter(|_| anonymous_volumes) {
+            (self
+                .drivers
+                .volumes
+                .set_replica(&run.task.container, replica))
+            .await?;
         }
         Ok(Done::Prepared {
             image_id: image.id.to_string(),
-            anonymous_volumes: has_taken_over || has_anonymous_volumes(spec, &image),
+            anonymous_volumes,
         })
+    }
+
+    /// Gives a container the abandoned volumes of its name, if they are newer than its own or it has to adopt them. Returns
+    /// true if it has anonymous volumes.
+    async fn recover_volumes(&self, run: &Run, replica: &Replica) -> Result<bool, OpError> {
+        let (task, name) = (&run.task, &replica.name);
+        let newer_than = (!task.adopts_volumes).then_some(replica.created_at);
+        let volumes = &self.drivers.volumes;
+        let has_any = volumes.recover(&task.container, name, newer_than).await?;
+        if task.adopts_volumes && !has_any {
+            return Err(OpError {
+                reason: format!(
+                    "this node has no anonymous volumes of {name}: adopt them on another node, or start without them with `wharfie volume discard {name}`"
+                ),
+                exit_code: Some(125),
+            });
+        }
+        Ok(has_any)
     }
 
     /// The settings of the image that apply to the container.

@@ -29,6 +29,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         virtual_addresses: BTreeMap::new(),
         joins: BTreeMap::new(),
         existing_paths: BTreeSet::new(),
+        adopts_volumes: false,
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,
@@ -37,6 +38,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         failures: 0,
         start_after: Timestamp::EPOCH,
         created_at: Timestamp::EPOCH,
+        container_created_at: Timestamp::EPOCH,
     }
 }
 

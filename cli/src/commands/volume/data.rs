@@ -96,7 +96,7 @@ impl MoveArgs {
 /// Use the files that a node already has as the data of a volume or bind mount
 #[derive(Debug, clap::Args)]
 pub(super) struct AdoptArgs {
-    /// Name of a volume, or source path of a bind mount
+    /// Name of a volume, source path of a bind mount, or name of a container with anonymous volumes
     data: String,
     node: String,
 }

@@ -256,6 +256,7 @@ fn is_same(old: &Task, new: &Task) -> bool {
         && old.failures == new.failures
         && old.start_after == new.start_after
         && old.created_at == new.created_at
+        && old.container_created_at == new.container_created_at
 }
 
 fn is_live(task: &Task) -> bool {

@@ -143,8 +143,14 @@ impl DirtyNodes {
 
     fn data(&mut self, key: &str, states: [&State; 2]) {
         for record in states.into_iter().filter_map(|state| state.data.get(key)) {
-            if let Data::HostPath { stack, .. } = &record.data {
-                self.stack(stack, states);
+            match &record.data {
+                Data::HostPath { stack, .. } => self.stack(stack, states),
+                Data::AnonymousVolumes { container, .. } => {
+                    let tasks = states.into_iter().flat_map(|state| state.tasks.values());
+                    let named = tasks.filter(|task| task.name == *container);
+                    self.rows.extend(named.map(|task| task.service.clone()));
+                }
+                Data::Volume { .. } => {}
             }
         }
     }

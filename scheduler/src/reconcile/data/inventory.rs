@@ -7,21 +7,29 @@
 //! | elsewhere | yes | the copy is noted: no move overwrites it, and a user can adopt it |
 //!
 //! After `cluster restore` the nodes know better than the state: a copy that the backup does not know is newer, and adopted.
+//! So is a host path that a later container has mounted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::loss;
+use super::{host_paths, loss};
+use crate::model::data::Location;
 use crate::model::id::NodeId;
 use crate::model::node::Node;
 use crate::model::service::{PROJECT_LABEL, STACK_LABEL};
 use crate::model::volume::{Volume, VolumeSpec};
 use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft};
+use crate::task_report::FormerPath;
 
 /// Workers reconnect within seconds of a restore. One that returns much later may have older data than the cluster by then.
 const RESTORE_GRACE: Duration = Duration::from_secs(600);
+
+/// True while the nodes know better than a restored state.
+pub(super) fn is_restoring(draft: &Draft<'_>) -> bool {
+    (draft.state().restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE)
+}
 
 /// Applies the complete list of a node's named volumes.
 pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpec]) {
@@ -29,7 +37,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     let Some(node) = state.nodes.get(node) else {
         return;
     };
-    let is_restoring = (state.restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE);
+    let is_restoring = is_restoring(draft);
     let present: BTreeMap<&str, &VolumeSpec> =
         (present.iter().map(|spec| (spec.name.as_str(), spec))).collect();
     for volume in state.volumes.values().filter(|volume| !volume.removing) {
@@ -48,6 +56,29 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
         let stack = (spec.labels.get(PROJECT_LABEL)).or_else(|| spec.labels.get(STACK_LABEL));
         let volume = Volume::new(spec.clone(), stack.cloned(), draft.now);
         adopt(draft, &volume, &node.id);
+    }
+}
+
+/// Follows the host paths that have moved to a node after the backup. A node cannot add a path to the state.
+pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[FormerPath]) {
+    if !is_restoring(draft) {
+        return;
+    }
+    let here = Location::Node(node.clone());
+    for former in paths {
+        let state = draft.state().clone();
+        let (stack, path) = (&former.stack, &former.path);
+        let users = host_paths::users(&state, stack, path);
+        let is_newer = (users.iter()).all(|task| task.container_created_at < former.used_since);
+        let known = host_paths::location(&state, stack, path);
+        if !is_newer || known.is_none_or(|known| *known == here) {
+            continue;
+        }
+        host_paths::set(draft, host_paths::data(stack, path), Some(here.clone()));
+        for task in users {
+            loss::unassign(draft, &task.container, &format!("{path} has moved"));
+            volume_copies::move_container(draft, &task.container, node);
+        }
     }
 }
 

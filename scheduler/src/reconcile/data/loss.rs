@@ -101,7 +101,9 @@ pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &
 pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
     let state = draft.state();
     let is_unneeded = |record: &&Arc<DataRecord>| match &record.data {
-        Data::AnonymousVolumes { service, .. } => !state.services.contains_key(service),
+        Data::AnonymousVolumes { service, .. } => service
+            .as_ref()
+            .is_some_and(|id| !state.services.contains_key(id)),
         Data::Volume { .. } | Data::HostPath { .. } => false,
     };
     let records = state.data.values().filter(is_unneeded);

@@ -10,6 +10,8 @@ use crate::reconcile::data::LostData;
 
 /// The beginning of the message when all nodes refuse a container.
 pub const NO_NODE: &str = "no node can run it";
+/// The beginning of the message when a container waits for lost data.
+pub const DATA_LOST: &str = "the data of ";
 
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -194,7 +196,7 @@ impl fmt::Display for Unschedulable {
             }
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();
-                write!(f, "the data of {data} was lost on node {node}: ")?;
+                write!(f, "{DATA_LOST}{data} was lost on node {node}: ")?;
                 match data {
                     Data::Volume { .. } => {
                         write!(
@@ -206,7 +208,10 @@ impl fmt::Display for Unschedulable {
                         f,
                         "put the files on a node and run `wharfie volume adopt {name} NODE`, or "
                     )?,
-                    Data::AnonymousVolumes { .. } => {}
+                    Data::AnonymousVolumes { .. } => write!(
+                        f,
+                        "run `wharfie volume adopt {name} NODE` if that host has joined again, or "
+                    )?,
                 }
                 write!(f, "start without it with `wharfie volume discard {name}`")
             }

@@ -1,0 +1,124 @@
+//! Anonymous volumes that outlive a container which the cluster has forgotten, as after `cluster restore`.
+//!
+//! A restored cluster has other container ids, but the same names. So the name leads a replica back to its data.
+
+use scheduler::model::id::ContainerId;
+use scheduler::model::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{AnonymousOwner, StoredVolume, VolumeError, Volumes};
+
+/// A container of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// `shop-db-1`
+    pub name: String,
+    pub created_at: Timestamp,
+}
+
+impl AnonymousOwner {
+    /// The replica that had the volume, if it is abandoned.
+    pub fn abandoned_by(&self) -> Option<&Replica> {
+        self.replica.as_ref().filter(|_| self.is_abandoned)
+    }
+}
+
+impl Volumes {
+    /// Records which replica a container is, with each of its anonymous volumes.
+    pub async fn set_replica(
+        &self,
+        container: &ContainerId,
+        replica: Replica,
+    ) -> Result<(), VolumeError> {
+        let container = container.clone();
+        self.change(move |volumes| {
+            volumes.edit_owners(|owner| {
+                if owner.container == container {
+                    owner.replica = Some(replica.clone());
+                    owner.is_abandoned = false;
+                }
+            })
+        })
+        .await
+    }
+
+    /// Marks the anonymous volumes of a container as abandoned. Returns its replica, if it is one and has such volumes.
+    pub async fn abandon(&self, container: &ContainerId) -> Result<Option<Replica>, VolumeError> {
+        let container = container.clone();
+        self.change(move |volumes| {
+            let mut replica = None;
+            volumes.edit_owners(|owner| {
+                if owner.container == container && owner.replica.is_some() {
+                    owner.is_abandoned = true;
+                    replica.clone_from(&owner.replica);
+                }
+            })?;
+            Ok(replica)
+        })
+        .await
+    }
+
+    /// Gives a container the latest abandoned volumes of a name, if their container was created after `newer_than`. Its own
+    /// volumes then belong to that removed container. Returns true if it has any volumes in the end.
+    pub async fn recover(
+        &self,
+        container: &ContainerId,
+        name: &str,
+        newer_than: Option<Timestamp>,
+    ) -> Result<bool, VolumeError> {
+        let (container, name) = (container.clone(), name.to_owned());
+        self.change(move |volumes| {
+            let all = volumes.read_all()?;
+            let owners = || {
+                all.values()
+                    .flatten()
+                    .filter_map(|stored| stored.anonymous.as_ref())
+            };
+            let abandoned =
+                owners().filter_map(|owner| Some((owner.abandoned_by()?, &owner.container)));
+            let latest = abandoned
+                .filter(|(replica, _)| {
+                    replica.name == name && Some(replica.created_at) > newer_than
+                })
+                .max_by_key(|(replica, _)| replica.created_at);
+            let Some((_, removed)) = latest.filter(|(_, removed)| **removed != container) else {
+                return Ok(owners().any(|owner| owner.container == container));
+            };
+            let is_replaced = |target: &str| {
+                owners().any(|owner| owner.container == *removed && owner.target == target)
+            };
+            // In this order, a crash in between leaves the abandoned volumes for the next attempt.
+            volumes.edit_owners(|owner| {
+                if owner.container == container && is_replaced(&owner.target) {
+                    *owner = AnonymousOwner::new(removed, &owner.target);
+                }
+            })?;
+            volumes.edit_owners(|owner| {
+                if owner.container == *removed && owner.is_abandoned {
+                    let earlier = owner.former().cloned().collect();
+                    *owner = AnonymousOwner {
+                        earlier,
+                        ..AnonymousOwner::new(&container, &owner.target)
+                    };
+                }
+            })?;
+            Ok(true)
+        })
+        .await
+    }
+
+    /// Writes the records whose owner `edit` changes. The caller holds the change lock.
+    fn edit_owners(&self, mut edit: impl FnMut(&mut AnonymousOwner)) -> Result<(), VolumeError> {
+        for stored in self.read_all()?.into_values().flatten() {
+            let mut anonymous = stored.anonymous.clone();
+            anonymous.iter_mut().for_each(&mut edit);
+            if anonymous != stored.anonymous {
+                self.write(&StoredVolume {
+                    anonymous,
+                    ..stored
+                })?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,126 @@
+//! Anonymous volumes whose container a node has removed because the cluster did not know it.
+//!
+//! That happens after `cluster restore`, and when a host leaves and joins again. The node remembers the container's name:
+//!
+//!     node reports the name ─► record ─► the container of that name goes there, and takes the volumes ─► no record
+//!     `volume adopt` ─────────┘
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{anonymous_volumes, inventory};
+use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::NodeId;
+use crate::model::node::NodeStatus;
+use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
+use crate::model::time::Timestamp;
+use crate::reconcile::slot;
+use crate::state::{Change, Draft, State};
+
+/// Applies the names that a node reports, each with the creation time of the container that had the volumes last.
+pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, found: &BTreeMap<String, Timestamp>) {
+    if !inventory::is_restoring(draft) {
+        return;
+    }
+    for (name, created_at) in found {
+        let state = draft.state();
+        let is_newer = match slot::named(state, name) {
+            // On its own node, a container takes newer volumes by itself.
+            Some(task) if task.node.as_ref() == Some(node) => false,
+            Some(task) if is_on_live_node(state, task) => *created_at > task.container_created_at,
+            Some(task) => *created_at >= task.container_created_at,
+            None => !state.data.contains_key(&unowned(name).key()),
+        };
+        if is_newer {
+            adopt(draft, name, node);
+        }
+    }
+}
+
+/// Sends the container with this name to the node that has its volumes: now, or when a deployment creates it.
+pub(crate) fn adopt(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
+    let state = draft.state();
+    let task = slot::named(state, name).cloned();
+    let service = task.as_ref().and_then(|task| state.service_of(task));
+    if service.is_some_and(|service| service.is_standalone() || service.is_on_each_node()) {
+        return;
+    }
+    let data = task
+        .as_deref()
+        .map_or_else(|| unowned(name), anonymous_volumes);
+    draft.push(Change::SetData(Arc::new(DataRecord {
+        pending_since: Some(draft.now),
+        ..DataRecord::new(data, Location::Node(node.clone()))
+    })));
+    if let Some(task) = task {
+        relocate(draft, &task, node);
+    }
+}
+
+/// True if the container must take over the abandoned volumes on its node.
+pub(crate) fn is_adopting(state: &State, task: &Task) -> bool {
+    let Some(node) = task.node.as_ref().filter(|_| !state.data.is_empty()) else {
+        return false;
+    };
+    let record = state.data.get(&anonymous_volumes(task).key());
+    record.is_some_and(|record| record.location == Location::Node(node.clone()))
+}
+
+/// Drops the records of volumes that have their container again.
+pub(in crate::reconcile) fn forget_adopted(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let is_adopted = |record: &&Arc<DataRecord>| {
+        let (Data::AnonymousVolumes { container, .. }, Some(since)) =
+            (&record.data, record.pending_since)
+        else {
+            return false;
+        };
+        slot::named(state, container).is_some_and(|task| {
+            task.created_at >= since && task.status.was_prepared() && is_adopting(state, task)
+        })
+    };
+    let records = state.data.values().filter(is_adopted);
+    let keys: Vec<String> = records.map(|record| record.data.key()).collect();
+    for key in keys {
+        draft.push(Change::RemoveData(key));
+    }
+}
+
+/// True if the container has a node that may run it.
+pub(crate) fn is_on_live_node(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+    node.is_some_and(|node| node.status != NodeStatus::Down)
+}
+
+fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
+    let runs = draft.state().container_tasks(&last.container);
+    let earlier: Vec<_> = runs
+        .filter(|run| run.id != last.id)
+        .map(|run| run.id.clone())
+        .collect();
+    for run in earlier {
+        draft.push(Change::RemoveTask(run));
+    }
+    let mut task = Task {
+        node: Some(node.clone()),
+        resources: BTreeMap::new(),
+        ..last.clone()
+    };
+    if !task.status.state.is_terminal() && task.desired <= DesiredState::Running {
+        task.status = TaskStatus::new(
+            TaskState::New,
+            draft.now,
+            "its anonymous volumes were found",
+        );
+        task.created_at = draft.now;
+    }
+    task.status.anonymous_volumes = true;
+    draft.set_task(task);
+}
+
+fn unowned(container: &str) -> Data {
+    Data::AnonymousVolumes {
+        service: None,
+        container: container.to_owned(),
+    }
+}

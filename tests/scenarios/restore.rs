@@ -1,0 +1,171 @@
+//! A restored cluster believes what its hosts have.
+
+use super::data::{SLEEP, has_data, hide_project};
+use crate::support::cluster::{Cluster, Role, secs};
+
+/// A manager that runs nothing, two workers, and an empty fourth host.
+fn cluster_with_spare_host() -> Cluster {
+    let cluster = Cluster::nodes(4);
+    cluster.init(0);
+    for worker in [1, 2] {
+        cluster.join(worker, 0, Role::Worker);
+        let busybox = ["--change", r#"CMD ["sh"]"#];
+        (cluster.host(worker)).import("busybox", "busybox:1.35", &busybox);
+    }
+    cluster.within(secs(60), "the workers are ready", || {
+        let shown = cluster
+            .host(0)
+            .wharfie("node ls --format {{.Status}}")
+            .stdout;
+        (shown == "Ready\n".repeat(3)).then_some(()).ok_or(shown)
+    });
+    set_availability(&cluster, "node0", "drain");
+    cluster
+}
+
+fn set_availability(cluster: &Cluster, node: &str, word: &str) {
+    let update = format!("node update --availability {word} {node}");
+    cluster.host(0).wharfie(&update).succeeds();
+}
+
+fn with_anonymous_volumes(services: &[&str]) -> String {
+    let line =
+        |name: &&str| format!("  {name}: {{image: busybox:1.35, {SLEEP}, volumes: [/data]}}\n");
+    format!(
+        "services:\n{}",
+        services.iter().map(line).collect::<String>()
+    )
+}
+
+#[test]
+fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
+    let mut cluster = cluster_with_spare_host();
+    let first = cluster.host(0);
+    let before = with_anonymous_volumes(&["renewed", "moved"]);
+    let after = with_anonymous_volumes(&["renewed", "moved", "added"]);
+    set_availability(&cluster, "node2", "pause");
+    first.compose("app", &before, "up -d").succeeds();
+    set_availability(&cluster, "node2", "active");
+    let backup = first.path("cluster.backup").display().to_string();
+    first
+        .wharfie(&format!("cluster backup {backup}"))
+        .succeeds();
+
+    set_availability(&cluster, "node2", "pause");
+    first
+        .compose("app", &before, "up -d --force-recreate -V renewed")
+        .succeeds();
+    set_availability(&cluster, "node2", "active");
+    set_availability(&cluster, "node1", "pause");
+    first.compose("app", &before, "down -t 0 moved").succeeds();
+    first.compose("app", &after, "up -d").succeeds();
+    let services = ["renewed", "moved", "added"];
+    for service in services {
+        first.exec("app", service, "echo new >/data/log").succeeds();
+    }
+    cluster.power_off(0);
+
+    let restore = format!(
+        "cluster restore --advertise-addr {} {backup}",
+        cluster.address(3)
+    );
+    let restored = cluster.host(3);
+    restored.wharfie(&restore).succeeds();
+    has_data(&cluster, 3, "renewed", "new\n");
+    has_data(&cluster, 3, "moved", "new\n");
+    restored.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    restored.compose("app", &after, "up -d").succeeds();
+    for service in services {
+        has_data(&cluster, 3, service, "new\n");
+    }
+    restored.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_bind_mount_that_was_moved_after_the_backup_stays_on_its_new_node() {
+    let mut cluster = cluster_with_spare_host();
+    let path = format!("{}/data", hide_project(&cluster));
+    let file =
+        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}}}");
+    let first = cluster.host(0);
+    set_availability(&cluster, "node2", "pause");
+    first.compose("app", &file, "up -d").succeeds();
+    first.exec("app", "db", "echo old >/data/log").succeeds();
+    set_availability(&cluster, "node2", "active");
+    let backup = first.path("cluster.backup").display().to_string();
+    first
+        .wharfie(&format!("cluster backup {backup}"))
+        .succeeds();
+
+    first.compose("app", &file, "down -t 0").succeeds();
+    let copy = format!("mkdir {path} && echo new >{path}/log");
+    cluster.host(2).shell(&copy).succeeds();
+    first
+        .wharfie(&format!("volume adopt {path} node2"))
+        .succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    has_data(&cluster, 0, "db", "new\n");
+    cluster.power_off(0);
+
+    let address = cluster.address(3);
+    let restored = cluster.host(3);
+    restored
+        .wharfie(&format!(
+            "cluster restore --advertise-addr {address} {backup}"
+        ))
+        .succeeds();
+    has_data(&cluster, 3, "db", "new\n");
+    restored.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn the_anonymous_volumes_of_a_host_that_has_joined_again_can_be_adopted() {
+    let cluster = cluster_with_spare_host();
+    set_availability(&cluster, "node2", "pause");
+    let first = cluster.host(0);
+    first
+        .compose("app", &with_anonymous_volumes(&["db"]), "up -d")
+        .succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    cluster.host(1).wharfie("leave --force").succeeds();
+    cluster.within(secs(60), "the former node is gone", || {
+        first.wharfie("node rm --force node1");
+        let shown = first.wharfie("node ls").stdout;
+        (!shown.contains("node1")).then_some(()).ok_or(shown)
+    });
+    cluster.join(1, 0, Role::Worker);
+    let first = cluster.host(0);
+    first
+        .wharfie("-p app why db")
+        .says("volume adopt app-db-1 NODE");
+    first.wharfie("volume adopt app-db-1 node1").succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_lost_volume_is_restored_on_a_node_where_its_container_can_run() {
+    let mut cluster = cluster_with_spare_host();
+    set_availability(&cluster, "node2", "pause");
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data'], deploy: {{placement: {{constraints: [node.role == worker]}}}}}}}}\nvolumes: {{data: }}"
+    );
+    let first = cluster.host(0);
+    first.compose("app", &file, "up -d").succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    let backup = first.path("data.tar.gz").display().to_string();
+    first
+        .wharfie(&format!("volume backup app_data {backup}"))
+        .succeeds();
+    for node in ["node0", "node2"] {
+        set_availability(&cluster, node, "active");
+    }
+    cluster.power_off(1);
+    let first = cluster.host(0);
+    first.wharfie("node rm --force node1").succeeds();
+    first
+        .wharfie(&format!("volume restore app_data {backup}"))
+        .succeeds();
+    has_data(&cluster, 0, "db", "kept\n");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
