@@ -343,6 +343,13 @@ pub(super) fn ensure_volume(
     spec: &VolumeSpec,
 ) -> Result<(), CommandError> {
     add_volume(draft, Some(stack), spec)?;
+    // As with Docker Compose 5.5.1, `down -v` also removes a declared volume that existed before the project.
+    let known = draft.state().volumes.get(&spec.name);
+    if let Some(known) = known.filter(|known| known.stack.is_none()) {
+        let mut volume = Volume::clone(known);
+        volume.stack = Some(stack.to_owned());
+        draft.push(Change::SetVolume(Arc::new(volume)));
+    }
     // Docker Compose recreates a volume for new labels. Here they change in place, and the data stays.
     let known = draft.state().volumes.get(&spec.name);
     if let Some(known) = known.filter(|known| known.stack.as_deref() == Some(stack)) {

@@ -108,6 +108,22 @@ fn down_with_volumes_deletes_them_after_their_users() {
     assert!(world.plane.state().volumes.is_empty());
 }
 
+/// Source: `docker volume create`, then `up` and `down -v` of Docker Compose 5.5.1.
+#[test]
+fn down_with_volumes_deletes_a_declared_volume_that_existed_before() {
+    let mut world = World::new();
+    let spec = crate::model::volume::VolumeSpec {
+        name: "shop_data".into(),
+        ..Default::default()
+    };
+    world.command(Command::CreateVolume { spec }).unwrap();
+    world.up("db v1 volume data").unwrap();
+    world.settle();
+    world.down(Volumes::Delete);
+    world.settle();
+    assert!(world.plane.state().volumes.is_empty());
+}
+
 #[test]
 fn down_removes_networks_with_the_project_label() {
     let mut world = World::new();

@@ -1,7 +1,7 @@
 //! `PUT /x/stacks/{name}`: deploys a stack, after checks on this host. Services that Docker's clients create take the same
 //! path.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
 use scheduler::model::network_options::bind_ports;
 use scheduler::model::stack::Stack;
+use scheduler::reconcile::slot;
 use scheduler::state::State;
 
 use super::image_resolution::ResolvedImages;
@@ -86,6 +87,7 @@ impl Prepared {
         host_paths::check_available(&state, &stack, &selected, &survey)?;
         let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
         host_paths::drop_needless_copies(&state, &mut stack, &survey);
+        warnings.extend(unowned_volumes(&state, &stack, &selected));
         warnings.extend(drop_unpublished_ports(&mut stack, &state));
         bind_ports(&state, &mut stack);
         deploy_check::check(context, &stack, &selected, &options.scale).await?;
@@ -345,4 +347,23 @@ pub(super) fn check_name(stack: &Stack, name: &str) -> Result<(), EngineError> {
         "the path of the request names stack `{name}`, but its body names `{}`",
         stack.name
     )))
+}
+
+/// Warns about existing volumes that become the project's.
+fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) -> Vec<String> {
+    let services = selected.iter().filter_map(|name| stack.services.get(name));
+    let mounted: BTreeSet<&str> = services
+        .flat_map(|service| slot::volumes(&service.container))
+        .collect();
+    let declared = stack.volumes.values().filter(|spec| !spec.external);
+    declared
+        .filter(|spec| mounted.contains(spec.name.as_str()))
+        .filter(|spec| (state.volumes.get(&spec.name)).is_some_and(|known| known.stack.is_none()))
+        .map(|spec| {
+            format!(
+                "volume {} already exists, and now belongs to this project: `down -v` removes it. Use `external: true` to keep an existing volume.",
+                spec.name
+            )
+        })
+        .collect()
 }
