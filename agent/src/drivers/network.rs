@@ -207,8 +207,8 @@ struct DriverState {
     conflicts: firewall_conflict::Conflicts,
     /// The warnings about other firewalls that the log has already.
     logged_warnings: Vec<String>,
-    /// The virtual addresses that each container's namespace has.
-    balanced: HashMap<ContainerId, Balanced>,
+    /// The virtual addresses that each container's namespace has, with the pid of the run: the next one has a new namespace.
+    balanced: HashMap<ContainerId, (u32, Balanced)>,
     /// The virtual addresses of the host.
     host_backends: HostBackends,
     /// Changes of interfaces that have not succeeded (yet).
@@ -510,7 +510,8 @@ impl Networks {
         networks: &[&AssignedNetwork],
     ) -> Result<(), NetworkError> {
         let before = self.state().balanced.get(container).cloned();
-        let before = before.unwrap_or_default();
+        let before = before.filter(|(run, _)| *run == pid);
+        let before = before.map(|(_, balanced)| balanced).unwrap_or_default();
         let own: Vec<IpAddr> = (self.state().containers.get(container).into_iter())
             .flat_map(|record| &record.interfaces)
             .flat_map(|interface| interface.network_addresses())
@@ -539,10 +540,12 @@ impl Networks {
         let applied = (namespace.run(apply).await).map(close).map_err(kernel(
             "load the virtual addresses of services into the container",
         ));
-        match &applied {
-            Ok(()) => drop(self.state().balanced.insert(container.clone(), next)),
-            // The next call replaces all rules, whatever they are.
-            Err(_) => drop(self.state().balanced.remove(container)),
+        let mut state = self.state();
+        if applied.is_ok() && state.containers.contains_key(container) {
+            state.balanced.insert(container.clone(), (pid, next));
+        } else {
+            // It has ended meanwhile, or the next call replaces all rules, whatever they are.
+            state.balanced.remove(container);
         }
         applied
     }
