@@ -89,9 +89,15 @@ impl Balanced {
             .partition(is_running);
         // A flow that began while a virtual address had no rule is not translated, and its own packets keep it alive.
         let appeared = (services.keys().copied())
-            .filter(|address| !self.services.contains_key(address) && !backends.contains(address));
+            .filter(|address| !self.services.contains_key(address))
+            .filter(|address| !backends.contains(address) && !leaving.contains(address));
+        // For each virtual address by itself: the address of a replaced container still leads to its successor.
+        let withdrawn = self.services.iter().flat_map(|(address, before)| {
+            let after: BTreeSet<&IpAddr> = services.get(address).into_iter().flatten().collect();
+            before.iter().filter(move |target| !after.contains(target))
+        });
         let stale = StaleTargets {
-            udp: old_backends.intersection(&leaving).copied().collect(),
+            udp: (withdrawn.copied().filter(|target| !gone.contains(target))).collect(),
             all: gone.into_iter().chain(appeared).collect(),
         };
         (Self { services, leaving }, stale)

@@ -140,6 +140,16 @@ fn connections_stay_with_a_container_until_it_has_ended() {
 }
 
 #[test]
+fn udp_flows_leave_a_container_that_only_its_former_address_still_leads_to() {
+    let former = ("10.1.0.7", &["10.1.0.2"][..]);
+    let before = balanced(&[("10.1.0.9", &["10.1.0.2", "10.1.0.3"]), former]);
+    let after = network(&[("10.1.0.9", &["10.1.0.3"]), former]);
+    let (_, stale) = before.next(&[&after], &[]);
+    assert_eq!(stale.udp, [IpAddr::from([10, 1, 0, 2])].into());
+    assert!(stale.all.is_empty());
+}
+
+#[test]
 fn a_flow_that_began_while_the_service_was_removed_reaches_it_again() {
     let mut balanced = Balanced::default();
     check_stale(&mut balanced, &[2], &[2], (&[], &[9]));
