@@ -366,6 +366,9 @@ pub struct VirtualAddress {
     pub is_single: bool,
     /// Addresses of the serving containers in a stable order. Empty: connections are refused.
     pub backends: Vec<IpAddr>,
+    /// Addresses of the clients that are not redirected: the replicas of a starting or stopping container that has this address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub direct_clients: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

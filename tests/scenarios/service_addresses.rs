@@ -192,7 +192,11 @@ networks: {{default: {{enable_ipv6: true}}}}
     let mut load = Load::new();
     load.ask_from(pid(&host, "shop-client-1"), &address, 2);
     load.ask(&host, &address, 2);
+    // The container's first address is in use again from the second update on.
+    let container = resolve(&host, "client", "a", "shop-app-1").remove(0);
+    load.ask_from(pid(&host, "shop-client-1"), &format!("{container}:80"), 1);
     up(2);
+    up(3);
     assert_eq!(load.stop().lost, Vec::<String>::new());
     let ping = format!("ping -c 1 -W 30 {ipv6}");
     host.exec("shop", "client", &ping).succeeds();

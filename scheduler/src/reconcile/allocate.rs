@@ -14,7 +14,7 @@ pub mod lease;
 mod overlay;
 mod pool;
 pub mod reuse;
-pub(super) mod spare;
+pub(crate) mod spare;
 pub mod subnet;
 pub mod virtual_ip;
 

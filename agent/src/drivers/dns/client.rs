@@ -67,6 +67,7 @@ impl NameServers {
                 virtual_addresses: (network.virtual_addresses.iter())
                     .map(|service| VirtualAddress {
                         backends: Vec::new(),
+                        direct_clients: Vec::new(),
                         ..service.clone()
                     })
                     .collect(),

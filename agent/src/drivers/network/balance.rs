@@ -75,6 +75,12 @@ impl Balanced {
         let services: Services = (networks.iter())
             .flat_map(|network| &network.virtual_addresses)
             .filter(|service| !own.contains(&service.address))
+            .filter(|service| {
+                !service
+                    .direct_clients
+                    .iter()
+                    .any(|client| own.contains(client))
+            })
             .map(|service| (service.address, service.backends.clone()))
             .collect();
         let (old_backends, backends) = (backends(&self.services), backends(&services));

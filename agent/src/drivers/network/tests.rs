@@ -907,6 +907,7 @@ fn a_virtual_address_balances_between_its_backends() {
         let service = |backends: &[u8]| VirtualAddress {
             service: "web".to_owned(),
             is_single: false,
+            direct_clients: Vec::new(),
             address: [10, 99, 1, 200].into(),
             backends: backends
                 .iter()

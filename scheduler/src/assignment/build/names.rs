@@ -21,6 +21,7 @@ use crate::model::network::Attachment;
 use crate::model::node::NodeStatus;
 use crate::model::service::{EndpointMode, Service, ServiceMode, ServiceSpec};
 use crate::model::task::{DesiredState, Task, TaskState};
+use crate::reconcile::allocate::spare;
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -94,15 +95,28 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
         table.add_names(state, service, id, &members);
         table.add_virtual_addresses(state, service, id, &members);
     }
-    for (slot, spare) in service.all_spare_attachments() {
+    let leaving = (state.service_tasks(&service.id))
+        .filter(|task| task.desired > DesiredState::Running)
+        .filter(|task| {
+            state
+                .container(&task.container)
+                .is_some_and(|last| last.id == task.id)
+        })
+        .flat_map(|task| spare::kept(state, service, task).map(|kept| (task.slot, kept)));
+    let forwarded: BTreeMap<_, _> = (service.all_spare_attachments().chain(leaving))
+        .map(|(slot, spare)| ((&spare.network, spare.address), (slot, spare)))
+        .collect();
+    for (slot, spare) in forwarded.into_values() {
         if let Some(backend) = spare_backend(state, service, slot, spare) {
             let table = tables.entry(spare.network.clone()).or_default();
+            let direct_clients = direct_clients(state, service, spare);
             let pairs = spare.addresses().zip(backend.addresses());
             (table.virtual_addresses).extend(pairs.map(|(address, backend)| VirtualAddress {
                 service: service.spec.name.clone(),
                 address,
                 is_single: true,
                 backends: vec![backend],
+                direct_clients: direct_clients.clone(),
             }));
         }
     }
@@ -202,6 +216,7 @@ impl ServiceNames {
                 address,
                 is_single,
                 backends,
+                direct_clients: Vec::new(),
             });
         }
     }
@@ -274,7 +289,8 @@ fn virtual_addresses(service: &Service, network: &NetworkId) -> impl Iterator<It
     all.filter_map(move |(id, address)| (id == network).then_some(address))
 }
 
-/// The container that a spare address forwards to; `None` while a container has the address itself.
+/// The container that a spare address forwards to. While a container has the address itself, that is only another one that
+/// serves in its place: before it is healthy, and while it stops.
 fn spare_backend<'a>(
     state: &'a State,
     service: &Service,
@@ -286,11 +302,24 @@ fn spare_backend<'a>(
         .filter(|task| task.desired != DesiredState::Ready && !is_on_lost_node(state, task))
         .map(AsRef::as_ref)
         .collect();
-    if started.iter().any(|task| task.has_address(spare)) {
-        return None;
+    let serves = |task: &Task| task.desired == DesiredState::Running && slot::is_serving(task);
+    let backend = match started.iter().find(|task| task.has_address(spare)) {
+        Some(holder) if serves(holder) => return None,
+        Some(_) => *(started.iter()).find(|other| serves(other) && !other.has_address(spare))?,
+        None => (started.into_iter()).min_by_key(|task| task.desired > DesiredState::Running)?,
+    };
+    (backend.attachments.iter()).find(|attachment| attachment.network == spare.network)
+}
+
+/// A replica that starts or stops may have to be reached by the others, as the members of a cluster do.
+fn direct_clients(state: &State, service: &Service, spare: &Attachment) -> Vec<IpAddr> {
+    let live = || (state.service_tasks(&service.id)).filter(|task| slot::is_live(task));
+    if !live().any(|task| task.desired != DesiredState::Ready && task.has_address(spare)) {
+        return Vec::new();
     }
-    let oldest = (started.into_iter()).min_by_key(|task| task.desired > DesiredState::Running)?;
-    (oldest.attachments.iter()).find(|attachment| attachment.network == spare.network)
+    let attachments = live().flat_map(|task| &task.attachments);
+    let on_network = attachments.filter(|attachment| attachment.network == spare.network);
+    on_network.map(|attachment| attachment.address).collect()
 }
 
 /// The names that mean one running container.

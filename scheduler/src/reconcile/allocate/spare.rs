@@ -2,10 +2,10 @@
 //!
 //!     version 1   runs on .2
 //!     version 2   runs on .3; .2 is spare, and forwards to .3
-//!     version 3   runs on .2; .3 is spare, and forwards to .2
+//!     version 3   starts on .2, which still forwards to .3 until it serves; then .3 is spare, and forwards to .2
 //!
-//! So a slot alternates between two addresses, and both lead to it. A spare address is forwarded like a virtual IP, and exists
-//! only on networks where the service has one.
+//! So a slot alternates between two addresses, and both lead to it, from the moment that the old container is told to stop. A spare address
+//! is forwarded like a virtual IP, and exists only on networks where the service has one.
 
 use std::sync::Arc;
 
@@ -28,23 +28,30 @@ pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
     let Some(service) = state.service_of(task) else {
         return;
     };
-    let last = state.slots(&service.id).get(&task.slot);
-    let is_replaced = last.is_some_and(|last| last.container != task.container);
-    if !is_replaced || task.slot > MAX_SLOT || !slot::has_run(task) {
-        return;
-    }
-    let mut spare = task.attachments.clone();
-    spare.retain(|attachment| {
-        let network = state.networks.get(&attachment.network);
-        let virtual_ip = service.virtual_addresses.get(&attachment.network);
-        virtual_ip.is_some_and(|address| *address != attachment.address)
-            && network.is_some_and(|network| !network.is_small())
-    });
+    let spare: Vec<Attachment> = kept(state, service, task).cloned().collect();
     if !spare.is_empty() {
         let mut service = (**service).clone();
         service.spare_attachments.insert(task.slot, spare);
         draft.push(Change::SetService(Arc::new(service)));
     }
+}
+
+/// The addresses of a container that go on leading to its slot if another container has replaced it.
+pub(crate) fn kept<'a>(
+    state: &'a State,
+    service: &'a Service,
+    task: &'a Task,
+) -> impl Iterator<Item = &'a Attachment> {
+    let last = state.slots(&service.id).get(&task.slot);
+    let is_replaced = last.is_some_and(|last| last.container != task.container);
+    let is_kept = is_replaced && task.slot <= MAX_SLOT && slot::has_run(task);
+    task.attachments.iter().filter(move |attachment| {
+        let network = state.networks.get(&attachment.network);
+        let virtual_ip = service.virtual_addresses.get(&attachment.network);
+        is_kept
+            && virtual_ip.is_some_and(|address| *address != attachment.address)
+            && network.is_some_and(|network| !network.is_small())
+    })
 }
 
 /// Gives up the spare addresses that a container has got as static ones.

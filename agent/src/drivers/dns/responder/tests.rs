@@ -53,6 +53,7 @@ fn the_name_of_its_service_resolves_to_a_container_s_own_address_first() {
             address,
             is_single,
             backends: Vec::new(),
+            direct_clients: Vec::new(),
         }];
         let view = DnsView {
             virtual_addresses: [(address, own)].into(),

@@ -33,6 +33,7 @@ fn network(services: Services<'_>) -> AssignedNetwork {
             .map(|(address, backends)| VirtualAddress {
                 service: String::new(),
                 is_single: false,
+                direct_clients: Vec::new(),
                 address: address.parse().unwrap(),
                 backends: backends
                     .iter()

@@ -126,6 +126,23 @@ fn a_new_version_that_is_not_healthy_gets_no_connections() {
 }
 
 #[test]
+fn a_reused_address_leads_to_the_old_container_until_the_new_one_is_healthy() {
+    let mut world = World::new();
+    up(&mut world, "web v1");
+    let kept = resolve(&world, "shop-web-1");
+    up(&mut world, "web v2");
+    world.fate("v3", Fate::Health(HealthStatus::Starting));
+    up(&mut world, "web v3 checked");
+    assert_eq!(reached(&world, kept), "shop-web-1 v2");
+    let spare = (networks(&world).flat_map(|network| &network.virtual_addresses))
+        .find(|spare| spare.address == kept)
+        .unwrap();
+    assert!(spare.direct_clients.contains(&spare.backends[0]));
+    up(&mut world, "web v4");
+    assert_eq!(reached(&world, kept), "shop-web-1 v4");
+}
+
+#[test]
 fn a_service_has_its_address_while_it_waits_for_a_dependency() {
     let mut world = World::new();
     world.fate("db", Fate::Health(HealthStatus::Starting));
