@@ -24,7 +24,8 @@ pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
 use super::allocate::reuse;
 use super::gate::{self, Gate, wave};
-use super::place::{self, Displaced, IneligibleReason};
+use super::nodes;
+use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::slot::{self, RerunCause};
 use crate::dependency;
 use crate::model::id::ContainerId;
@@ -407,7 +408,8 @@ fn restart_dependents(draft: &mut Draft<'_>, service: &Service, names: BTreeSet<
     }
 }
 
-/// Starts as many slots as the parallelism allows, those without a serving container first.
+/// Starts as many slots as the parallelism allows, those without a serving container first. Those that cannot leave an
+/// unhealthy node come last: a failure there pauses the update.
 fn start_slots(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -445,7 +447,14 @@ fn start_slots(
     }
     let free = parallelism.saturating_sub(in_progress);
     let mut canaries = canaries_to_start(service, slots);
-    waiting.sort_by_key(|slot| (slot.is_serving(), slot.number));
+    let (state, unhealthy) = (draft.state(), AvoidedNodes::unhealthy(draft.state()));
+    let is_likely_to_fail = |slot: &Slot| {
+        slot.predecessor.as_ref().is_some_and(|task| {
+            let avoidance = task.node.as_ref().and_then(|node| unhealthy.get(node));
+            avoidance.is_some() && nodes::is_bound(state, service, task)
+        })
+    };
+    waiting.sort_by_cached_key(|slot| (is_likely_to_fail(slot), slot.is_serving(), slot.number));
     waiting.retain(|slot| {
         let may_start = canaries > 0 || slot.displaced.is_some();
         canaries = canaries.saturating_sub(1);

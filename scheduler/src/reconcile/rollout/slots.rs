@@ -238,8 +238,12 @@ pub(super) fn slot_state(
         && let Some(reason) = failure(state, new)
     {
         let is_lost = restart::is_final(state, new) || new.failures >= MAX_CONSECUTIVE_FAILURES;
+        // The number of a global service's container says nothing to a user.
+        let node = (new.node.as_ref().filter(|_| service.is_on_each_node()))
+            .and_then(|node| state.nodes.get(node));
+        let place = node.map_or_else(String::new, |node| format!(" on node {}", node.name()));
         return SlotState::Failed(SlotFailure {
-            reason: format!("container {}: {reason}", slot.number),
+            reason: format!("container {}{place}: {reason}", slot.number),
             recovery: match until {
                 _ if is_lost => Recovery::None,
                 Some(until) => Recovery::Until(until),
