@@ -575,7 +575,7 @@ services:
     command: redis-server --appendonly yes
     healthcheck: {test: [CMD, redis-cli, ping], interval: 200ms, retries: 100}
     volumes: ['data:/data']
-    x-wharfie: {backup: {before: redis-cli save}}
+    x-wharfie: {backup: {before: redis-cli -e save}}
 volumes: {data: }
 ";
     host.compose("app", file, "up -d --wait").succeeds();
