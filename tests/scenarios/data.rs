@@ -25,7 +25,14 @@ pub(super) fn has_data(cluster: &Cluster, manager: usize, service: &str, expecte
     cluster.within(secs(90), "the container runs with its data", || {
         let ran = cluster.host(manager).exec("app", service, "cat /data/log");
         let is_there = ran.code == 0 && ran.stdout == expected;
-        is_there.then_some(()).ok_or_else(|| ran.to_string())
+        let why = || {
+            cluster
+                .host(manager)
+                .wharfie(&format!("-p app why {service}"))
+        };
+        is_there
+            .then_some(())
+            .ok_or_else(|| format!("{ran}\n{}", why()))
     });
 }
 
