@@ -102,3 +102,37 @@ fn the_command_after_a_backup_runs_last_and_its_failure_is_shown() {
     log_becomes(&host, "locking\nunlocked\n");
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn commands_that_would_part_a_container_from_its_volume_are_refused_at_once() {
+    let cluster = crate::support::cluster::Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let file = |role: &str| {
+        format!(
+            "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data'], deploy: {{placement: {{constraints: [node.role == {role}]}}}}}}}}\nvolumes: {{data: }}"
+        )
+    };
+    first.compose("app", &file("worker"), "up -d").succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    let run =
+        |options: &str| first.wharfie(&format!("container run --rm {options} busybox:1.35 true"));
+    for options in ["-v app_data:/v", "-d -v app_data:/v"] {
+        run(options).fails_with(125).says("is on node node1");
+    }
+    for options in ["--volumes-from app-db-1", "--network container:app-db-1"] {
+        run(options)
+            .fails_with(125)
+            .says("without container app-db-1");
+    }
+    assert_eq!(first.wharfie("container ls -aq").stdout.lines().count(), 1);
+
+    let relocate = || first.wharfie("volume move app_data node0");
+    relocate().fails_with(1).says("placement constraints");
+    first
+        .compose("app", &file("manager"), "up -d")
+        .says("volume move");
+    relocate().succeeds();
+    first.compose("app", &file("manager"), "up -d").succeeds();
+    super::data::has_data(&cluster, 0, "db", "kept\n");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -9,7 +9,7 @@ use super::resource;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, NodeStatus};
 use crate::model::volume::{Volume, VolumeCopy, VolumeSpec};
-use crate::reconcile::{slot, volume_copies};
+use crate::reconcile::{place, slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn execute(
@@ -121,6 +121,11 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
         return Some("the node takes no new containers");
     }
     let mut services = users.iter().filter_map(|task| state.service_of(task));
+    if (services.clone()).any(|service| place::violates_constraints(&service.spec, node)) {
+        return Some(
+            "the placement constraints of a service that uses it exclude the node; change them, and run `wharfie up` first",
+        );
+    }
     services
         .any(|service| service.is_on_each_node())
         .then_some("a service with a container on each node uses it")

@@ -114,6 +114,15 @@ impl Placer {
         check_removed_volumes(state, &own_volumes::with_names(state, spec, task))?;
         let data = &data::requirements(state, service, spec, Some(task))?;
         if let Some(node) = &task.node {
+            // Other containers follow the one that they share something with: see `Displaced`.
+            if service.is_standalone()
+                && let Some(home) = affinity::home(state, service, spec, task)?
+                && home.node != *node
+            {
+                let container = home.container;
+                let reason = IneligibleReason::ApartFromContainer { container };
+                return Err(Unschedulable::refused(reason, 1));
+            }
             return self.stay(state, spec, data, task, node);
         }
         // The previous container may have bound data: that limits the choice of the next one.
@@ -502,7 +511,7 @@ pub(crate) fn must_move(state: &State, service: &Service, spec: &ServiceSpec, ta
 }
 
 /// True if the constraints or the platform of a service exclude a node.
-pub(super) fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
+pub(crate) fn violates_constraints(spec: &ServiceSpec, node: &Node) -> bool {
     Filter::new(spec, &[]).is_ok_and(|filter| filter.unsuitable(node).is_some())
 }
 

@@ -12,6 +12,8 @@ use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::service::ServiceMode;
 use scheduler::model::task::{StopRequest, Task, TaskState};
+use scheduler::reconcile::place::unschedulable;
+use scheduler::reconcile::slot;
 use scheduler::state::State;
 
 use super::container_details::phase;
@@ -297,7 +299,8 @@ pub(super) async fn wait_until_ready(
             Some(task) if task.status.state.is_terminal() => {
                 Some(Err(start_error(&task.status.reason)))
             }
-            Some(task) => (task.status.state >= TaskState::Ready).then_some(Ok(())),
+            Some(task) if task.status.state >= TaskState::Ready => Some(Ok(())),
+            Some(task) => refusal(state, task).map(Err),
         }
     });
     match tokio::time::timeout(PREPARE_TIMEOUT, ready).await {
@@ -329,7 +332,7 @@ async fn wait_until_started(
     previous_run: Option<TaskId>,
     revision: u64,
 ) -> Result<(), EngineError> {
-    wait_for_state(context, |state| {
+    let started = wait_for_state(context, |state| {
         if state.version < revision {
             return None;
         }
@@ -340,9 +343,36 @@ async fn wait_until_started(
         // The restart policy may have begun another run already.
         let is_new = |task: &&Arc<Task>| previous_run.as_ref().is_none_or(|last| task.id > *last);
         let mut runs = state.container_tasks(id).filter(is_new);
-        runs.find_map(start_result)
+        runs.find_map(|task| start_result(task).or_else(|| refusal(state, task).map(Err)))
     })
-    .await?
+    .await?;
+    let state = context.state();
+    if started.is_err() && (state.container(id)).is_some_and(|task| refusal(&state, task).is_some())
+    {
+        // It must not start by itself later.
+        stop_and_wait(context, id, StopRequest::default()).await?;
+    }
+    started
+}
+
+/// The error for a container without a service that its node cannot run. No other node can take it.
+fn refusal(state: &State, task: &Task) -> Option<EngineError> {
+    let service = state.service_of(task).filter(|it| it.is_standalone())?;
+    let reason = &task.status.reason;
+    if task.status.state != TaskState::Pending || !unschedulable::is_refusal(reason) {
+        return None;
+    }
+    let elsewhere = slot::volumes(&service.spec.container).find_map(|name| {
+        let home = state.volumes.get(name)?.node.as_ref()?;
+        let home = (state.nodes.get(home)).filter(|_| task.node.as_ref() != Some(home))?;
+        Some(format!(
+            "volume {name} is on node {}: use `wharfie run` with a service that mounts it, or `wharfie volume backup`",
+            home.name()
+        ))
+    });
+    Some(EngineError::Conflict(
+        elsewhere.unwrap_or_else(|| reason.clone()),
+    ))
 }
 
 /// `None` while the start is in progress.

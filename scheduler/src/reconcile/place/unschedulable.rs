@@ -11,7 +11,12 @@ use crate::reconcile::data::LostData;
 /// The beginning of the message when all nodes refuse a container.
 pub const NO_NODE: &str = "no node can run it";
 /// The beginning of the message when a container waits for lost data.
-pub const DATA_LOST: &str = "the data of ";
+const DATA_LOST: &str = "the data of ";
+
+/// True if the reason of a pending task is one that time alone does not resolve.
+pub fn is_refusal(reason: &str) -> bool {
+    reason.starts_with(NO_NODE) || reason.starts_with(DATA_LOST)
+}
 
 /// Reason why a container has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
