@@ -46,21 +46,8 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
             continue;
         }
         let reason = format!("restarting after it ended: {}", task.status.reason);
-        stop_unproven(draft, &task);
+        slot::stop_unproven(draft, &task);
         slot::rerun(draft, &task, DesiredState::Running, cause, reason);
-    }
-}
-
-/// Stops the later container of the slot, if there is one: a failed update has made it, and the earlier one takes the
-/// slot back.
-fn stop_unproven(draft: &mut Draft<'_>, task: &Task) {
-    let state = draft.state();
-    let is_later = |other: &&Arc<Task>| {
-        other.slot == task.slot && other.container != task.container && other.id > task.id
-    };
-    let later = state.service_tasks(&task.service).filter(is_later);
-    for other in later.cloned().collect::<Vec<_>>() {
-        draft.desire(&other, DesiredState::Shutdown, None);
     }
 }
 

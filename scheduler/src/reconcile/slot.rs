@@ -214,10 +214,25 @@ pub fn rerun(
     draft.set_task(task);
 }
 
+/// Stops the later container of the slot, if there is one: a failed update has made it, and the earlier one takes the
+/// slot back.
+pub(super) fn stop_unproven(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let is_later = |other: &&Arc<Task>| {
+        other.slot == task.slot && other.container != task.container && other.id > task.id
+    };
+    let later = state.service_tasks(&task.service).filter(is_later);
+    for other in later.cloned().collect::<Vec<_>>() {
+        draft.desire(&other, DesiredState::Shutdown, None);
+    }
+}
+
 /// Adds the next run of a container for a user. It is only prepared while the container that it replaces runs.
 pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
+    stop_unproven(draft, task);
     let replaces_running = draft.state().service_tasks(&task.service).any(|other| {
-        other.slot == task.slot && other.container != task.container && is_live(other)
+        let is_earlier = other.container != task.container && other.id < task.id;
+        other.slot == task.slot && is_earlier && is_live(other)
     });
     let desired = if replaces_running {
         DesiredState::Ready

@@ -775,6 +775,37 @@ fn after_a_failed_update_the_old_containers_are_those_of_the_service() {
 }
 
 #[test]
+fn a_restart_after_a_failed_update_keeps_the_previous_version() {
+    let mut unhealthy = World::new();
+    unhealthy.up("web v1 restart always").unwrap();
+    unhealthy.settle();
+    unhealthy.fate("v2", Fate::Health(HealthStatus::Unhealthy));
+    unhealthy.up("web v2 checked restart always").unwrap();
+    unhealthy.settle();
+    let (crashed, rejected) = (
+        crashed_update("web v1 restart always"),
+        paused_update("web v1"),
+    );
+    for mut world in [unhealthy, crashed, rejected] {
+        for _ in 0..2 {
+            let restart = Command::RestartServices {
+                stack: "shop".into(),
+                services: Vec::new(),
+                grace_seconds: None,
+                dependents: Dependents::Restart,
+            };
+            world.command(restart).unwrap();
+            for _ in 0..3 {
+                world.settle();
+                world.wait(Duration::from_secs(30));
+            }
+            let counts = (running(&world, "v1"), running(&world, "v2"));
+            assert_eq!(counts, (1, 0), "{}", world.tasks());
+        }
+    }
+}
+
+#[test]
 fn the_old_definition_starts_after_a_failed_update_and_a_stop() {
     let mut world = paused_update("web v1 x2 one-by-one");
     let stop = Command::StopServices {
