@@ -4,8 +4,8 @@
 //!     version 2   runs on .3; .2 is spare, and forwards to .3
 //!     version 3   starts on .2, which still forwards to .3 until it serves; then .3 is spare, and forwards to .2
 //!
-//! So a slot alternates between two addresses, and both lead to it, from the moment that the old container is told to stop. A spare address
-//! is forwarded like a virtual IP, and exists only on networks where the service has one.
+//! So a slot alternates between two addresses, and both lead to it. A spare address is forwarded like a virtual IP, from the
+//! moment that its container is told to stop. It exists only on networks where the service has a virtual IP.
 
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ use crate::state::{Change, Draft, State};
 
 /// Higher slots have no spare address: each one costs a rule in every container on the network.
 const MAX_SLOT: u32 = 16;
+/// An update that follows a failed one needs a third address.
+const MAX_PER_SLOT: usize = 3;
 
 /// Keeps the addresses of a container that is being removed, if another one has replaced it.
 pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
@@ -28,8 +30,16 @@ pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
     let Some(service) = state.service_of(task) else {
         return;
     };
-    let spare: Vec<Attachment> = kept(state, service, task).cloned().collect();
+    let mut spare: Vec<Attachment> = kept(state, service, task).cloned().collect();
     if !spare.is_empty() {
+        for known in service.spare_attachments(task.slot) {
+            let on_network = || spare.iter().filter(|other| other.network == known.network);
+            if on_network().count() < MAX_PER_SLOT
+                && on_network().all(|other| other.address != known.address)
+            {
+                spare.push(known.clone());
+            }
+        }
         let mut service = (**service).clone();
         service.spare_attachments.insert(task.slot, spare);
         draft.push(Change::SetService(Arc::new(service)));
@@ -77,11 +87,13 @@ pub(super) fn yield_to(draft: &mut Draft<'_>, service: &Service, task: &Task) {
     }
 }
 
-/// The spare addresses of a task's slot, unless another container of the slot has them and has not ended.
+/// Spare addresses of a task's slot that no other container of the slot has, or only one that has ended.
 pub(super) fn addresses(state: &State, network: &Network, task: &Task) -> Option<Addresses> {
+    let is_taken = |spare: &Attachment| {
+        predecessors(state, task)
+            .any(|other| !other.status.state.is_terminal() && other.has_address(spare))
+    };
     let mut spare = state.service_of(task)?.spare_attachments(task.slot);
-    let spare = spare.find(|spare| spare.network == network.id)?;
-    let is_taken = predecessors(state, task)
-        .any(|other| !other.status.state.is_terminal() && other.has_address(spare));
-    (!is_taken).then_some((spare.address, spare.ipv6))
+    let spare = spare.find(|spare| spare.network == network.id && !is_taken(spare))?;
+    Some((spare.address, spare.ipv6))
 }
