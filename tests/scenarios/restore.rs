@@ -3,6 +3,9 @@
 use super::data::{SLEEP, has_data, hide_project};
 use crate::support::cluster::{Cluster, Role, secs};
 
+/// The hosts of a test share their cgroups. A container that moves keeps its id, so its end on one host may end it on the other.
+const RESTART: &str = "restart: unless-stopped";
+
 /// A manager that runs nothing, two workers, and an empty fourth host.
 fn cluster_with_spare_host() -> Cluster {
     let cluster = Cluster::nodes(4);
@@ -29,8 +32,9 @@ fn set_availability(cluster: &Cluster, node: &str, word: &str) {
 }
 
 fn with_anonymous_volumes(services: &[&str]) -> String {
-    let line =
-        |name: &&str| format!("  {name}: {{image: busybox:1.35, {SLEEP}, volumes: [/data]}}\n");
+    let line = |name: &&str| {
+        format!("  {name}: {{image: busybox:1.35, {SLEEP}, {RESTART}, volumes: [/data]}}\n")
+    };
     format!(
         "services:\n{}",
         services.iter().map(line).collect::<String>()
@@ -85,8 +89,9 @@ fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
 fn a_bind_mount_that_was_moved_after_the_backup_stays_on_its_new_node() {
     let mut cluster = cluster_with_spare_host();
     let path = format!("{}/data", hide_project(&cluster));
-    let file =
-        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}}}");
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, {RESTART}, volumes: ['./data:/data']}}}}"
+    );
     let first = cluster.host(0);
     set_availability(&cluster, "node2", "pause");
     first.compose("app", &file, "up -d").succeeds();
