@@ -65,7 +65,11 @@ fn runs(draft: &mut Draft<'_>) {
                 if task.desired == DesiredState::Ready {
                     draft.desire(task, DesiredState::Shutdown, None);
                 }
-                remove_replaced(draft, task, last);
+                // An earlier run says nothing about its container, which may outlive the update.
+                let latest = draft.state().container(&task.container);
+                if latest.is_some_and(|latest| latest.id == task.id) {
+                    remove_replaced(draft, task, last);
+                }
             }
         }
         drop_old_runs(draft, tasks);

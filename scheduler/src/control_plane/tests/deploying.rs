@@ -806,6 +806,24 @@ fn a_restart_after_a_failed_update_keeps_the_previous_version() {
 }
 
 #[test]
+fn a_restarted_container_is_settled_again_after_a_failed_update() {
+    let mut world = World::new();
+    world.up("web v1 restart always").unwrap();
+    world.settle();
+    world.crash("shop-web-1", 1);
+    world.settle();
+    world.wait(Duration::from_secs(30));
+    world.settle();
+    world.up("web v2 restart always").unwrap();
+    world.settle();
+    world.crash_image("v2", 1);
+    world.settle();
+    world.up("web v1 restart always").unwrap();
+    world.finish_update();
+    assert_eq!(phase(&world, "web"), "Settled ", "{}", world.tasks());
+}
+
+#[test]
 fn the_old_definition_starts_after_a_failed_update_and_a_stop() {
     let mut world = paused_update("web v1 x2 one-by-one");
     let stop = Command::StopServices {
