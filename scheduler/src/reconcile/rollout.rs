@@ -173,6 +173,7 @@ fn is_updating(state: &State, service: &Service) -> bool {
 fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
     remember_serving_version(draft, service);
+    make_way_for_displaced(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
     let is_paused = service.rollout.has_ended() || matches!(outcome, RolloutOutcome::Failed { .. });
@@ -202,6 +203,31 @@ fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
     let changed = Arc::new(changed);
     draft.push(Change::SetService(changed.clone()));
     changed
+}
+
+/// Removes what a failed update has left beside an old container that must leave its node. The slot then moves in its old
+/// version, like those that the update has not reached.
+fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
+    if !service.rollout.is_paused() {
+        return;
+    }
+    let state = draft.state();
+    let displaced = Displaced::of(state, service);
+    let has_displaced_predecessor = |task: &Task| {
+        slot::current(state, service, task.slot).is_some_and(|kept| {
+            kept.version != service.version
+                && kept.desired == DesiredState::Running
+                && displaced.ineligible_reason(kept).is_some()
+        })
+    };
+    let failed: Vec<Arc<Task>> = (state.service_tasks(&service.id))
+        .filter(|task| task.version == service.version && task.desired != DesiredState::Remove)
+        .filter(|task| !slot::is_serving(task) && has_displaced_predecessor(task))
+        .cloned()
+        .collect();
+    for task in failed {
+        slot::dismiss(draft, service, &task, DesiredState::Remove);
+    }
 }
 
 /// Gives an update a way back if it began before any version had completed: an older version that serves by now.

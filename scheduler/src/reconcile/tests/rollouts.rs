@@ -487,6 +487,24 @@ fn a_paused_update_still_replaces_lost_containers() {
 }
 
 #[test]
+fn the_container_that_a_failed_update_has_kept_leaves_a_drained_node() {
+    let mut fleet = updated("restart always", &[("v2", Fate::Missing)], Leader::Stays);
+    fleet.run(60);
+    let node_of_serving = |fleet: &Fleet| {
+        let mut tasks = fleet.state.tasks.values();
+        let serving = tasks.find(|task| crate::reconcile::slot::is_serving(task));
+        serving.unwrap().node.clone().unwrap()
+    };
+    let drained = node_of_serving(&fleet);
+    fleet.drain(drained.as_str());
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(fleet.serving("web"), "1:v1");
+    assert_ne!(node_of_serving(&fleet), drained);
+    assert_eq!(fleet.rollout("web").phase, RolloutPhase::Paused);
+}
+
+#[test]
 fn scaling_does_not_resume_a_paused_update() {
     let web = "x2 one-by-one start-first";
     let mut fleet = updated(web, &[("v2", Fate::Missing)], Leader::Stays);
