@@ -59,7 +59,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(super) no_deps: bool,
     /// Don't start the services after creating them
-    #[arg(long, conflicts_with_all = ["wait", "detach"])]
+    #[arg(long, conflicts_with = "wait")]
     pub(super) no_start: bool,
     /// Remove containers for services not defined in the Compose file
     #[arg(
