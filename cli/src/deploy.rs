@@ -119,6 +119,13 @@ impl ServiceAction {
         if context.global.dry_run {
             return self.preview(&client, &before).await;
         }
+        if !matches!(self.intent, Intent::Stop | Intent::Kill) {
+            let paths = before
+                .services
+                .iter()
+                .flat_map(|service| &service.copied_paths);
+            self.request.path_digests = bind_copy::digests(paths);
+        }
         let path = stack_path(&project, &format!("/{}", self.verb));
         let accepted = send_request(&client, Method::POST, &path, &self.request).await?;
         let mut status_diff = StatusDiff::new(&before, self.intent);

@@ -60,6 +60,9 @@ pub struct ServiceStatus {
     /// `up` prints its output.
     pub attach: bool,
     pub containers: Vec<ContainerStatus>,
+    /// The sources of bind mounts whose copies other nodes get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copied_paths: Vec<String>,
     /// Containers that a restart has not reached yet.
     #[serde(default)]
     pub pending_restarts: u32,

@@ -612,3 +612,27 @@ volumes: {data: }
     assert!(error.contains("/appendonlydir changed while"), "{error}");
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_restart_warns_that_other_nodes_have_an_earlier_copy_of_a_file() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let directory = hide_project(&cluster);
+    let write = |text: &str| {
+        first
+            .shell(&format!("echo {text} >{directory}/log"))
+            .succeeds()
+    };
+    let file = format!(
+        "services: {{web: {{image: busybox:1.35, {SLEEP}, volumes: ['./log:/data/log:ro'], deploy: {{placement: {{constraints: [node.role == worker]}}}}}}}}"
+    );
+    let compose = |words: &str| first.compose("app", &file, words).succeeds();
+    write("one");
+    compose("up -d");
+    assert!(!compose("restart -t 0").stderr.contains("warning"));
+    write("two");
+    compose("restart -t 0").says("Run `wharfie up -d web`");
+    compose("up -d web");
+    has_data(&cluster, 0, "web", "two\n");
+    compose("down -t 0");
+}

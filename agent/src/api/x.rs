@@ -281,6 +281,8 @@ pub struct ServicesRequest {
     pub replicas: Option<u32>,
     /// The state that a plan was made for, as [`Plan::base`](scheduler::plan::Plan::base): another one refuses the request.
     pub planned_base: Option<String>,
+    /// `start` and `restart`: the digests that the client's files at the services' copied paths have now.
+    pub path_digests: BTreeMap<String, String>,
 }
 
 /// `run`: a one-off container for a service of the stack.

@@ -74,6 +74,19 @@ pub(crate) fn attach(stack: &mut Stack) {
     }
 }
 
+/// The digests that copies of these paths would have now, without the paths that this host lacks or cannot read.
+pub(crate) fn digests<'a>(paths: impl Iterator<Item = &'a String>) -> BTreeMap<String, String> {
+    let digest = |path: &String| {
+        // One that has become too large differs from every copy.
+        let packed = pack(Path::new(path)).ok()?;
+        Some((
+            path.clone(),
+            packed.map_or_else(String::new, |packed| packed.digest),
+        ))
+    };
+    paths.filter_map(digest).collect()
+}
+
 fn config(stack: &str, path: &str, content: Vec<u8>) -> ContentSpec {
     let digest = hex(&Sha256::digest(path));
     ContentSpec {

@@ -54,6 +54,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         has_healthcheck: container.ends_with(['!', '+']),
         attach: true,
         containers: vec![self::container(name, container)],
+        copied_paths: Vec::new(),
         pending_restarts: 0,
         can_roll_back: false,
         rollout: None,

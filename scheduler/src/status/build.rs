@@ -170,6 +170,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         has_healthcheck: check.is_some_and(|test| *test != HealthTest::Disabled),
         attach: spec.attach,
         containers: Vec::new(),
+        copied_paths: spec.container.bind_copies.keys().cloned().collect(),
         pending_restarts: 0,
         can_roll_back: false,
         rollout: None,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, Dependents, RunningContainers, Volumes};
+use scheduler::model::container::BindCopy;
 use scheduler::model::task::{Task, TaskState};
 use scheduler::plan;
 use scheduler::state::State;
@@ -34,7 +35,7 @@ pub(super) async fn down(context: &Arc<Context>, mut request: ApiRequest, name: 
         volumes,
         grace_seconds: body.timeout,
     };
-    let response = execute(context, command).await?;
+    let response = execute(context, command, Vec::new()).await?;
     super::former::remove(context, name, body.services).await;
     Ok(response)
 }
@@ -63,8 +64,30 @@ pub(super) async fn run_action(
     }
     match action {
         "kill" => kill(context, name, body).await,
-        _ => execute(context, command(name, action, body, by)?).await,
+        _ => {
+            let warnings = outdated_copies(&context.state(), name, &body);
+            execute(context, command(name, action, body, by)?, warnings).await
+        }
     }
+}
+
+/// Warns about mounted files that have changed since the deployment copied them.
+fn outdated_copies(state: &State, stack: &str, request: &ServicesRequest) -> Vec<String> {
+    let is_chosen = |name| request.services.is_empty() || request.services.contains(name);
+    let services = (state.stack_services(stack)).filter(|service| is_chosen(&service.spec.name));
+    let copies = services.flat_map(|service| {
+        let copies = service.spec.container.bind_copies.iter();
+        copies.map(move |(path, copy)| (&service.spec.name, path, copy))
+    });
+    let outdated = copies.filter(|(_, path, copy)| {
+        let current = request.path_digests.get(*path);
+        matches!(copy, BindCopy::Content { digest, .. } if current.is_some_and(|current| current != digest))
+    });
+    outdated
+        .map(|(service, path, _)| {
+            format!("{service}: {path} has changed, but other nodes still have the earlier copy. Run `wharfie up -d {service}` to update it.")
+        })
+        .collect()
 }
 
 /// `POST /x/stacks/{name}/plan/{action}`: changes nothing.
@@ -161,11 +184,11 @@ fn command(
 }
 
 /// Responds when the command is committed; the client watches the stack for its effects.
-async fn execute(context: &Context, command: Command) -> ApiResult {
+async fn execute(context: &Context, command: Command, warnings: Vec<String>) -> ApiResult {
     let answer = context.command(command).await?;
     response::json(&Accepted {
         revision: answer.revision,
-        warnings: Vec::new(),
+        warnings,
         notes: Vec::new(),
     })
 }
@@ -180,7 +203,7 @@ async fn kill(context: &Context, stack: &str, body: ServicesRequest) -> ApiResul
         services: body.services.clone(),
         signal,
     };
-    match execute(context, command).await {
+    match execute(context, command, Vec::new()).await {
         Err(EngineError::Refused(CommandError::NotATerminatingSignal { .. })) => {
             signal_services(context, stack, &body.services, number).await
         }
