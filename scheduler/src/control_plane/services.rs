@@ -17,8 +17,7 @@ use crate::model::service::{RollingRestart, Service};
 use crate::model::stack::{StackRemoval, StoredContent};
 use crate::model::task::{DesiredState, HealthStatus, StopRequest, Task, TaskState, WaitsFor};
 use crate::model::time::Timestamp;
-use crate::reconcile::reap;
-use crate::reconcile::slot;
+use crate::reconcile::{reap, rollout, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Removes a stack or some of its services. A stack that does not exist is down already.
@@ -159,6 +158,7 @@ fn stop_service(
         container::stop(draft, &container, request.clone())?;
         return Ok(());
     }
+    rollout::pause_before_stop(draft, service);
     let slots: BTreeSet<u32> = slot::layout(draft.state(), service).into_keys().collect();
     update(draft, service, |service| {
         if !slots.is_subset(&service.stopped_slots) {

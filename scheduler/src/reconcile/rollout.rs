@@ -79,7 +79,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         .collect();
     let mut wake = None;
     for service in services {
-        if pause_after_failed_wave(draft, &service) {
+        if pause_held_update(draft, &service, wave::failure) {
             continue;
         }
         let state = draft.state();
@@ -117,9 +117,25 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
     wake
 }
 
-/// Pauses an update whose new containers are held back for good, and drops them: the old ones are the service's own again.
-/// Returns true if it did.
-fn pause_after_failed_wave(draft: &mut Draft<'_>, service: &Service) -> bool {
+/// Pauses an update that waits for a dependency, because a user stops the service. Otherwise the new containers would
+/// replace the stopped ones untested.
+pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
+    pause_held_update(draft, service, |state, service| {
+        let mut tasks = state.service_tasks(&service.id);
+        tasks.find_map(|task| match wave::gate(state, service, task) {
+            Gate::Waiting(reason) => Some(format!("the service was stopped while {reason}")),
+            Gate::Open | Gate::Failed(_) => None,
+        })
+    });
+}
+
+/// Pauses an update whose new containers are held back, if there is a reason, and drops them: the old ones are the service's
+/// own again. Returns true if it did.
+fn pause_held_update(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    reason: impl FnOnce(&State, &Service) -> Option<String>,
+) -> bool {
     if service.rollout.phase != RolloutPhase::Updating {
         return false;
     }
@@ -133,7 +149,7 @@ fn pause_after_failed_wave(draft: &mut Draft<'_>, service: &Service) -> bool {
     if held.is_empty() || tasks().all(|task| task.version == service.version) {
         return false;
     }
-    let Some(reason) = wave::failure(state, service) else {
+    let Some(reason) = reason(state, service) else {
         return false;
     };
     // An empty slot would get another container at once.

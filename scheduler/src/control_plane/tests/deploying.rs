@@ -824,6 +824,47 @@ fn a_restarted_container_is_settled_again_after_a_failed_update() {
 }
 
 #[test]
+fn a_stop_keeps_the_previous_version_while_its_update_waits_for_a_dependency() {
+    let file = |version: &str| format!("db {version}db checked\nweb {version} needs db:healthy");
+    let mut world = World::new();
+    world.fate("v1db", Fate::Health(HealthStatus::Healthy));
+    world.up(&file("v1")).unwrap();
+    world.settle();
+    world.fate("v2db", Fate::Health(HealthStatus::Starting));
+    world.up(&file("v2")).unwrap();
+    world.settle();
+    let (stack, services) = (String::from("shop"), vec!["web".to_owned()]);
+    let stop = Command::StopServices {
+        stack: stack.clone(),
+        services: services.clone(),
+        grace_seconds: None,
+    };
+    world.command(stop).unwrap();
+    world.settle();
+    let back = Command::RollBack {
+        stack: stack.clone(),
+        services: vec!["db".into()],
+        to: None,
+        by: String::new(),
+    };
+    world.command(back).unwrap();
+    world.finish_update();
+    world
+        .command(Command::StartServices { stack, services })
+        .unwrap();
+    world.finish_update();
+    let counts = (running(&world, "v1"), running(&world, "v2"));
+    assert_eq!(counts, (1, 0), "{}", world.tasks());
+    world.fate("v2db", Fate::Health(HealthStatus::Healthy));
+    world.up(&file("v2")).unwrap();
+    for _ in 0..4 {
+        world.finish_update();
+    }
+    let counts = (running(&world, "v1"), running(&world, "v2"));
+    assert_eq!(counts, (0, 1), "{}", world.tasks());
+}
+
+#[test]
 fn the_old_definition_starts_after_a_failed_update_and_a_stop() {
     let mut world = paused_update("web v1 x2 one-by-one");
     let stop = Command::StopServices {

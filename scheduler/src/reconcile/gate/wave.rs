@@ -18,7 +18,7 @@ use crate::reconcile::slot;
 use crate::state::State;
 
 /// The gate for a container of an update. It waits only while an older one runs in its place.
-pub(super) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
+pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
     let is_update = service.rollout.phase == RolloutPhase::Updating
         && task.version == service.version
         && task.waits_for == WaitsFor::Dependencies;
