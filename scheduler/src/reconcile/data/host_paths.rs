@@ -42,7 +42,7 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/", "/etc", "/tmp", "/var/log"];
 /// Templates whose value is not known before a container is placed, or changes with each container.
 const UNSTABLE_TEMPLATES: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
 
-/// The paths of this many replicas beyond those of the file are looked for.
+/// A deployment also looks for the paths of this many further replicas.
 const SPARE_REPLICAS: u32 = 32;
 
 /// A bind mount whose source may hold data.
