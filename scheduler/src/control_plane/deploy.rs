@@ -369,7 +369,9 @@ fn ensure_resources(
         }
     }
     for spec in stack.volumes.values() {
-        if !spec.external && used.volumes.contains(&spec.name) {
+        if spec.external {
+            resource::release_volume(draft, &stack.name, &spec.name);
+        } else if used.volumes.contains(&spec.name) {
             resource::ensure_volume(draft, &stack.name, spec)?;
         }
     }

@@ -365,6 +365,16 @@ pub(super) fn ensure_volume(
     Ok(())
 }
 
+/// Ends a stack's ownership of a volume that it now declares as external, so that `down -v` leaves it also without the file.
+pub(super) fn release_volume(draft: &mut Draft<'_>, stack: &str, name: &str) {
+    let known = draft.state().volumes.get(name);
+    if let Some(known) = known.filter(|known| known.stack.as_deref() == Some(stack)) {
+        let mut volume = Volume::clone(known);
+        volume.stack = None;
+        draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+}
+
 fn add_volume(
     draft: &mut Draft<'_>,
     stack: Option<&str>,

@@ -125,6 +125,21 @@ fn down_with_volumes_deletes_a_declared_volume_that_existed_before() {
 }
 
 #[test]
+fn down_with_volumes_leaves_a_volume_that_has_become_external() {
+    let mut world = World::new();
+    world.up("db v1 volume data").unwrap();
+    world.settle();
+    let mut stack = world::stack("shop", "db v1 volume data");
+    stack.volumes.get_mut("data").unwrap().external = true;
+    let options = DeployOptions::default();
+    world.command(Command::Deploy { stack, options }).unwrap();
+    world.settle();
+    world.down(Volumes::Delete);
+    world.settle();
+    assert!(world.plane.state().volumes.contains_key("shop_data"));
+}
+
+#[test]
 fn down_removes_networks_with_the_project_label() {
     let mut world = World::new();
     let label = ("com.docker.compose.project".into(), "shop".into());
