@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::connect::Client;
-use crate::docker::Container;
+use crate::docker::{Container, Mount};
 use crate::error::CliError;
 use crate::output;
 
@@ -11,10 +11,15 @@ use crate::output;
 pub(crate) struct RunningBefore(BTreeSet<String>);
 
 impl RunningBefore {
-    pub(crate) async fn list(client: &Client) -> Result<Self, CliError> {
+    /// The containers that mount this volume or host path; with `None`, those that mount any.
+    pub(crate) async fn list(client: &Client, data: Option<&str>) -> Result<Self, CliError> {
         let containers: Vec<Container> = client.get("/containers/json").await?;
-        let with_volumes = containers.into_iter().filter(|it| !it.mounts.is_empty());
-        Ok(Self(with_volumes.map(|container| container.id).collect()))
+        let is_copied =
+            |mount: &Mount| data.is_none_or(|data| data == mount.name || data == mount.source);
+        let users = (containers.into_iter()).filter(|container| {
+            container.state != "restarting" && container.mounts.iter().any(is_copied)
+        });
+        Ok(Self(users.map(|container| container.id).collect()))
     }
 
     /// Warns about those that have failed since, or still wait for their start.
