@@ -214,7 +214,9 @@ pub(crate) fn dependents_started(
         .collect();
     let is_affected = |service: &&ServiceStatus| {
         let is_new = |container: &ContainerStatus| !known.contains(&container.task);
-        (service.phase == ServicePhase::Progressing || wanted_containers(service).any(is_new))
+        (service.phase == ServicePhase::Progressing
+            || service.pending_restarts > 0
+            || wanted_containers(service).any(is_new))
             && is_dependent(stack, &service.name, services)
     };
     let affected = stack.services.iter().filter(is_affected);

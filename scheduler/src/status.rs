@@ -66,6 +66,9 @@ pub struct ServiceStatus {
     /// Containers that a restart has not reached yet.
     #[serde(default)]
     pub pending_restarts: u32,
+    /// They wait for a restarted container, or a dependency, that has failed.
+    #[serde(default)]
+    pub has_failed_restart: bool,
     /// The update in progress, or the result of the last one if there is something to report.
     #[serde(default)]
     pub rollout: Option<RolloutStatus>,

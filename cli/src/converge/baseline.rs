@@ -194,7 +194,7 @@ impl Baseline {
 
 /// A service whose update had failed before the command counts as failed only if containers are missing.
 fn judge_by_containers(service: &mut ServiceStatus) {
-    if service.phase != ServicePhase::Failed {
+    if service.phase != ServicePhase::Failed || service.has_failed_restart {
         return;
     }
     let live = || {
@@ -209,7 +209,7 @@ fn judge_by_containers(service: &mut ServiceStatus) {
         .map(|container| container.slot)
         .collect();
     let is_changing = live().any(|container| !is_up(&container));
-    if is_changing {
+    if is_changing || service.pending_restarts > 0 {
         service.phase = ServicePhase::Progressing;
     } else if slots.len() >= service.wanted as usize {
         service.phase = ServicePhase::Settled;

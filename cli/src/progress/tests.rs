@@ -56,6 +56,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         containers: vec![self::container(name, container)],
         copied_paths: Vec::new(),
         pending_restarts: 0,
+        has_failed_restart: false,
         can_roll_back: false,
         rollout: None,
         job: None,

@@ -179,7 +179,7 @@ pub(crate) fn stop_first(
 
 /// Remembers with each replaced service which others restart with it. Those that were not selected stay as they are, as
 /// in Docker Compose.
-fn schedule_dependents(
+pub(super) fn schedule_dependents(
     draft: &mut Draft<'_>,
     stack: &str,
     selected: &BTreeSet<String>,
@@ -191,19 +191,20 @@ fn schedule_dependents(
     let mut done: BTreeSet<String> = names.filter(|name| !selected.contains(name)).collect();
     done.extend(changed.iter().cloned());
     for name in replaced {
-        let dependents = services::dependents(draft.state(), stack, name, &done);
+        let state = draft.state();
+        let mut dependents = services::dependents(state, stack, name, &done);
         done.extend(dependents.iter().cloned());
-        let service = draft.state().service_named(stack, name).cloned();
-        if let Some(service) = &service {
-            // Dependents with a new version start anew anyway.
-            services::update(draft, service, |service| {
-                service
-                    .rollout
-                    .due_dependents
-                    .retain(|name| !changed.contains(name));
-                if !dependents.is_empty() {
-                    service.rollout.dependents = dependents;
-                }
+        // Their updates may keep containers. Their own dependents follow them.
+        let has_restart = |other: &&String| {
+            let other = state.service_named(stack, other);
+            let dependency = other.and_then(|other| other.spec.depends_on.get(name));
+            dependency.is_some_and(|dependency| dependency.restart)
+        };
+        dependents.extend(replaced.iter().filter(has_restart).cloned());
+        let service = state.service_named(stack, name).cloned();
+        if let Some(service) = service.filter(|_| !dependents.is_empty()) {
+            services::update(draft, &service, |service| {
+                service.rollout.dependents = dependents;
             });
         }
     }

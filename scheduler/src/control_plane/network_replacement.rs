@@ -78,10 +78,11 @@ fn restart(draft: &mut Draft<'_>, task: &Task) {
     if task.desired >= DesiredState::Shutdown {
         return;
     }
+    let state = draft.state();
+    let runs_again =
+        (state.service_of(task)).is_some_and(|service| slot::may_run_again(state, service, task));
     draft.desire(task, DesiredState::Shutdown, Some(&StopRequest::default()));
-    let slots = draft.state().slots(&task.service);
-    // A container that is being replaced does not run again.
-    if slots.get(&task.slot).is_some_and(|last| last.id == task.id) {
+    if runs_again {
         let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
         slot::rerun(draft, task, task.desired, cause, "its network is replaced");
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
-use super::deploy::ports_are_free;
+use super::deploy::{ports_are_free, schedule_dependents};
 use super::history::HistoryEntry;
 use super::{container, history};
 use crate::control_plane::error::CommandError;
@@ -312,8 +312,10 @@ fn skip_backoff(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
     let waits =
         |task: &&Arc<Task>| task.start_after > draft.now && !task.status.state.is_terminal();
-    let slots = state.slots(&service.id).values();
-    let waiting: Vec<Arc<Task>> = slots.filter(waits).cloned().collect();
+    let waiting: Vec<Arc<Task>> = (state.service_tasks(&service.id))
+        .filter(|task| waits(task) && slot::may_run_again(state, service, task))
+        .cloned()
+        .collect();
     for task in waiting {
         draft.set_task(Task {
             failures: 0,
@@ -617,6 +619,10 @@ pub(super) fn roll_back(
         changed.push(service.spec.name.clone());
         draft.push(Change::SetService(Arc::new(back)));
     }
+    let all = before.stack_services(stack);
+    let all = all.map(|service| service.spec.name.clone()).collect();
+    let replaced = changed.iter().cloned().collect();
+    schedule_dependents(draft, stack, &all, &replaced, &replaced);
     let entry = HistoryEntry {
         by,
         cause: DeploymentCause::RollBack(None),

@@ -200,11 +200,8 @@ fn restart_stops_a_container_before_its_next_run() {
     world.command(restart).unwrap();
     world.settle();
     let trace = world.take_trace();
-    assert!(
-        trace.starts_with("stop shop-db-1, stop shop-web-1 | "),
-        "{trace}"
-    );
-    assert!(trace.ends_with("start shop-web-1"), "{trace}");
+    let steps = |name| format!("stop {name} | prepare {name} | start {name}");
+    assert_eq!(trace, [steps("shop-db-1"), steps("shop-web-1")].join(" | "));
     assert_eq!(world.tasks(), "db.1 running, web.1 running");
     assert_eq!(world.container("shop-db-1"), before);
 }

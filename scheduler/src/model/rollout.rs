@@ -47,6 +47,10 @@ pub struct Rollout {
     /// The dependents after the first container was replaced. They restart when this rollout, or a later one, has finished.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub due_dependents: BTreeSet<String>,
+    /// A dependency with `restart: true` was replaced during this rollout. The containers with tasks up to this number restart
+    /// at its end, if it has kept any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_up_to: Option<u64>,
     /// Containers that served were stopped for the new version: its failure is an outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_replaced: bool,

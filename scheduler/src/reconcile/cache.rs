@@ -14,7 +14,7 @@ use crate::model::time::Timestamp;
 use crate::model::volume::Volume;
 use crate::state::{State, Table};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ReconcileCache {
     view: ClusterView,
     /// Services whose containers are all on eligible nodes.
@@ -26,14 +26,14 @@ pub struct ReconcileCache {
 }
 
 /// The row and tasks of a service at its last check.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct CachedService {
     row: Arc<Service>,
     tasks: Table<TaskId, Task>,
 }
 
 /// The cluster-wide data that the cached results depend on.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct ClusterView {
     nodes: Table<NodeId, Node>,
     volumes: Table<String, Volume>,

@@ -125,11 +125,20 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 
 /// The result for one task, which may ignore some or all of the dependencies.
 pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
+    let conditions = gate_for(state, service, task.waits_for);
     match task.waits_for {
+        WaitsFor::Dependencies => with_wave(state, service, task, conditions),
+        WaitsFor::Nothing | WaitsFor::UnfailedDependencies => conditions,
+    }
+}
+
+/// The result of the conditions for a run that waits for all dependencies, for some, or for none.
+pub(super) fn gate_for(state: &State, service: &Service, waits_for: WaitsFor) -> Gate {
+    match waits_for {
         WaitsFor::Nothing => Gate::Open,
-        WaitsFor::Dependencies => with_wave(state, service, task, gate(state, service)),
+        WaitsFor::Dependencies => gate(state, service),
         WaitsFor::UnfailedDependencies => {
-            match check_dependencies(state, service, task.waits_for, MAX_DEPENDENCY_DEPTH) {
+            match check_dependencies(state, service, waits_for, MAX_DEPENDENCY_DEPTH) {
                 Gate::Failed(_) => Gate::Open,
                 gate => gate,
             }

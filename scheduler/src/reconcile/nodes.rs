@@ -30,7 +30,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
         for task in tasks {
             match &node {
                 // The node was removed, and its containers with it.
-                None => draft.push(Change::ForgetContainer(task.container.clone())),
+                None => {
+                    make_way(draft, &task);
+                    draft.push(Change::ForgetContainer(task.container.clone()));
+                }
                 Some(node) if node.status == NodeStatus::Down => replace_lost(draft, node, &task),
                 Some(node) if node.availability == Availability::Drain => {
                     stop_bound(draft, node, &task)
@@ -87,6 +90,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if task.desired > DesiredState::Running {
         return;
     }
+    make_way(draft, task);
     if !is_on_node(task) {
         draft.push(Change::RemoveTask(task.id.clone()));
         return;
@@ -105,13 +109,21 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     draft.push(Change::Observe(task.id.clone(), Box::new(status)));
 }
 
+/// Empties the slot of a lost container that a failed update has kept.
+fn make_way(draft: &mut Draft<'_>, task: &Task) {
+    let service = draft.state().service_of(task).cloned();
+    if let Some(service) = service.filter(|service| slot::is_kept(draft.state(), service, task)) {
+        slot::make_way(draft, &service, task);
+    }
+}
+
 /// Stops a container that cannot leave the drained node.
 fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     let Some(service) = draft.state().service_of(task).cloned() else {
         return;
     };
     let wanted = service.removal.is_none()
-        && (task.version == service.version || service.rollout.is_paused())
+        && (task.version == service.version || service.rollout.has_ended())
         && !service.stopped_slots.contains(&task.slot)
         && !service.is_on_each_node()
         && !service.is_standalone()
@@ -120,14 +132,13 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if !wanted || !is_bound(draft.state(), &service, task) {
         return;
     }
+    let reason = format!("node {} is drained", node.name());
     if slot::is_live(task) {
-        draft.retire(task, DesiredState::Shutdown, None);
-        return;
+        return slot::suspend(draft, task, reason);
     }
     let slots = draft.state().slots(&service.id);
     let last = slots.get(&task.slot).is_some_and(|last| last.id == task.id);
     if last && task.status.state == TaskState::Shutdown {
-        let reason = format!("node {} is drained", node.name());
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(draft, task, DesiredState::Running, cause, reason);
     }

@@ -46,7 +46,6 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
             continue;
         }
         let reason = format!("restarting after it ended: {}", task.status.reason);
-        slot::stop_unproven(draft, &task);
         slot::rerun(draft, &task, DesiredState::Running, cause, reason);
     }
 }
@@ -145,8 +144,7 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
     if service.is_job() && !service.spec.container.shares_namespace() {
         return false;
     }
-    let last = state.slots(&service.id).get(&task.slot);
-    has_policy && last.is_some_and(|last| last.id == task.id) && is_wanted(state, service, task)
+    has_policy && slot::may_run_again(state, service, task) && is_wanted(state, service, task)
 }
 
 /// The previous run of a container that its policy has restarted.
@@ -235,8 +233,10 @@ fn unhealthy_to_restart(state: &State, task: &Task, now: Timestamp) -> Option<St
         return None;
     }
     let service = state.service_of(task)?;
-    let is_last = state.slots(&service.id).get(&task.slot)?.id == task.id;
-    if service.is_standalone() || !is_last || !is_wanted(state, service, task) {
+    if service.is_standalone()
+        || !slot::may_run_again(state, service, task)
+        || !is_wanted(state, service, task)
+    {
         return None;
     }
     let failed = TaskStatus {
@@ -280,6 +280,10 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     if !place::is_movable(draft.state(), &service, task) {
         return false;
     }
+    let is_kept = slot::is_kept(draft.state(), &service, task);
+    if is_kept {
+        slot::make_way(draft, &service, task);
+    }
     let mut next = slot::make(
         draft,
         &service,
@@ -295,6 +299,9 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     {
         next.failures = failures;
         next.start_after = start_after;
+    }
+    if is_kept {
+        next.version = task.version;
     }
     next.waits_for = WaitsFor::UnfailedDependencies;
     next.restarts = task.restarts + 1;
@@ -315,16 +322,7 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         return None;
     }
     let service = state.service_of(task)?;
-    if !is_wanted(state, service, task) {
-        return None;
-    }
-    // Only the last task of a slot has a next run, or the one that a failed update could not replace.
-    let is_last = state.slots(&service.id).get(&task.slot)?.id == task.id;
-    let is_kept = || {
-        service.rollout.has_ended()
-            && slot::current(state, service, task.slot).is_some_and(|kept| kept.id == task.id)
-    };
-    if !is_last && !is_kept() {
+    if !is_wanted(state, service, task) || !slot::may_run_again(state, service, task) {
         return None;
     }
     // The client that has started the container was told why it cannot run. As in Docker, that is all.

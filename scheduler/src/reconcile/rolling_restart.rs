@@ -4,14 +4,17 @@
 //!
 //! A container that does not serve is restarted at once: it answers no client. When a restarted container fails, the others
 //! are left alone until it has recovered: the cause, such as a changed file, would end them as well.
+//!
+//! A dependent with `restart: true` serves until its dependencies have been restarted, and meet its conditions again.
 
 use std::sync::Arc;
 
+use super::gate::{self, Gate};
 use super::rollout::failure;
 use super::slot;
 use crate::model::rollout::min_run;
 use crate::model::service::{RollingRestart, Service};
-use crate::model::task::{DesiredState, Task, TaskState};
+use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::model::time::Timestamp;
 use crate::state::{Change, Draft, State};
 
@@ -19,20 +22,21 @@ use crate::state::{Change, Draft, State};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRestart {
     pub containers: u32,
-    /// Set if they wait for a restarted container that has failed.
-    pub failure: Option<String>,
+    /// What else they wait for than their turn: a dependency, or a restarted container that has failed.
+    pub gate: Gate,
 }
 
 /// The rest of a restart; `None` without one.
 pub fn pending(state: &State, service: &Service) -> Option<PendingRestart> {
     let restart = service.restart.as_ref()?;
     let mut restarted = restarted(state, service, restart);
+    let failure = restarted.find_map(|task| {
+        let reason = failure(state, task).filter(|_| !slot::is_serving(task))?;
+        Some(format!("container {}: {reason}", task.slot))
+    });
     Some(PendingRestart {
         containers: u32::try_from(restart.pending.len()).unwrap_or(u32::MAX),
-        failure: restarted.find_map(|task| {
-            let reason = failure(state, task).filter(|_| !slot::is_serving(task))?;
-            Some(format!("container {}: {reason}", task.slot))
-        }),
+        gate: failure.map_or_else(|| dependencies(state, service, restart), Gate::Failed),
     })
 }
 
@@ -74,8 +78,9 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         next.push((serves, *number, current));
     }
     next.sort_by_key(|(serves, number, _)| (*serves, *number));
+    let is_held = dependencies(draft.state(), service, &restart) != Gate::Open;
     for (serves, number, current) in next {
-        if serves && busy >= limit {
+        if serves && (is_held || busy >= limit) {
             break;
         }
         busy += 1;
@@ -94,6 +99,26 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         })));
     }
     wake_at
+}
+
+/// Whether a container could start again at once.
+fn dependencies(state: &State, service: &Service, restart: &RollingRestart) -> Gate {
+    if restart.waits_for == WaitsFor::Nothing {
+        return Gate::Open;
+    }
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let is_restarting = |name: &&String| {
+        let dependency = state.service_named(stack, name);
+        dependency.is_some_and(|dependency| dependency.restart.is_some())
+    };
+    let restarting = service.spec.depends_on.keys().find(is_restarting);
+    match (
+        gate::gate_for(state, service, restart.waits_for),
+        restarting,
+    ) {
+        (Gate::Open, Some(name)) => Gate::Waiting(format!("waiting for {name} to restart")),
+        (gate, _) => gate,
+    }
 }
 
 /// The last runs of the containers that were restarted.

@@ -8,13 +8,14 @@
 //! costs nothing, and the gap is as short as a stop and a start. The progress is derived from the tasks (see
 //! [`slots`]). Only the outcome, such as a paused update, is stored (see [`outcome`]).
 
+mod dependents;
 mod order;
 mod outcome;
 mod progress;
 mod slots;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::order::of_service as update_order;
@@ -26,8 +27,7 @@ use super::allocate::reuse;
 use super::gate::{self, Gate, wave};
 use super::nodes;
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::slot::{self, RerunCause};
-use crate::dependency;
+use super::slot;
 use crate::model::id::ContainerId;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, UpdateOrder};
@@ -79,6 +79,11 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         .collect();
     let mut wake = None;
     for service in services {
+        // A user may have paused it, and a dependency may have marked it in this loop.
+        dependents::restart_due(draft, &service.id);
+        let Some(service) = draft.state().services.get(&service.id).cloned() else {
+            continue;
+        };
         if pause_held_update(draft, &service, wave::failure) {
             continue;
         }
@@ -221,28 +226,17 @@ fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
     changed
 }
 
-/// Removes what a failed update has left beside an old container that must leave its node. The slot then moves in its old
-/// version, like those that the update has not reached.
+/// Lets the containers move that a failed update has kept, and that must leave their nodes.
 fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
-    if !service.rollout.is_paused() {
-        return;
-    }
     let state = draft.state();
     let displaced = Displaced::of(state, service);
-    let has_displaced_predecessor = |task: &Task| {
-        slot::current(state, service, task.slot).is_some_and(|kept| {
-            kept.version != service.version
-                && kept.desired == DesiredState::Running
-                && displaced.ineligible_reason(kept).is_some()
-        })
-    };
-    let failed: Vec<Arc<Task>> = (state.service_tasks(&service.id))
-        .filter(|task| task.version == service.version && task.desired != DesiredState::Remove)
-        .filter(|task| !slot::is_serving(task) && has_displaced_predecessor(task))
+    let leaving: Vec<Arc<Task>> = (state.service_tasks(&service.id))
+        .filter(|task| task.desired == DesiredState::Running && slot::is_kept(state, service, task))
+        .filter(|task| displaced.ineligible_reason(task).is_some())
         .cloned()
         .collect();
-    for task in failed {
-        slot::dismiss(draft, service, &task, DesiredState::Remove);
+    for kept in leaving {
+        slot::make_way(draft, service, &kept);
     }
 }
 
@@ -374,7 +368,7 @@ fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
 
 fn stop(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
     if old.iter().any(|task| task.version != service.version) {
-        mark_dependents(draft, service);
+        dependents::mark(draft, service);
         record_replacement(draft, service, old);
     }
     for task in old {
@@ -397,57 +391,11 @@ fn record_replacement(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>
     }
 }
 
-/// Marks the services with `restart: true` on the replaced one for a restart. Those that use the namespaces or volumes of its
-/// containers restart at once: they lose them now.
-fn mark_dependents(draft: &mut Draft<'_>, service: &Service) {
-    let known = draft.state().services.get(&service.id).cloned();
-    let Some(known) = known.filter(|known| !known.rollout.dependents.is_empty()) else {
-        return;
-    };
-    let stack = known.stack.as_deref().unwrap_or_default();
-    let shares = |name: &String| {
-        draft
-            .state()
-            .service_named(stack, name)
-            .is_some_and(|dependent| {
-                let mut owners = dependency::shared_with(&dependent.spec).into_iter();
-                owners.any(|(_, owner)| owner == known.spec.name)
-            })
-    };
-    let mut changed = (*known).clone();
-    let names = std::mem::take(&mut changed.rollout.dependents);
-    let (now, later) = names.into_iter().partition(shares);
-    restart_dependents(draft, service, now);
-    changed.rollout.due_dependents.extend(later);
-    store(draft, changed);
-}
-
-/// Stores a service. Its dependents restart if its rollout has finished: the new containers are good then.
-fn store(draft: &mut Draft<'_>, mut service: Service) {
-    if service.rollout.is_finished() {
-        let names = std::mem::take(&mut service.rollout.due_dependents);
-        restart_dependents(draft, &service, names);
-    }
+/// Stores a service, and restarts the containers that have waited for the end of its rollout.
+fn store(draft: &mut Draft<'_>, service: Service) {
+    let id = service.id.clone();
     draft.push(Change::SetService(Arc::new(service)));
-}
-
-fn restart_dependents(draft: &mut Draft<'_>, service: &Service, names: BTreeSet<String>) {
-    let stack = service.stack.as_deref().unwrap_or_default();
-    for name in names {
-        let Some(dependent) = draft.state().service_named(stack, &name).cloned() else {
-            continue;
-        };
-        let slots = draft.state().slots(&dependent.id).values();
-        let runs = |task: &&Arc<Task>| {
-            task.desired == DesiredState::Running && !task.status.state.is_terminal()
-        };
-        for task in slots.filter(runs).cloned().collect::<Vec<_>>() {
-            draft.retire(&task, DesiredState::Shutdown, None);
-            let cause = RerunCause::User(WaitsFor::Dependencies);
-            let reason = format!("restarting, because {} is replaced", service.spec.name);
-            slot::rerun(draft, &task, DesiredState::Running, cause, reason);
-        }
-    }
+    dependents::restart_due(draft, &id);
 }
 
 /// Starts as many slots as the parallelism allows, those without a serving container first. Those that cannot leave an

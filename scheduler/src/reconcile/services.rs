@@ -52,7 +52,8 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
     let limit = max_new_containers(state, service);
     let orphaned = orphaned(state, service);
     for (slot, node) in layout.into_iter().take(limit) {
-        let replaces_lost = orphaned.contains(&slot);
+        let lost_version = orphaned.get(&slot).copied();
+        let replaces_lost = lost_version.is_some();
         let made = slot::make(
             draft,
             service,
@@ -65,7 +66,10 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
         let keeps = service.rollout.is_paused() || service.open_canary().is_some();
         let version = match service.rollout.previous {
             Some(previous) if keeps => previous,
-            _ => service.version,
+            // An update that tolerates failures has left it.
+            _ => lost_version
+                .filter(|_| service.rollout.is_finished())
+                .unwrap_or(service.version),
         };
         if replaces_lost || version != made.version {
             draft.set_task(Task {
@@ -94,12 +98,13 @@ fn taken(state: &State, service: &Service) -> BTreeSet<u32> {
         .collect()
 }
 
-/// The slots that lost a container with its node.
-fn orphaned(state: &State, service: &Service) -> BTreeSet<u32> {
+/// The slots that lost a container with its node, with the version of the oldest one.
+fn orphaned(state: &State, service: &Service) -> BTreeMap<u32, u64> {
     state
         .service_tasks(&service.id)
         .filter(|task| task.status.state == TaskState::Orphaned)
-        .map(|task| task.slot)
+        .rev()
+        .map(|task| (task.slot, task.version))
         .collect()
 }
 

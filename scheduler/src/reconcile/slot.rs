@@ -2,6 +2,8 @@
 //!
 //!     service web, slot 2:   container a1 (version 3): run, run, run
 //!                            container b7 (version 4): run            ← the last one counts
+//!
+//! After a failed update the last one does not count: ask [`current`], [`is_kept`] or [`may_run_again`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -178,7 +180,7 @@ fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
 }
 
 /// Adds another run of the same container, on the same node and with the same addresses. It starts when the
-/// previous run has ended.
+/// previous run has ended. A container that a failed update has kept takes its slot back.
 pub fn rerun(
     draft: &mut Draft<'_>,
     before: &Task,
@@ -198,6 +200,9 @@ pub fn rerun(
             start_after,
         ),
     };
+    for other in later_containers(draft.state(), before) {
+        draft.desire(&other, DesiredState::Shutdown, None);
+    }
     let task = Task {
         id: draft.task_id(),
         desired,
@@ -214,22 +219,42 @@ pub fn rerun(
     draft.set_task(task);
 }
 
-/// Stops the later container of the slot, if there is one: a failed update has made it, and the earlier one takes the
-/// slot back.
-pub(super) fn stop_unproven(draft: &mut Draft<'_>, task: &Task) {
-    let state = draft.state();
+/// The runs of the containers that an update has created after this one, in its slot.
+fn later_containers(state: &State, task: &Task) -> Vec<Arc<Task>> {
     let is_later = |other: &&Arc<Task>| {
         other.slot == task.slot && other.container != task.container && other.id > task.id
     };
-    let later = state.service_tasks(&task.service).filter(is_later);
-    for other in later.cloned().collect::<Vec<_>>() {
-        draft.desire(&other, DesiredState::Shutdown, None);
+    let tasks = state.service_tasks(&task.service);
+    tasks.filter(is_later).cloned().collect()
+}
+
+/// Removes what a failed update has left beside a container that it has kept, because that one leaves its node. The slot
+/// then gets a new container of the same version, like those that the update has not reached.
+pub(super) fn make_way(draft: &mut Draft<'_>, service: &Service, kept: &Task) {
+    let state = draft.state();
+    let is_failed = |task: &Arc<Task>| task.version == service.version && !is_serving(task);
+    let is_beside = |task: &&Arc<Task>| task.slot == kept.slot && is_failed(task);
+    let failed = state.service_tasks(&service.id).filter(is_beside);
+    for task in failed.cloned().collect::<Vec<_>>() {
+        dismiss(draft, service, &task, DesiredState::Remove);
+    }
+}
+
+/// Stops a container for a while: for a drain, or a copy of its volume. One that a failed update has kept gets its next run
+/// at once. Otherwise it would count as replaced, and be removed.
+pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
+    let state = draft.state();
+    let is_kept = (state.service_of(task)).is_some_and(|service| is_kept(state, service, task));
+    let is_running = task.desired == DesiredState::Running;
+    draft.retire(task, DesiredState::Shutdown, None);
+    if is_kept && is_running {
+        let cause = RerunCause::User(WaitsFor::Nothing);
+        rerun(draft, task, DesiredState::Running, cause, reason);
     }
 }
 
 /// Adds the next run of a container for a user. It is only prepared while the container that it replaces runs.
 pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
-    stop_unproven(draft, task);
     let replaces_running = draft.state().service_tasks(&task.service).any(|other| {
         let is_earlier = other.container != task.container && other.id < task.id;
         other.slot == task.slot && is_earlier && is_live(other)
@@ -297,6 +322,19 @@ pub fn for_command<'a>(state: &'a State, service: &Service, slot: u32) -> Option
     }
 }
 
+/// True for the last run of a container of an older version that an update has left in place, when it failed or was paused.
+pub fn is_kept(state: &State, service: &Service, task: &Task) -> bool {
+    service.rollout.has_ended()
+        && task.version != service.version
+        && current(state, service, task.slot).is_some_and(|kept| kept.id == task.id)
+}
+
+/// True if another run may follow this one: it is the last of its slot, or [`is_kept`]. All other containers are being replaced.
+pub fn may_run_again(state: &State, service: &Service, task: &Task) -> bool {
+    let last = state.slots(&service.id).get(&task.slot);
+    last.is_some_and(|last| last.id == task.id) || is_kept(state, service, task)
+}
+
 /// The container with this name. While one replaces another, and after a failed update, two have it: it means the one
 /// that serves.
 pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
@@ -328,7 +366,7 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
     {
         return Some(last);
     }
-    let is_kept = |task: &&Arc<Task>| {
+    let is_left = |task: &&Arc<Task>| {
         let may_serve = match task.status.state {
             TaskState::Running => task.desired == DesiredState::Running,
             _ if was_replaced_by(service, task, last) => false,
@@ -351,7 +389,7 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
             && task.desired != DesiredState::Remove
             && may_serve
     };
-    let kept = state.service_tasks(&service.id).rfind(is_kept);
+    let kept = state.service_tasks(&service.id).rfind(is_left);
     Some(kept.unwrap_or(last))
 }
 

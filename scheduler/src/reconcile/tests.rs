@@ -1,6 +1,7 @@
 //! Placement of containers, and their moves when nodes change.
 
 mod data;
+mod failed_updates;
 mod fleet;
 mod restarts;
 mod rollouts;

@@ -60,11 +60,11 @@ fn stop_users(draft: &mut Draft<'_>, volume: &str) {
         if must_finish(draft.state(), &task) {
             continue;
         }
+        let reason = format!("volume {volume} is being copied");
         if slot::is_live(&task) {
-            draft.retire(&task, DesiredState::Shutdown, None);
+            slot::suspend(draft, &task, reason);
         } else if was_stopped(draft.state(), &task) {
             let cause = RerunCause::User(WaitsFor::Nothing);
-            let reason = format!("volume {volume} is being copied");
             slot::rerun(draft, &task, DesiredState::Running, cause, reason);
         }
     }
@@ -110,7 +110,7 @@ fn was_stopped(state: &State, task: &Task) -> bool {
         && task.desired != DesiredState::Remove
         && last.is_some_and(|last| last.id == task.id)
         && service.removal.is_none()
-        && (task.version == service.version || service.rollout.is_paused())
+        && (task.version == service.version || service.rollout.has_ended())
         && !service.stopped_slots.contains(&task.slot)
 }
 

@@ -145,6 +145,7 @@ fn service_status(state: &State, service: &Service) -> ServiceStatus {
         phase: worst.phase,
         reason: worst.reason,
         containers: containers(state, service),
+        has_failed_restart: of_restart(state, service).phase == ServicePhase::Failed,
         pending_restarts: rolling_restart::pending(state, service)
             .map_or(0, |restart| restart.containers),
         rollout: super::rollout::of(state, service),
@@ -171,6 +172,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         attach: spec.attach,
         containers: Vec::new(),
         copied_paths: spec.container.bind_copies.keys().cloned().collect(),
+        has_failed_restart: false,
         pending_restarts: 0,
         can_roll_back: false,
         rollout: None,
@@ -437,11 +439,17 @@ fn of_restart(state: &State, service: &Service) -> PhaseAndReason {
         return PhaseAndReason::SETTLED;
     };
     let rest = restart.containers;
-    match restart.failure {
-        Some(reason) => PhaseAndReason::failed(format!(
+    match restart.gate {
+        Gate::Failed(reason) => PhaseAndReason::failed(format!(
             "{reason}; {rest} more were not restarted, and run as before"
         )),
-        None => PhaseAndReason::progressing(format!("{rest} containers are yet to be restarted")),
+        Gate::Waiting(reason) => PhaseAndReason {
+            phase: ServicePhase::Waiting,
+            reason,
+        },
+        Gate::Open => {
+            PhaseAndReason::progressing(format!("{rest} containers are yet to be restarted"))
+        }
     }
 }
 

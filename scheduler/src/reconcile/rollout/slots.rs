@@ -143,6 +143,7 @@ fn current<'a>(
     let untouched = tasks.iter().rfind(|task| {
         let runs = task.desired <= DesiredState::Running && !task.status.state.is_terminal();
         let has_completed = task.status.state == TaskState::Complete
+            && (last.version > service.version || !service.rollout.is_unfinished_update())
             && is_kept(task)
             && service.spec.restart.condition != RestartCondition::Always
             && task.stop.is_none();

@@ -14,7 +14,7 @@ use crate::model::rollout::Rollout;
 use crate::model::stack::Stack;
 use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
 use crate::model::time::Timestamp;
-use crate::reconcile::{ReconcileCache, observe, reconcile, slot};
+use crate::reconcile::{ReconcileCache, observe, reconcile, restart, slot};
 use crate::state::draft::IdGenerator;
 use crate::state::{Batch, Change, Draft, State, is_on_node};
 use crate::task_report::Report;
@@ -43,6 +43,7 @@ pub(super) enum Leader {
     Changes,
 }
 
+#[derive(Clone)]
 pub(super) struct Fleet {
     pub(super) state: State,
     pub(super) leader: Leader,
@@ -295,6 +296,7 @@ impl Fleet {
                 started_at: (state != TaskState::Rejected).then_some(self.now),
                 ..TaskStatus::new(state, self.now, format!("{state:?}"))
             };
+            let status = restart::fail_if_unhealthy(task, status);
             Some(Change::Observe(task.id.clone(), Box::new(status)))
         };
         if let Some(error) = self.rejecting.get(task.node.as_ref()?.as_str())
@@ -347,6 +349,7 @@ impl Fleet {
             DesiredState::Running
                 if state < TaskState::Running
                     && fate == Some(Fate::Unhealthy)
+                    && task.start_after <= self.now
                     && state >= TaskState::Ready =>
             {
                 with_health(HealthStatus::Unhealthy)

@@ -1,0 +1,335 @@
+//! A failed update that has kept the previous version changes nothing: the service then responds to each event and command like
+//! one that was never updated.
+//!
+//!     up v1 ─────────────────► event ─► the containers that serve, and those that were restarted
+//!     up v1 ─► up v2 fails ──► event ─► must be the same
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::fleet::{Fate, Fleet};
+use crate::control_plane::command::{
+    Command, CopyStep, Dependents, DeployOptions, RunningContainers, Volumes,
+};
+use crate::control_plane::tests::world::stack;
+use crate::model::id::{NodeId, TaskId};
+use crate::model::node::Availability;
+use crate::model::task::{Health, HealthStatus, Task, TaskState, TaskStatus};
+use crate::reconcile::slot;
+use crate::state::Change;
+
+const SETTINGS: &[&str] = &[
+    "",
+    "x3",
+    "volume data",
+    "start-first",
+    "x3 start-first one-by-one",
+    "volume data start-first",
+    "start-first or-else continue",
+    "x3 canary 1",
+    "inside db",
+];
+const RESTART_POLICIES: &[&str] = &["", "restart always"];
+const FAILURES: &[Fate] = &[
+    Fate::Missing,
+    Fate::Pulls,
+    Fate::Crashes,
+    Fate::Completes,
+    Fate::Hangs,
+    Fate::Unhealthy,
+];
+
+type Event = fn(&mut Case);
+
+const EVENTS: &[(&str, Event)] = &[
+    ("a crash", |case| {
+        case.observe(|status| status.state = TaskState::Failed);
+    }),
+    ("an unhealthy container", |case| {
+        case.observe(|status| status.health = Some(Box::new(unhealthy())));
+    }),
+    ("a stale namespace", |case| {
+        if case.file.contains("inside") {
+            case.observe(|status| status.stale_namespace = true);
+        }
+    }),
+    ("the loss of a node", |case| case.fleet.down(&case.node)),
+    ("the removal of a node", |case| {
+        let node = NodeId::new(&*case.node);
+        if !["volume", "inside", "continue"]
+            .iter()
+            .any(|word| case.file.contains(word))
+        {
+            case.fleet.change(|_| vec![Change::RemoveNode(node)]);
+        }
+    }),
+    ("crashes until the container moves", |case| {
+        for _ in 0..5 {
+            if !case.serving().is_empty() {
+                case.observe(|status| {
+                    status.state = TaskState::Failed;
+                    status.started_at = Some(status.at);
+                });
+            }
+            case.fleet.settle();
+            case.fleet.run(60);
+        }
+    }),
+    ("a node that returns", |case| {
+        case.fleet.down(&case.node);
+        case.fleet.run(60);
+        case.fleet.back(&case.node);
+    }),
+    ("a drain", |case| case.fleet.drain(&case.node)),
+    ("a drain that ends", |case| {
+        case.fleet.drain(&case.node);
+        case.fleet.run(60);
+        (case.fleet).node(&case.node, |node| node.availability = Availability::Active);
+    }),
+    ("stop and start", |case| {
+        case.command(Command::StopServices {
+            stack: "shop".into(),
+            services: Vec::new(),
+            grace_seconds: None,
+        });
+        case.start();
+    }),
+    ("kill and start", |case| {
+        case.command(Command::KillServices {
+            stack: "shop".into(),
+            services: vec!["web".into()],
+            signal: "KILL".into(),
+        });
+        case.start();
+    }),
+    ("start", Case::start),
+    ("restart", |case| case.restart("web")),
+    ("a restart of the dependency", |case| case.restart("db")),
+    ("an update of the dependency", |case| {
+        case.fleet.up(&case.file.replace("db1", "db2"));
+    }),
+    ("an update of the dependency and its rollback", |case| {
+        case.fleet.up(&case.file.replace("db1", "db2"));
+        case.wait_for_rollouts();
+        case.before = case.serving_ids();
+        case.command(Command::RollBack {
+            stack: "shop".into(),
+            services: vec!["db".into()],
+            to: None,
+            by: String::new(),
+        });
+    }),
+    ("the previous file and a changed network", |case| {
+        let mut stack = stack("shop", &case.file.replace("web v2", "web v1"));
+        let network = stack.networks.get_mut("default").unwrap();
+        network.internal = true;
+        let options = DeployOptions::default();
+        case.command(Command::Deploy { stack, options });
+    }),
+    ("rm", |case| {
+        case.command(Command::RemoveStopped {
+            stack: "shop".into(),
+            services: Vec::new(),
+            running: RunningContainers::Skip,
+            volumes: Volumes::Keep,
+        });
+    }),
+    ("scale", |case| {
+        // An update that tolerates failures has completed: more containers would get the new version.
+        let scales: &[u32] = if case.file.contains("continue") {
+            &[]
+        } else {
+            &[4, 2]
+        };
+        for &replicas in scales {
+            case.command(Command::ScaleServices {
+                stack: "shop".into(),
+                services: vec!["web".into()],
+                replicas,
+                by: String::new(),
+            });
+        }
+    }),
+    ("a backup", |case| {
+        if case.file.contains("volume") {
+            for step in [CopyStep::Begin { to: None }, CopyStep::Abort] {
+                let (volume, copy) = ("shop_data".into(), "c1".into());
+                case.command(Command::CopyVolume { volume, copy, step });
+            }
+        }
+    }),
+    ("the previous file", |case| {
+        case.fleet.up(&case.file.replace("web v2", "web v1"));
+    }),
+    ("the previous file and another dependency", |case| {
+        let file = case.file.replace("web v2", "web v1");
+        case.fleet.up(&file.replace("db1", "db2"));
+    }),
+    ("a good update", |case| {
+        let file = case.file.replace("web v2", "web v1");
+        case.fleet.up(&file.replace("web v1", "web v3"));
+    }),
+];
+
+#[test]
+fn the_previous_version_responds_like_a_service_that_was_never_updated() {
+    let (mut compared, mut differences) = (0, Vec::new());
+    for settings in SETTINGS {
+        for policy in RESTART_POLICIES {
+            let file = format!("db db1\nweb v1 needs db:started+restart {settings} {policy}");
+            let updated = FAILURES.iter().filter_map(|fate| {
+                let case = Case::deployed(&file).with_failed_update(*fate)?;
+                Some((fate, case))
+            });
+            let updated: Vec<_> = updated.collect();
+            for (name, event) in EVENTS {
+                let expected = Case::deployed(&file).result_of(*event);
+                for (fate, case) in &updated {
+                    let found = case.clone().result_of(*event);
+                    compared += 1;
+                    if found != expected {
+                        differences.push(format!(
+                            "{name} [{settings} {policy}] {fate:?}: {found}, not {expected}"
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    assert!(compared > 1000, "only {compared} cases kept their version");
+}
+
+#[test]
+fn a_rollback_restarts_the_dependents() {
+    let file = "db db1\nweb v1 needs db:started+restart";
+    let (_, event) = (EVENTS
+        .iter()
+        .find(|(name, _)| name.ends_with("its rollback")))
+    .unwrap();
+    assert_eq!(Case::deployed(file).result_of(*event), "1:v1 (1 new)");
+}
+
+#[test]
+fn a_dependent_serves_until_its_dependency_has_recovered_from_a_restart() {
+    let mut case = Case::deployed("db db1 restart always\nweb v1 needs db:started+restart");
+    case.fleet.fates.insert("db1".into(), Fate::Missing);
+    let before = case.serving_ids();
+    case.restart("db");
+    case.fleet.run(60);
+    assert_eq!(case.serving_ids(), before, "{}", case.fleet.shown());
+    case.fleet.fates.clear();
+    assert_eq!(case.result_of(Case::start), "1:v1 (1 new)");
+}
+
+#[derive(Clone)]
+struct Case {
+    fleet: Fleet,
+    /// The file of the last deployment.
+    file: String,
+    /// The node of the first replica.
+    node: String,
+    /// The runs that served before the event.
+    before: BTreeSet<TaskId>,
+}
+
+impl Case {
+    fn deployed(file: &str) -> Self {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        fleet.up(file);
+        fleet.run(60);
+        let (file, node) = (file.to_owned(), String::new());
+        let mut case = Self {
+            fleet,
+            file,
+            node,
+            before: BTreeSet::new(),
+        };
+        case.node = case.serving()[0].node.as_ref().unwrap().to_string();
+        case
+    }
+
+    /// `None` if the update does not keep all containers.
+    fn with_failed_update(mut self, fate: Fate) -> Option<Self> {
+        let before = self.serving_ids();
+        self.fleet.fates.insert("v2".into(), fate);
+        self.file = self.file.replace("web v1", "web v2");
+        self.fleet.up(&self.file);
+        self.wait_for_rollouts();
+        (self.serving_ids() == before).then_some(self)
+    }
+
+    /// `1:v1 2:v1 (1 new)`: the images that serve after the event, and the number of runs that began since.
+    fn result_of(mut self, event: Event) -> String {
+        self.before = self.serving_ids();
+        event(&mut self);
+        self.wait_for_rollouts();
+        let new = self.serving_ids().difference(&self.before).count();
+        format!("{} ({new} new)", self.fleet.serving("web"))
+    }
+
+    /// Waits until each update has ended, if only by its deadline, and the containers have followed.
+    fn wait_for_rollouts(&mut self) {
+        self.fleet.settle();
+        for _ in 0..100 {
+            self.fleet.run(120);
+            if self.fleet.rollout("web").has_ended() {
+                break;
+            }
+        }
+        self.fleet.run(120);
+    }
+
+    fn serving(&self) -> Vec<Arc<Task>> {
+        let state = &self.fleet.state;
+        let service = state.service_named("shop", "web").unwrap();
+        let tasks = state.service_tasks(&service.id);
+        let mut serving = Vec::from_iter(tasks.filter(|task| slot::is_serving(task)).cloned());
+        serving.sort_by_key(|task| task.slot);
+        serving
+    }
+
+    fn serving_ids(&self) -> BTreeSet<TaskId> {
+        self.serving().iter().map(|task| task.id.clone()).collect()
+    }
+
+    /// Changes the status of the first replica.
+    fn observe(&mut self, change: impl FnOnce(&mut TaskStatus)) {
+        let task = self.serving().remove(0);
+        let mut status = Box::new(task.status.clone());
+        status.at = self.fleet.now;
+        change(&mut status);
+        (self.fleet).change(|_| vec![Change::Observe(task.id.clone(), status)]);
+    }
+
+    fn command(&mut self, command: Command) {
+        self.fleet.command(command).unwrap();
+        self.fleet.settle();
+    }
+
+    fn start(&mut self) {
+        self.command(Command::StartServices {
+            stack: "shop".into(),
+            services: Vec::new(),
+        });
+    }
+
+    fn restart(&mut self, service: &str) {
+        self.command(Command::RestartServices {
+            stack: "shop".into(),
+            services: vec![service.into()],
+            grace_seconds: None,
+            dependents: Dependents::Restart,
+        });
+    }
+}
+
+fn unhealthy() -> Health {
+    Health {
+        status: HealthStatus::Unhealthy,
+        failing_streak: 3,
+        retries: 3,
+        last_probe: None,
+        is_paused: false,
+    }
+}
