@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use super::allocate::lease;
 use super::data::host_paths;
-use super::{network_users, restart, slot};
+use super::{network_users, restart, rollout, slot};
 use crate::control_plane::history;
 use crate::model::deployment::Deployment;
 use crate::model::id::{NetworkId, ServiceId};
 use crate::model::network::Network;
-use crate::model::service::{AnonymousVolumes, Service, ServiceMode};
+use crate::model::rollout::RolloutPhase;
+use crate::model::service::{AnonymousVolumes, Service, ServiceMode, UpdateOrder};
 use crate::model::stack::{StackRecord, StackRemoval};
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -108,7 +109,16 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
                     && successor.status.state != TaskState::Complete;
             is_target && slot::is_one_shot(draft.state(), service)
         });
-    if is_kept || is_way_back {
+    // It has crashed beside a successor that may still fail: its restart policy applies then.
+    let may_be_kept = task.status.state == TaskState::Failed
+        && !task.status.anonymous_volumes
+        && !slot::is_serving(successor)
+        && service.is_some_and(|service| {
+            service.rollout.phase == RolloutPhase::Updating
+                && task.version != service.version
+                && rollout::update_order(service) == UpdateOrder::StartFirst
+        });
+    if is_kept || is_way_back || may_be_kept {
         return;
     }
     let renewed = task.version != successor.version

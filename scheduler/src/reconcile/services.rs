@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::slot;
 use crate::model::id::ContainerId;
+use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, ServiceMode};
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::state::{Draft, State};
@@ -62,15 +63,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
             None,
             node.as_ref(),
         );
-        // During a paused update, and beside canaries, new containers keep the previous version.
-        let keeps = service.rollout.is_paused() || service.open_canary().is_some();
-        let version = match service.rollout.previous {
-            Some(previous) if keeps => previous,
-            // An update that tolerates failures has left it.
-            _ => lost_version
-                .filter(|_| service.rollout.is_finished())
-                .unwrap_or(service.version),
-        };
+        let version = version_for(service, lost_version);
         if replaces_lost || version != made.version {
             draft.set_task(Task {
                 version,
@@ -86,6 +79,22 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
     }
 }
 
+/// The version of a new container in an empty slot. `lost` is that of the last container which was lost there with its node.
+/// That may be long ago, and says nothing once a later update has succeeded.
+fn version_for(service: &Service, lost: Option<u64>) -> u64 {
+    let rollout = &service.rollout;
+    let keeps_previous = if service.open_canary().is_some() {
+        // The number of canaries stays the same.
+        lost != Some(service.version)
+    } else if rollout.phase == RolloutPhase::Completed {
+        // An update that tolerates failures has left it.
+        !rollout.has_succeeded() && lost == rollout.previous
+    } else {
+        rollout.is_paused()
+    };
+    (rollout.previous.filter(|_| keeps_previous)).unwrap_or(service.version)
+}
+
 /// The slots with a container. Its last task tells if it is being removed.
 fn taken(state: &State, service: &Service) -> BTreeSet<u32> {
     let mut last: BTreeMap<&ContainerId, &Task> = BTreeMap::new();
@@ -98,12 +107,11 @@ fn taken(state: &State, service: &Service) -> BTreeSet<u32> {
         .collect()
 }
 
-/// The slots that lost a container with its node, with the version of the oldest one.
+/// The slots that lost a container with its node, with the version of the last one.
 fn orphaned(state: &State, service: &Service) -> BTreeMap<u32, u64> {
     state
         .service_tasks(&service.id)
         .filter(|task| task.status.state == TaskState::Orphaned)
-        .rev()
         .map(|task| (task.slot, task.version))
         .collect()
 }

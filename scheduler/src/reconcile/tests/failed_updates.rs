@@ -200,6 +200,41 @@ fn the_previous_version_responds_like_a_service_that_was_never_updated() {
     assert!(compared > 1000, "only {compared} cases kept their version");
 }
 
+/// A container that never becomes healthy takes minutes to fail.
+#[test]
+fn the_previous_version_is_restarted_if_it_has_crashed_while_the_update_was_failing() {
+    for settings in ["", "start-first", "x3 canary 1"] {
+        let mut case = Case::deployed(&format!("web v1 {settings} restart always"));
+        let before = case.fleet.serving("web");
+        case.begin_update(Fate::Hangs);
+        case.observe(|status| status.state = TaskState::Failed);
+        case.wait_for_rollouts();
+        assert_eq!(case.fleet.serving("web"), before, "{settings}");
+    }
+}
+
+#[test]
+fn a_lost_canary_is_replaced_by_a_canary() {
+    let mut case = Case::deployed("web v1 x3 canary 1");
+    case.fleet.up("web v2 x3 canary 1");
+    case.fleet.run(60);
+    let canary = case.serving().remove(0);
+    case.fleet.down(canary.node.as_ref().unwrap().as_str());
+    case.fleet.run(60);
+    assert_eq!(case.fleet.serving("web"), "1:v2 2:v1 3:v1");
+}
+
+#[test]
+fn a_container_that_was_lost_before_an_update_does_not_bring_its_version_back() {
+    let mut case = Case::deployed("web v1");
+    case.fleet.down(&case.node);
+    case.fleet.up("web v2");
+    case.wait_for_rollouts();
+    case.fleet.scale("web", 0);
+    case.fleet.scale("web", 1);
+    assert_eq!(case.fleet.serving("web"), "1:v2");
+}
+
 #[test]
 fn a_rollback_restarts_the_dependents() {
     let file = "db db1\nweb v1 needs db:started+restart";
@@ -252,11 +287,15 @@ impl Case {
     /// `None` if the update does not keep all containers.
     fn with_failed_update(mut self, fate: Fate) -> Option<Self> {
         let before = self.serving_ids();
+        self.begin_update(fate);
+        self.wait_for_rollouts();
+        (self.serving_ids() == before).then_some(self)
+    }
+
+    fn begin_update(&mut self, fate: Fate) {
         self.fleet.fates.insert("v2".into(), fate);
         self.file = self.file.replace("web v1", "web v2");
         self.fleet.up(&self.file);
-        self.wait_for_rollouts();
-        (self.serving_ids() == before).then_some(self)
     }
 
     /// `1:v1 2:v1 (1 new)`: the images that serve after the event, and the number of runs that began since.
