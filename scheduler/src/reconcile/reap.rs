@@ -14,7 +14,9 @@ use crate::model::deployment::Deployment;
 use crate::model::id::{NetworkId, ServiceId};
 use crate::model::network::Network;
 use crate::model::rollout::RolloutPhase;
-use crate::model::service::{AnonymousVolumes, Service, ServiceMode, UpdateOrder};
+use crate::model::service::{
+    AnonymousVolumes, RestartCondition, Service, ServiceMode, UpdateOrder,
+};
 use crate::model::stack::{StackRecord, StackRemoval};
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -116,6 +118,8 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
         && service.is_some_and(|service| {
             service.rollout.phase == RolloutPhase::Updating
                 && task.version != service.version
+                && task.status.at >= service.rollout.started_at
+                && service.spec.restart.condition != RestartCondition::Never
                 && rollout::update_order(service) == UpdateOrder::StartFirst
         });
     if is_kept || is_way_back || may_be_kept {
