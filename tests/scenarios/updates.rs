@@ -542,3 +542,44 @@ fn the_history_names_the_service_whose_failure_has_held_others_back() {
     (host.wharfie("-p app down -t0").succeeds()).never_says("Started");
     host.leaves_nothing();
 }
+
+#[test]
+fn dependents_serve_while_their_restarted_dependency_is_broken() {
+    let host = Host::new();
+    let file = |image: &str| {
+        format!(
+            "services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sh -c '[ -e /broken ] && exit 3; sleep 1000000'
+    healthcheck: {{test: test ! -e /broken, interval: 200ms}}
+  web:
+    image: {image}
+    init: true
+    command: sh -c 'echo run >> /runs; sleep 1000000'
+    depends_on: {{db: {{condition: service_healthy, restart: true}}}}
+"
+        )
+    };
+    let runs = |expected: usize| {
+        eventually("the runs are counted", || {
+            let runs = host.exec("app", "web", "cat /runs").succeeds().stdout;
+            (runs.lines().count() == expected).then_some(()).ok_or(runs)
+        });
+    };
+    host.compose("app", &file("busybox:1.35"), "up -d --wait")
+        .succeeds();
+    host.wharfie("-p app restart db").succeeds();
+    runs(2);
+    // The container that a failed update has kept is a dependent like any other.
+    host.compose("app", &file("busybox:nosuch"), "up -d --pull never")
+        .fails_with(1);
+    host.wharfie("-p app restart db").succeeds();
+    runs(3);
+    host.exec("app", "db", "touch /broken").succeeds();
+    host.wharfie("-p app restart db").fails_with(1).says("db");
+    runs(3);
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
