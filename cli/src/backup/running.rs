@@ -11,11 +11,12 @@ use crate::output;
 pub(crate) struct RunningBefore(BTreeSet<String>);
 
 impl RunningBefore {
-    /// The containers that mount this volume or host path; with `None`, those that mount any.
-    pub(crate) async fn list(client: &Client, data: Option<&str>) -> Result<Self, CliError> {
+    /// The containers that mount one of these volumes or host paths; without names, those that mount any.
+    pub(crate) async fn list(client: &Client, names: &[String]) -> Result<Self, CliError> {
         let containers: Vec<Container> = client.get("/containers/json").await?;
-        let is_copied =
-            |mount: &Mount| data.is_none_or(|data| data == mount.name || data == mount.source);
+        let is_copied = |mount: &Mount| {
+            names.is_empty() || names.contains(&mount.name) || names.contains(&mount.source)
+        };
         let users = (containers.into_iter()).filter(|container| {
             container.state != "restarting" && container.mounts.iter().any(is_copied)
         });

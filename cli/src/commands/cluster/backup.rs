@@ -29,7 +29,7 @@ impl BackupArgs {
         let client = context.client().await?;
         let volumes = if self.volumes { "1" } else { "0" };
         let path = url("/x/cluster/backup", &[("volumes", volumes)]);
-        let running = RunningBefore::list(&client, None).await?;
+        let running = RunningBefore::list(&client, &[]).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         if self.volumes {
             running.warn_about_stopped(&client).await?;

@@ -32,7 +32,7 @@ impl BackupArgs {
         let client = context.client().await?;
         let pause = if self.pause { "1" } else { "0" };
         let path = url(&archive_path(&self.volume), &[("pause", pause)]);
-        let running = RunningBefore::list(&client, Some(&self.volume)).await?;
+        let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
@@ -55,7 +55,7 @@ impl RestoreArgs {
         let input = backup::open(&self.file, self.passphrase)?;
         let client = context.node().await?;
         let (path, body) = (archive_path(&self.volume), backup::body_of(input)?);
-        let running = RunningBefore::list(&client, Some(&self.volume)).await?;
+        let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
         deploy::cancellable(client.upload(&path, body)).await?;
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
@@ -82,7 +82,7 @@ impl MoveArgs {
             node: self.node,
             overwrite: self.overwrite,
         };
-        let running = RunningBefore::list(&client, None).await?;
+        let running = RunningBefore::list(&client, &request.volumes).await?;
         let moving = client.send(Method::POST, "/x/volumes/move", &request);
         deploy::cancellable(moving).await?;
         running.warn_about_stopped(&client).await?;
