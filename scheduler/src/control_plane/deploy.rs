@@ -459,6 +459,9 @@ fn set_service(
     if options.start == Start::Now {
         if options.recreate != Recreate::Never {
             service.resume(draft.phase_start());
+            if has_slots_to_retry(draft.state(), &service) {
+                service.rollout.catch_up(draft.phase_start());
+            }
         }
         service.stop = stop_request(options);
         service.stopped_slots.clear();
@@ -565,14 +568,18 @@ pub(super) fn serves(state: &State, service: &Service) -> bool {
         })
 }
 
+/// True if an update has ended in spite of its failures, and an old container has taken a slot back since.
+fn has_slots_to_retry(state: &State, service: &Service) -> bool {
+    let mut last_tasks = state.slots(&service.id).values();
+    service.rollout.is_partial_success() && last_tasks.any(|task| task.version != service.version)
+}
+
 /// True if the update has ended in spite of its failures (`failure_action: continue`), and no container serves in the
 /// current version.
 fn has_failed_everywhere(state: &State, service: &Service) -> bool {
     let rollout = &service.rollout;
     let is_current = |task: &Arc<Task>| task.version == service.version && slot::is_serving(task);
-    rollout.phase == RolloutPhase::Completed
-        && !rollout.reason.is_empty()
-        && !state.service_tasks(&service.id).any(is_current)
+    rollout.is_partial_success() && !state.service_tasks(&service.id).any(is_current)
 }
 
 /// Pins all images of a spec: its own and the mounted ones. An image keeps its `old` pin as long as its name is the same

@@ -153,6 +153,11 @@ impl Rollout {
         self.phase == RolloutPhase::Completed && self.reason.is_empty()
     }
 
+    /// True if the update has completed with failures that its settings tolerate.
+    pub fn is_partial_success(&self) -> bool {
+        self.phase == RolloutPhase::Completed && !self.reason.is_empty()
+    }
+
     fn enter(&mut self, phase: RolloutPhase, reason: String, start: PhaseStart) {
         self.phase = phase;
         self.reason = reason;
@@ -164,7 +169,7 @@ impl Rollout {
         self.skipped_slots.clear();
     }
 
-    /// Continues a finished rollout for its skipped slots.
+    /// Continues a finished rollout for the slots that it has left out.
     pub fn catch_up(&mut self, start: PhaseStart) {
         if self.phase == RolloutPhase::RolledBack {
             self.enter(RolloutPhase::RollingBack, self.reason.clone(), start);

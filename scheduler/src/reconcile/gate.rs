@@ -234,21 +234,18 @@ fn check_dependency(
         // It runs at its own times.
         return Gate::Open;
     }
-    let slots = state.slots(&service.id);
     // The run of an older migration is enough only for the old containers that a paused update has kept.
     let needs_last_run = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
         && service.rollout.is_paused()
         && !dependent.rollout.is_paused();
     for slot in slot::layout(state, service).into_keys() {
         let task = if needs_last_run {
-            slots.get(&slot)
+            slot::last(state, service, slot)
         } else if service.rollout.has_ended() {
             // After a failed update, this may be one of an older version.
             slot::current(state, service, slot)
         } else {
-            slots
-                .get(&slot)
-                .filter(|task| task.version == service.version)
+            slot::last(state, service, slot).filter(|task| task.version == service.version)
         };
         let task = task.filter(|task| task.desired != DesiredState::Remove);
         let gate = match task {

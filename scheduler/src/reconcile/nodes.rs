@@ -136,8 +136,8 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if slot::is_live(task) {
         return slot::suspend(draft, task, reason);
     }
-    let slots = draft.state().slots(&service.id);
-    let last = slots.get(&task.slot).is_some_and(|last| last.id == task.id);
+    let last =
+        slot::last(draft.state(), &service, task.slot).is_some_and(|last| last.id == task.id);
     if last && task.status.state == TaskState::Shutdown {
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(draft, task, DesiredState::Running, cause, reason);

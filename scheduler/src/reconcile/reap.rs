@@ -98,6 +98,12 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
         return;
     }
     let service = draft.state().service_of(task);
+    // Its successor is being removed.
+    let last = service.and_then(|service| slot::last(draft.state(), service, task.slot));
+    let was_retired = (task.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
+    if !was_retired && !was_rejected && last.is_some_and(|last| last.id == task.id) {
+        return;
+    }
     // After a failed update, the old container is the one to start again.
     let is_kept = service.is_some_and(|service| {
         let current = slot::current(draft.state(), service, task.slot);

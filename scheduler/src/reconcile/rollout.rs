@@ -122,16 +122,26 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
     wake
 }
 
-/// Pauses an update that waits for a dependency, because a user stops the service. Otherwise the new containers would
-/// replace the stopped ones untested.
+/// Pauses an update because a user stops the service. Otherwise the new containers would replace the stopped ones untested.
 pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
-    pause_held_update(draft, service, |state, service| {
-        let mut tasks = state.service_tasks(&service.id);
-        tasks.find_map(|task| match wave::gate(state, service, task) {
-            Gate::Waiting(reason) => Some(format!("the service was stopped while {reason}")),
-            Gate::Open | Gate::Failed(_) => None,
-        })
-    });
+    let state = draft.state();
+    let is_old = |task: &Arc<Task>| {
+        let runs = task.desired == DesiredState::Running && !task.status.state.is_terminal();
+        runs && task.version != service.version
+    };
+    if service.rollout.phase != RolloutPhase::Updating
+        || !state.service_tasks(&service.id).any(is_old)
+    {
+        return;
+    }
+    let reason = "it was stopped before its update had completed";
+    if !pause_held_update(draft, service, |_, _| Some(reason.to_owned())) {
+        let mut paused = service.clone();
+        paused
+            .rollout
+            .end(RolloutPhase::Paused, reason.to_owned(), draft.now);
+        store(draft, paused);
+    }
 }
 
 /// Pauses an update whose new containers are held back, if there is a reason, and drops them: the old ones are the service's

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::slot;
 use crate::model::id::ContainerId;
-use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, ServiceMode};
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::state::{Draft, State};
@@ -86,9 +85,8 @@ fn version_for(service: &Service, lost: Option<u64>) -> u64 {
     let keeps_previous = if service.open_canary().is_some() {
         // The number of canaries stays the same.
         lost != Some(service.version)
-    } else if rollout.phase == RolloutPhase::Completed {
-        // An update that tolerates failures has left it.
-        !rollout.has_succeeded() && lost == rollout.previous
+    } else if rollout.is_partial_success() {
+        lost == rollout.previous
     } else {
         rollout.is_paused()
     };

@@ -318,7 +318,7 @@ pub fn for_command<'a>(state: &'a State, service: &Service, slot: u32) -> Option
     if service.rollout.has_ended() {
         current(state, service, slot)
     } else {
-        state.slots(&service.id).get(&slot)
+        last(state, service, slot)
     }
 }
 
@@ -329,10 +329,10 @@ pub fn is_kept(state: &State, service: &Service, task: &Task) -> bool {
         && current(state, service, task.slot).is_some_and(|kept| kept.id == task.id)
 }
 
-/// True if another run may follow this one: it is the last of its slot, or [`is_kept`]. All other containers are being replaced.
+/// True if another run may follow this one: it is the [`last`] of its slot, or [`is_kept`]. All other containers are being replaced.
 pub fn may_run_again(state: &State, service: &Service, task: &Task) -> bool {
-    let last = state.slots(&service.id).get(&task.slot);
-    last.is_some_and(|last| last.id == task.id) || is_kept(state, service, task)
+    last(state, service, task.slot).is_some_and(|last| last.id == task.id)
+        || is_kept(state, service, task)
 }
 
 /// The container with this name. While one replaces another, and after a failed update, two have it: it means the one
@@ -356,7 +356,7 @@ pub fn joined<'a>(state: &'a State, text: &str) -> Option<&'a Arc<Task>> {
 /// The container that users mean by the name or the number of a slot: the last one, unless it does not serve yet and
 /// an older version runs. After a failed update this is the one that the update has kept, even if it has ended since.
 pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Arc<Task>> {
-    let last = state.slots(&service.id).get(&slot)?;
+    let last = last(state, service, slot)?;
     let has_ended = service.rollout.has_ended();
     let is_only_one = state.slots(&service.id).len() == state.tasks_of(&service.id).len();
     if is_only_one
@@ -393,14 +393,30 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
     Some(kept.unwrap_or(last))
 }
 
+/// The last run in a slot. A container that is being removed counts only if there is no other: it stays in the state for as long
+/// as its node is down.
+pub fn last<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Arc<Task>> {
+    let last = state.slots(&service.id).get(&slot)?;
+    if last.desired != DesiredState::Remove {
+        return Some(last);
+    }
+    let staying = state.service_tasks(&service.id).rfind(|task| {
+        let is_latest_run =
+            || (state.container(&task.container)).is_some_and(|run| run.id == task.id);
+        task.slot == slot && task.desired != DesiredState::Remove && is_latest_run()
+    });
+    staying.or(Some(last))
+}
+
 /// True if the new container, which has ended, had taken the place of the old one: it served for as long as an update
-/// monitors it. An old one that no update has stopped, and that ended later, was never replaced.
+/// monitors it. An old one that ended later, or that a user has stopped, was never replaced.
 fn was_replaced_by(service: &Service, old: &Task, new: &Task) -> bool {
     let ended = new.status.started_at.zip(new.status.finished_at);
     let was_retired = (old.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
     ended.is_some_and(|(start, end)| {
         let old_end = old.status.finished_at.unwrap_or(old.created_at);
-        let has_outlived = !was_retired && old_end > end;
+        let was_stopped = old.status.state == TaskState::Shutdown;
+        let has_outlived = !was_retired && (old_end > end || was_stopped);
         end.since(start) >= service.monitor(new) && !has_outlived
     })
 }

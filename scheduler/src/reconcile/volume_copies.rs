@@ -105,7 +105,7 @@ fn was_stopped(state: &State, task: &Task) -> bool {
     let Some(service) = state.service_of(task) else {
         return false;
     };
-    let last = state.slots(&service.id).get(&task.slot);
+    let last = slot::last(state, service, task.slot);
     task.status.state == TaskState::Shutdown
         && task.desired != DesiredState::Remove
         && last.is_some_and(|last| last.id == task.id)

@@ -311,13 +311,12 @@ fn evaluate(state: &State, service: &Service) -> PhaseAndReason {
         // No command waits for its runs.
         return PhaseAndReason::SETTLED;
     }
-    let slots = state.slots(&service.id);
     let wanted = slot::reachable(state, service);
     let mut worst = leftovers(state, service, &wanted)
         .or_worse(of_rollout(state, service))
         .or_worse(of_restart(state, service));
     for slot in wanted {
-        let phase = match slots.get(&slot) {
+        let phase = match slot::last(state, service, slot) {
             Some(task) => tolerated(service, evaluate_task(state, service, task)),
             None => phase_behind_service_gate(state, service, "its container was not created yet"),
         };
@@ -454,7 +453,8 @@ fn of_restart(state: &State, service: &Service) -> PhaseAndReason {
 }
 
 fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReason {
-    if task.version != service.version && !is_beside_canaries(service) {
+    let may_be_old = is_beside_canaries(service) || service.rollout.is_partial_success();
+    if task.version != service.version && !may_be_old {
         // `leftovers` covers old containers that run; an ended one waits for its successor.
         let old = old_version(state, service, task);
         if old.phase == ServicePhase::Failed {

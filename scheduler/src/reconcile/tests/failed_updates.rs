@@ -17,6 +17,7 @@ use crate::model::node::Availability;
 use crate::model::task::{Health, HealthStatus, Task, TaskState, TaskStatus};
 use crate::reconcile::slot;
 use crate::state::Change;
+use crate::status;
 
 const SETTINGS: &[&str] = &[
     "",
@@ -87,11 +88,7 @@ const EVENTS: &[(&str, Event)] = &[
         (case.fleet).node(&case.node, |node| node.availability = Availability::Active);
     }),
     ("stop and start", |case| {
-        case.command(Command::StopServices {
-            stack: "shop".into(),
-            services: Vec::new(),
-            grace_seconds: None,
-        });
+        case.stop();
         case.start();
     }),
     ("kill and start", |case| {
@@ -200,6 +197,46 @@ fn the_previous_version_responds_like_a_service_that_was_never_updated() {
     assert!(compared > 1000, "only {compared} cases kept their version");
 }
 
+#[test]
+fn a_successor_that_is_left_on_a_dead_node_changes_nothing() {
+    let rolled_back: Event = |case| {
+        case.begin_update(Fate::Hangs);
+        case.wait_for_rollouts();
+        case.fleet.down("n3");
+        case.file = case.file.replace("web v2", "web v1");
+        case.fleet.up(&case.file);
+    };
+    let interrupted_move: Event = |case| {
+        case.fleet.fates.insert("v1".into(), Fate::Pulls);
+        case.fleet.drain(&case.node);
+        case.fleet.settle();
+        case.fleet.down("n3");
+        (case.fleet).node(&case.node, |node| node.availability = Availability::Active);
+        case.fleet.fates.clear();
+    };
+    let file = "db db1\nweb v1 needs db:started+restart restart always";
+    let mut usual = Case::deployed(file);
+    usual.fleet.down("n3");
+    let mut differences = Vec::new();
+    for (number, cause) in [rolled_back, interrupted_move].into_iter().enumerate() {
+        let mut case = Case::deployed(file);
+        cause(&mut case);
+        case.wait_for_rollouts();
+        let left = case.fleet.state.node_tasks(&NodeId::new("n3")).count();
+        assert!(left > 0, "{}", case.fleet.shown());
+        for (name, event) in EVENTS {
+            let (found, expected) = (
+                case.clone().result_of(*event),
+                usual.clone().result_of(*event),
+            );
+            if found != expected {
+                differences.push(format!("{name} [cause] {number}: {found}, not {expected}"));
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
 /// A container that never becomes healthy takes minutes to fail.
 #[test]
 fn the_previous_version_is_restarted_if_it_has_crashed_while_the_update_was_failing() {
@@ -233,6 +270,32 @@ fn a_container_that_was_lost_before_an_update_does_not_bring_its_version_back() 
     case.fleet.scale("web", 0);
     case.fleet.scale("web", 1);
     assert_eq!(case.fleet.serving("web"), "1:v2");
+}
+
+#[test]
+fn a_stop_during_an_update_keeps_the_previous_version() {
+    for settings in ["", "x3", "start-first", "volume data start-first"] {
+        for fate in [Fate::Hangs, Fate::Pulls] {
+            let mut case = Case::deployed(&format!("web v1 {settings}"));
+            let before = case.fleet.serving("web");
+            case.begin_update(fate);
+            case.fleet.run(30);
+            case.stop();
+            case.start();
+            assert_eq!(case.fleet.serving("web"), before, "{settings} {fate:?}");
+        }
+    }
+}
+
+#[test]
+fn up_retries_a_tolerant_update_after_the_old_container_has_moved() {
+    let deployed = Case::deployed("web v1 start-first or-else continue");
+    let mut case = deployed.with_failed_update(Fate::Crashes).unwrap();
+    case.fleet.drain(&case.node);
+    case.wait_for_rollouts();
+    case.fleet.fates.clear();
+    let result = case.result_of(|case| case.fleet.up(&case.file));
+    assert_eq!(result, "1:v2 (1 new)");
 }
 
 #[test]
@@ -304,7 +367,14 @@ impl Case {
         event(&mut self);
         self.wait_for_rollouts();
         let new = self.serving_ids().difference(&self.before).count();
-        format!("{} ({new} new)", self.fleet.serving("web"))
+        let status = status::of(&self.fleet.state, "shop");
+        let web = status.services.iter().find(|it| it.name == "web").unwrap();
+        // A command would wait for that for ever.
+        let hangs = ["was not created yet", "is being replaced"]
+            .iter()
+            .any(|text| web.reason.contains(text));
+        let note = if hangs { &web.reason } else { "" };
+        format!("{} ({new} new){note}", self.fleet.serving("web"))
     }
 
     /// Waits until each update has ended, if only by its deadline, and the containers have followed.
@@ -344,6 +414,14 @@ impl Case {
     fn command(&mut self, command: Command) {
         self.fleet.command(command).unwrap();
         self.fleet.settle();
+    }
+
+    fn stop(&mut self) {
+        self.command(Command::StopServices {
+            stack: "shop".into(),
+            services: Vec::new(),
+            grace_seconds: None,
+        });
     }
 
     fn start(&mut self) {

@@ -293,7 +293,12 @@ impl Fleet {
         let state = task.status.state;
         let say = |state| {
             let status = TaskStatus {
-                started_at: (state != TaskState::Rejected).then_some(self.now),
+                started_at: match state {
+                    TaskState::Rejected => None,
+                    _ if state.is_terminal() => task.status.started_at,
+                    _ => Some(self.now),
+                },
+                finished_at: state.is_terminal().then_some(self.now),
                 ..TaskStatus::new(state, self.now, format!("{state:?}"))
             };
             let status = restart::fail_if_unhealthy(task, status);
