@@ -291,9 +291,10 @@ fn advance(
     let Some(new) = &slot.new else {
         return remove_duplicates(draft, service, slot);
     };
-    // After a rollback the newer containers are removed, once the old version serves again.
+    // After a rollback the newer containers are removed, once the old version serves again or has completed.
+    let is_back = slot::is_serving(new) || slots::has_completed(draft.state(), new);
     for task in &slot.newer {
-        if slot::is_serving(new) || !slot::is_serving(task) {
+        if is_back || !slot::is_serving(task) {
             slot::dismiss(draft, service, task, DesiredState::Remove);
         }
     }
@@ -302,8 +303,11 @@ fn advance(
         let others = slot.old.iter().filter(|task| task.id != best.id);
         stop(draft, service, &others.cloned().collect::<Vec<_>>());
     }
-    // A drained container is stopped even if its successor has no node yet: this is stop-first.
-    let unplaced = new.status.state == TaskState::Pending && new.node.is_none();
+    // A drained container is stopped even if its successor has no node yet: this is stop-first. Not so while the successor waits
+    // for a dependency.
+    let unplaced = new.status.state == TaskState::Pending
+        && new.node.is_none()
+        && gate::gate_of_task(draft.state(), service, new) == Gate::Open;
     let order = order::of_slot(draft.state(), service, slot);
     if unplaced && order == UpdateOrder::StopFirst {
         let displaced = Displaced::of(draft.state(), service);

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::dependency;
 use crate::model::id::ServiceId;
 use crate::model::rollout::{Rollout, RolloutPhase};
-use crate::model::service::Service;
-use crate::model::task::{DesiredState, Task, WaitsFor};
+use crate::model::service::{RollingRestart, Service};
+use crate::model::task::{DesiredState, StopRequest, Task, WaitsFor};
 use crate::reconcile::slot::{self, RerunCause};
 use crate::state::{Change, Draft};
 
@@ -89,7 +89,8 @@ fn restart(draft: &mut Draft<'_>, service: &Service, names: &BTreeSet<String>) {
     }
 }
 
-/// Restarts the containers of older versions, and those whose tasks have a number up to `last_task`. Returns true if there is one.
+/// Restarts the containers of older versions, and those whose tasks have a number up to `last_task`. Replicas take turns.
+/// Returns true if there is a container.
 fn restart_containers(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -103,20 +104,47 @@ fn restart_containers(
         .filter(|task| task.id.number() <= last_task || task.version != service.version)
         .cloned()
         .collect();
+    // It has been running: it must not stay down for another dependency that is stopped or has failed.
+    let waits_for = WaitsFor::UnfailedDependencies;
+    let has_lost_owner = !dependency::shared_with(&service.spec).is_empty();
+    if outdated.len() > 1 && !has_lost_owner && !service.is_job() {
+        let restart = RollingRestart {
+            version: service.version,
+            pending: outdated.iter().map(|task| task.slot).collect(),
+            restarted: BTreeSet::new(),
+            stop: StopRequest {
+                drain: Some(service.drain_timeout()),
+                ..StopRequest::default()
+            },
+            waits_for,
+        };
+        update(draft, &service.id, |service| {
+            service.restart = Some(Box::new(restart))
+        });
+        return true;
+    }
     for task in &outdated {
         draft.retire(task, DesiredState::Shutdown, None);
-        // It has been running: it must not stay down for another dependency that is stopped or has failed.
-        let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
         let reason = format!("restarting, because {replaced} is replaced");
-        slot::rerun(draft, task, DesiredState::Running, cause, reason);
+        slot::rerun(
+            draft,
+            task,
+            DesiredState::Running,
+            RerunCause::User(waits_for),
+            reason,
+        );
     }
     !outdated.is_empty()
 }
 
 fn change(draft: &mut Draft<'_>, id: &ServiceId, change: impl FnOnce(&mut Rollout)) {
+    update(draft, id, |service| change(&mut service.rollout));
+}
+
+fn update(draft: &mut Draft<'_>, id: &ServiceId, change: impl FnOnce(&mut Service)) {
     if let Some(service) = draft.state().services.get(id) {
         let mut changed = Service::clone(service);
-        change(&mut changed.rollout);
+        change(&mut changed);
         draft.push(Change::SetService(Arc::new(changed)));
     }
 }

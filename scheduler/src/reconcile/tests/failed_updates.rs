@@ -299,6 +299,56 @@ fn up_retries_a_tolerant_update_after_the_old_container_has_moved() {
 }
 
 #[test]
+fn the_replicas_of_a_dependent_restart_one_after_the_other() {
+    let mut case = Case::deployed("db db1\nweb v1 x3 needs db:started+restart");
+    let before = case.serving_ids();
+    case.fleet.watch();
+    case.fleet.up(&case.file.replace("db1", "db2"));
+    case.wait_for_rollouts();
+    assert_eq!(case.fleet.fewest["web"], 2);
+    assert_eq!(case.serving_ids().difference(&before).count(), 3);
+}
+
+/// The first migration has completed, and the second one runs on.
+fn during_a_migration() -> Case {
+    let mut fleet = Fleet::new("n1\nn2\nn3");
+    fleet.fates.insert("m1".into(), Fate::Completes);
+    let file = "migrate m1\nweb v1 needs migrate:completed";
+    let mut case = Case::deployed_on(fleet, file);
+    case.fleet.up(&file.replace('1', "2"));
+    case.fleet.run(60);
+    assert_eq!(case.fleet.serving("migrate"), "1:m2");
+    case
+}
+
+#[test]
+fn a_rollback_ends_a_migration_that_hangs() {
+    for is_stopped in [false, true] {
+        let mut case = during_a_migration();
+        if is_stopped {
+            case.stop();
+            case.start();
+        }
+        case.fleet.up(&case.file);
+        case.wait_for_rollouts();
+        assert_eq!(case.fleet.serving("migrate"), "", "{is_stopped}");
+        assert_eq!(case.fleet.serving("web"), "1:v1", "{is_stopped}");
+    }
+}
+
+#[test]
+fn a_drained_container_serves_while_its_successor_waits_for_a_migration() {
+    let mut case = during_a_migration();
+    case.fleet.watch();
+    case.fleet.drain(&case.node);
+    case.fleet.run(60);
+    assert_eq!(case.fleet.fewest["web"], 1);
+    case.fleet.fates.insert("m2".into(), Fate::Completes);
+    case.wait_for_rollouts();
+    assert_eq!(case.fleet.serving("web"), "1:v2");
+}
+
+#[test]
 fn a_rollback_restarts_the_dependents() {
     let file = "db db1\nweb v1 needs db:started+restart";
     let (_, event) = (EVENTS
@@ -333,7 +383,10 @@ struct Case {
 
 impl Case {
     fn deployed(file: &str) -> Self {
-        let mut fleet = Fleet::new("n1\nn2\nn3");
+        Self::deployed_on(Fleet::new("n1\nn2\nn3"), file)
+    }
+
+    fn deployed_on(mut fleet: Fleet, file: &str) -> Self {
         fleet.up(file);
         fleet.run(60);
         let (file, node) = (file.to_owned(), String::new());
