@@ -17,7 +17,8 @@ use crate::model::time::Timestamp;
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// The gate for a container of an update. It waits only while an older one runs in its place.
+/// The gate for a container of an update. It waits while an older one runs in its place. A migration always waits: what it
+/// changes cannot be taken back.
 pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
     let is_update = service.rollout.phase == RolloutPhase::Updating
         && task.version == service.version
@@ -44,7 +45,7 @@ pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) 
                 && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
         });
     match awaited {
-        Some((_, other)) if replaces_running() => {
+        Some((_, other)) if replaces_running() || slot::is_one_shot(state, service) => {
             Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
         }
         _ => Gate::Open,

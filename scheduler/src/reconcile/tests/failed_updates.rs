@@ -349,6 +349,31 @@ fn a_drained_container_serves_while_its_successor_waits_for_a_migration() {
 }
 
 #[test]
+fn a_migration_does_not_run_unless_the_update_of_its_dependency_succeeds() {
+    for action in ["rollback", "pause"] {
+        let mut fleet = Fleet::new("n1");
+        fleet.fates.insert("m1".into(), Fate::Completes);
+        let file = format!(
+            "db d1 monitor 6 or-else {action}
+            migrate m1 needs db:started
+            web v1 needs migrate:completed"
+        );
+        let mut case = Case::deployed_on(fleet, &file);
+        case.fleet.watch();
+        case.fleet.up(&file.replace('1', "2"));
+        case.fleet.run(3);
+        case.fleet.fates.insert("d2".into(), Fate::Crashes);
+        case.wait_for_rollouts();
+        assert_eq!(case.fleet.most_alive["migrate"], 0, "{action}");
+        assert_eq!(case.fleet.serving("web"), "1:v1", "{action}");
+        case.fleet.fates.insert("m2".into(), Fate::Completes);
+        case.fleet.up(&file.replace('1', "2").replace("d2", "d3"));
+        case.wait_for_rollouts();
+        assert_eq!(case.fleet.serving("web"), "1:v2", "{action}");
+    }
+}
+
+#[test]
 fn a_rollback_restarts_the_dependents() {
     let file = "db db1\nweb v1 needs db:started+restart";
     let (_, event) = (EVENTS
