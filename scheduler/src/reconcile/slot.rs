@@ -13,6 +13,7 @@ use super::{data, place, rollout};
 use crate::model::container::{ContainerSpec, MountSource};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::NodeStatus;
+use crate::model::rollout::RolloutPhase;
 use crate::model::schedule::JobRun;
 use crate::model::service::{
     AnonymousVolumes, DependencyCondition, RestartCondition, Service, ServiceMode,
@@ -358,11 +359,16 @@ pub fn joined<'a>(state: &'a State, text: &str) -> Option<&'a Arc<Task>> {
 pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Arc<Task>> {
     let last = last(state, service, slot)?;
     let has_ended = service.rollout.has_ended();
+    // These phases begin only after the new containers have proven themselves.
+    let is_proven = matches!(
+        service.rollout.phase,
+        RolloutPhase::RolledBack | RolloutPhase::Canary
+    );
     let is_only_one = state.slots(&service.id).len() == state.tasks_of(&service.id).len();
     if is_only_one
         || last.version != service.version
         || service.rollout.has_succeeded()
-        || is_serving(last) && !has_ended
+        || is_serving(last) && (!has_ended || is_proven)
     {
         return Some(last);
     }

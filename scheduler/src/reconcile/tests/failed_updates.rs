@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{
@@ -14,7 +15,7 @@ use crate::control_plane::command::{
 use crate::control_plane::tests::world::stack;
 use crate::model::id::{NodeId, TaskId};
 use crate::model::node::Availability;
-use crate::model::task::{Health, HealthStatus, Task, TaskState, TaskStatus};
+use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
 use crate::reconcile::slot;
 use crate::state::Change;
 use crate::status;
@@ -371,6 +372,41 @@ fn a_migration_does_not_run_unless_the_update_of_its_dependency_succeeds() {
         case.wait_for_rollouts();
         assert_eq!(case.fleet.serving("web"), "1:v2", "{action}");
     }
+}
+
+#[test]
+fn a_replaced_canary_that_fails_while_it_stops_stays_away() {
+    let abort: Event = |case| {
+        case.command(Command::AbortRollout {
+            stack: "shop".into(),
+            services: Vec::new(),
+            by: String::new(),
+        });
+    };
+    let fix: Event = |case| case.fleet.up("web v3 x3 canary 1 restart always");
+    assert_eq!(replace_failing_canary(abort), "1:v1 2:v1 3:v1");
+    assert_eq!(replace_failing_canary(fix), "1:v3 2:v1 3:v1");
+}
+
+/// Returns the images that serve afterwards.
+fn replace_failing_canary(replace: Event) -> String {
+    let mut case = Case::deployed("web v1 x3 canary 1 restart always");
+    case.fleet.up("web v2 x3 canary 1 restart always");
+    case.fleet.run(60);
+    let canary = case.serving().remove(0);
+    replace(&mut case);
+    // Its successor has just proven itself.
+    case.fleet.now = case.fleet.now.plus(Duration::from_secs(1));
+    let status = Box::new(TaskStatus::new(
+        TaskState::Failed,
+        case.fleet.now,
+        "unhealthy",
+    ));
+    let stop = Change::Desire(canary.id.clone(), DesiredState::Shutdown, None);
+    let end = Change::Observe(canary.id.clone(), status);
+    (case.fleet).change(|_| vec![stop, end]);
+    case.wait_for_rollouts();
+    case.fleet.serving("web")
 }
 
 #[test]
