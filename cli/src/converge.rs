@@ -353,7 +353,11 @@ fn wanted_containers(service: &ServiceStatus) -> impl Iterator<Item = &Container
 
 fn has_failed(service: &ServiceStatus, goal: Goal) -> bool {
     let is_unhealthy = |container: &ContainerStatus| {
-        health(container) == Some(HealthStatus::Unhealthy) || container.unhealthy_reason.is_some()
+        // The update may be the cure.
+        let is_being_replaced = !container.current && service.phase != ServicePhase::Settled;
+        !is_being_replaced
+            && (health(container) == Some(HealthStatus::Unhealthy)
+                || container.unhealthy_reason.is_some())
     };
     is_rolled_back(service)
         || goal != Goal::Created && was_stopped_in_update(service)

@@ -583,3 +583,35 @@ fn dependents_serve_while_their_restarted_dependency_is_broken() {
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn an_update_that_cures_an_unhealthy_service_succeeds() {
+    let host = Host::new();
+    let file = |version: u32| {
+        format!(
+            "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'sleep 2; touch /ready; sleep 1000000'
+    restart: unless-stopped
+    environment: {{VERSION: '{version}'}}
+    healthcheck: {{test: test -e /ready -a ! -e /sick, interval: 200ms, retries: 25}}
+"
+        )
+    };
+    host.compose("app", &file(1), "up -d --wait").succeeds();
+    host.exec("app", "web", "touch /sick").succeeds();
+    eventually("it was restarted as unhealthy", || {
+        let count = host
+            .wharfie("container inspect -f {{.RestartCount}} app-web-1")
+            .stdout;
+        (count.trim().parse().is_ok_and(|count: u32| count > 0))
+            .then_some(())
+            .ok_or(count)
+    });
+    host.compose("app", &file(2), "up -d --wait").succeeds();
+    assert_eq!(host.exec("app", "web", "echo $VERSION").stdout, "2\n");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
