@@ -103,9 +103,7 @@ impl Containers {
         self.require_exists(id)?;
         let spec: Spec = record::read(&directory, record::CONFIG)
             .ok_or_else(|| damaged_record(id, directory.join(record::CONFIG)))?;
-        if self.live_state(id).is_some() {
-            return Err(ContainerError::AlreadyRunning { id: id.clone() });
-        }
+        self.wait_for_previous_run(id)?;
         make_overlay_directories(&directory)?;
         make_directory(&exec_directory)?;
         let cgroup = shim::cgroup_of(&spec, id.as_str());
@@ -133,6 +131,19 @@ impl Containers {
             reason: error.to_string(),
         })?;
         Ok((connection, shim, request))
+    }
+
+    /// A shim reports a failed start before it has cleaned up. On a busy host, that can outlast the first restart delay.
+    fn wait_for_previous_run(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        const ATTEMPTS: u32 = 100;
+        const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+        for _ in 0..ATTEMPTS {
+            if self.live_state(id).is_none() {
+                return Ok(());
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Err(ContainerError::AlreadyRunning { id: id.clone() })
     }
 
     /// Starts a shim. Returns a connection to it and its pidfd.
