@@ -83,7 +83,10 @@ fn the_larger_side_goes_on_the_smaller_keeps_what_it_runs_and_nothing_is_there_t
         is_obeyed(&cluster, others[0], "majority");
         runs(&cluster, &[(4, 2)]);
         assert_eq!(replicas(&cluster, 3), kept, "cut off, and as it was");
-        refused.join().unwrap().says("manager");
+        // The leader may have stepped down before the command, or while it waited.
+        let refused = refused.join().unwrap();
+        let is_explained = ["manager", "no quorum"].map(|text| refused.stderr.contains(text));
+        assert!(is_explained.contains(&true), "{refused}");
     });
 
     cluster.heal();
