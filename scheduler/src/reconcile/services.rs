@@ -78,7 +78,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
     }
 }
 
-/// The version of a new container in an empty slot. `lost` is that of the last container which was lost there with its node.
+/// The version of a new container in an empty slot. `lost` is the version of the last container lost there with its node.
 /// That may be long ago, and says nothing once a later update has succeeded.
 fn version_for(service: &Service, lost: Option<u64>) -> u64 {
     let rollout = &service.rollout;
