@@ -17,8 +17,8 @@ use crate::model::time::Timestamp;
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// The gate for a container of an update. It waits while an older one runs in its place. A migration always waits: what it
-/// changes cannot be taken back.
+/// The gate for a container of an update. It waits while an older one runs in its place. The new version of a migration
+/// waits as well: what it changes cannot be taken back.
 pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
     let is_update = service.rollout.phase == RolloutPhase::Updating
         && task.version == service.version
