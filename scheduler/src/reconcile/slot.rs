@@ -393,6 +393,7 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
         task.slot == slot
             && task.version != service.version
             && task.desired != DesiredState::Remove
+            && is_latest_run(state, task)
             && may_serve
     };
     let kept = state.service_tasks(&service.id).rfind(is_left);
@@ -407,11 +408,23 @@ pub fn last<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Ar
         return Some(last);
     }
     let staying = state.service_tasks(&service.id).rfind(|task| {
-        let is_latest_run =
-            || (state.container(&task.container)).is_some_and(|run| run.id == task.id);
-        task.slot == slot && task.desired != DesiredState::Remove && is_latest_run()
+        task.slot == slot && task.desired != DesiredState::Remove && is_latest_run(state, task)
     });
     staying.or(Some(last))
+}
+
+/// The [`last`] run in each slot of a service.
+pub fn last_tasks<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Arc<Task>> {
+    let slots = state.slots(&service.id).keys();
+    slots.filter_map(|slot| last(state, service, *slot))
+}
+
+/// False for an earlier run, which says nothing about its container.
+pub(super) fn is_latest_run(state: &State, task: &Task) -> bool {
+    (state.container(&task.container)).is_some_and(|run| run.id == task.id)
 }
 
 /// True if the new container, which has ended, had taken the place of the old one: it served for as long as an update
