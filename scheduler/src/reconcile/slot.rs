@@ -181,7 +181,8 @@ fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
 }
 
 /// Adds another run of the same container, on the same node and with the same addresses. It starts when the
-/// previous run has ended. A container that a failed update has kept takes its slot back.
+/// previous run has ended. A container that a failed update has kept takes its slot back. A successor that has not started
+/// yet, or that a user restarts, is only prepared while the container that it replaces runs: the update decides when it starts.
 pub fn rerun(
     draft: &mut Draft<'_>,
     before: &Task,
@@ -189,6 +190,14 @@ pub fn rerun(
     cause: RerunCause,
     reason: impl Into<String>,
 ) {
+    let has_ended_by_itself =
+        matches!(before.status.state, TaskState::Failed | TaskState::Complete);
+    let is_crash = has_ended_by_itself && matches!(cause, RerunCause::Policy { .. });
+    let desired = if !is_crash && replaces_running(draft.state(), before) {
+        DesiredState::Ready
+    } else {
+        desired
+    };
     let (waits_for, failures, restarts, start_after) = match cause {
         RerunCause::User(waits_for) => (waits_for, 0, 0, Timestamp::EPOCH),
         RerunCause::Policy {
@@ -218,6 +227,14 @@ pub fn rerun(
         ..before.clone()
     };
     draft.set_task(task);
+}
+
+/// True if an earlier container of the slot is still alive.
+fn replaces_running(state: &State, task: &Task) -> bool {
+    state.service_tasks(&task.service).any(|other| {
+        let is_earlier = other.container != task.container && other.id < task.id;
+        other.slot == task.slot && is_earlier && is_live(other)
+    })
 }
 
 /// The runs of the containers that an update has created after this one, in its slot.
@@ -254,18 +271,15 @@ pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
     }
 }
 
-/// Adds the next run of a container for a user. It is only prepared while the container that it replaces runs.
+/// Adds the next run of a container for a user.
 pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
-    let replaces_running = draft.state().service_tasks(&task.service).any(|other| {
-        let is_earlier = other.container != task.container && other.id < task.id;
-        other.slot == task.slot && is_earlier && is_live(other)
-    });
-    let desired = if replaces_running {
-        DesiredState::Ready
-    } else {
-        DesiredState::Running
-    };
-    rerun(draft, task, desired, RerunCause::User(waits_for), reason);
+    rerun(
+        draft,
+        task,
+        DesiredState::Running,
+        RerunCause::User(waits_for),
+        reason,
+    );
 }
 
 /// Stops the current run of a container, if there is one, and adds the next.
