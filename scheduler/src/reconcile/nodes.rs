@@ -93,8 +93,12 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     make_way(draft, task);
     if !is_on_node(task) {
         draft.push(Change::RemoveTask(task.id.clone()));
-        return;
     }
+    // A run that has not reached the node gives its container up by the run before it.
+    let on_node = (draft.state().container_tasks(&task.container)).rfind(|run| is_on_node(run));
+    let Some(task) = &on_node.cloned() else {
+        return;
+    };
     let why = match node.status_reason.as_str() {
         "" => String::new(),
         reason => format!(": {reason}"),
