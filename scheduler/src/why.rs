@@ -170,7 +170,7 @@ pub fn of(state: &State, stack: &str, name: &str) -> Option<Why> {
 
 fn data_locations(state: &State, service: &Service) -> Vec<String> {
     let mut lines = BTreeSet::new();
-    for task in state.slots(&service.id).values() {
+    for task in slot::last_tasks(state, service) {
         let node = node_name(state, task.node.as_ref()).unwrap_or_default();
         let held = data::held_by(state, task).into_iter();
         lines.extend(held.map(|data| format!("the data of {data} is on {node}")));
@@ -280,7 +280,7 @@ fn waiting(state: &State, service: &Service) -> Vec<Waiting> {
                 _ => true,
             }
     };
-    let tasks = state.slots(&service.id).values().map(AsRef::as_ref);
+    let tasks = slot::last_tasks(state, service).map(AsRef::as_ref);
     let is_held = |task: &Task| gate_of_task(state, service, task) != Gate::Open;
     tasks
         .filter(is_waiting)

@@ -165,6 +165,7 @@ pub(crate) fn stop_first(
         let reason = service
             .exclusive()
             .or_else(|| service.spec.shared_resource())
+            .or_else(|| slot::is_one_shot(state, service).then_some(StopFirstReason::OneShot))
             .or_else(|| virtual_ip::lacking(state, service).map(StopFirstReason::NoVirtualIp))
             .or_else(|| {
                 let takes_over = service.anonymous_volumes == AnonymousVolumes::TakeOver;
@@ -503,12 +504,11 @@ fn check_canaries(state: &State, service: &Service) -> Result<(), CommandError> 
     let ServiceMode::Replicated { replicas } = service.spec.mode else {
         return Ok(());
     };
-    let slots = state.slots(&service.id);
-    let mut kept = (slots.iter())
-        .filter(|(slot, _)| **slot <= replicas)
+    let mut kept = slot::last_tasks(state, service)
+        .filter(|task| task.slot <= replicas)
         .peekable();
     let has_open = service.open_canary().is_some() && kept.peek().is_some();
-    if has_open && kept.all(|(_, task)| task.version == service.version) {
+    if has_open && kept.all(|task| task.version == service.version) {
         return Err(CommandError::OnlyCanaries {
             service: service.spec.name.clone(),
             replicas,
@@ -559,18 +559,17 @@ fn unreplaced_version(
 
 /// True if all containers serve in the current version, though they may still be monitored.
 pub(super) fn serves(state: &State, service: &Service) -> bool {
-    let slots = state.slots(&service.id);
     let mut active = slot::active(state, service).into_iter().peekable();
     active.peek().is_some()
         && active.all(|slot| {
-            let task = slots.get(&slot);
+            let task = slot::last(state, service, slot);
             task.is_some_and(|task| task.version == service.version && slot::is_serving(task))
         })
 }
 
 /// True if an update has ended in spite of its failures, and an old container has taken a slot back since.
 fn has_slots_to_retry(state: &State, service: &Service) -> bool {
-    let mut last_tasks = state.slots(&service.id).values();
+    let mut last_tasks = slot::last_tasks(state, service);
     service.rollout.is_partial_success() && last_tasks.any(|task| task.version != service.version)
 }
 
@@ -655,7 +654,9 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         updated_at: draft.now,
         revision: 0,
     };
-    if !service.is_job() {
+    if service.is_job() {
+        service.rollout.complete_at_once(draft.phase_start());
+    } else {
         service.rollout = Rollout::first(draft.phase_start());
     }
     if let Some(job) = service.job_mut()
@@ -822,9 +823,18 @@ fn orphans(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) -> Vec
         let main = service.spec.pre_start_of.as_ref();
         main.is_some_and(|main| stack.services.contains_key(main))
     };
-    let (steps, orphans): (Vec<_>, Vec<_>) = orphans.into_iter().partition(is_step);
-    for step in steps {
-        services::remove(draft, &step, stop_request(options));
+    // So is a service that still waits for its first start, which would otherwise come unasked.
+    let has_never_started = |service: &Arc<Service>| {
+        let mut tasks = state.service_tasks(&service.id).peekable();
+        !service.is_standalone()
+            && !service.is_scheduled()
+            && tasks.peek().is_some()
+            && tasks.all(|task| slot::is_held_back(task))
+    };
+    let (useless, orphans): (Vec<_>, Vec<_>) =
+        (orphans.into_iter()).partition(|service| is_step(service) || has_never_started(service));
+    for service in useless {
+        services::remove(draft, &service, stop_request(options));
     }
     if options.orphans == Orphans::Keep {
         let names = orphans.iter().map(|service| service.spec.name.clone());

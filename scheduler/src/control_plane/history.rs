@@ -14,8 +14,9 @@ use crate::model::image::ImagePin;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Service, ServiceMode};
 use crate::model::stack::Stack;
-use crate::model::task::TaskState;
-use crate::reconcile::gate::{Gate, gate_of_task, wave};
+use crate::model::task::{Task, TaskState};
+use crate::reconcile::gate::{self, Gate, wave};
+use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
 /// Deployments that are remembered for each stack.
@@ -70,9 +71,16 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
 
 /// The failed dependency that keeps a new container from starting.
 fn held_for_good(state: &State, service: &Service) -> Option<String> {
-    let mut last_tasks = state.slots(&service.id).values();
-    let waiting = last_tasks.find(|task| task.status.state < TaskState::Assigned)?;
-    match gate_of_task(state, service, waiting) {
+    let is_held = |task: &&Arc<Task>| {
+        task.version != service.version || task.status.state < TaskState::Assigned
+    };
+    let task = slot::last_tasks(state, service).find(is_held)?;
+    let gate = if task.version == service.version {
+        gate::gate_of_task(state, service, task)
+    } else {
+        gate::of_update(state, service)
+    };
+    match gate {
         Gate::Failed(reason) => Some(reason),
         Gate::Open | Gate::Waiting(_) => None,
     }

@@ -11,7 +11,7 @@ use crate::control_plane::error::CommandError;
 use crate::dependency::{self, DependencyGraph};
 use crate::model::deployment::DeploymentCause;
 use crate::model::id::ContainerId;
-use crate::model::rollout::RolloutPhase;
+use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use crate::model::schedule::{Overlap, RunCause, WaitingRun};
 use crate::model::service::{RollingRestart, Service};
 use crate::model::stack::{StackRemoval, StoredContent};
@@ -244,9 +244,9 @@ pub(super) fn start(
             .collect();
         await_dependencies(draft, &service);
         update(draft, &service, |service| {
-            service
-                .stopped_slots
-                .retain(|slot| !existing.contains(slot));
+            // A global service loses its container on a node that is drained.
+            let keeps_removed = !service.is_on_each_node();
+            (service.stopped_slots).retain(|slot| keeps_removed && !existing.contains(slot));
             if service.stopped_slots.is_empty() {
                 // The signal and timeout of the last `stop` or `kill` do not apply to later stops.
                 service.stop = StopRequest::default();
@@ -386,15 +386,17 @@ fn restart_service(
             }
         });
     }
-    if service.is_job() {
-        for task in tasks {
-            restart_task(draft, &task, &stop, waits_for);
-        }
+    // A stopped container starts in this step: one that a failed update has kept is known by its stopped slot.
+    let (now, later): (Vec<_>, Vec<_>) = (tasks.into_iter())
+        .partition(|task| service.is_job() || service.stopped_slots.contains(&task.slot));
+    for task in &now {
+        restart_task(draft, task, &stop, waits_for);
+    }
+    if later.is_empty() {
         return;
     }
-    let pending: BTreeSet<u32> = tasks.iter().map(|task| task.slot).collect();
+    let pending: BTreeSet<u32> = later.iter().map(|task| task.slot).collect();
     update(draft, service, |service| {
-        service.stopped_slots.retain(|slot| !pending.contains(slot));
         service.restart = Some(Box::new(RollingRestart {
             version: service.version,
             pending,
@@ -427,7 +429,7 @@ pub(super) fn restart_unhealthy(draft: &mut Draft<'_>, service: &Service) {
             && is_up(task)
             && health.is_some_and(|health| health.status == HealthStatus::Unhealthy)
     };
-    let slots = draft.state().slots(&service.id).values();
+    let slots = slot::last_tasks(draft.state(), service);
     for task in slots.filter(is_unhealthy).cloned().collect::<Vec<_>>() {
         restart_task(draft, &task, &StopRequest::default(), WaitsFor::Nothing);
     }
@@ -685,11 +687,10 @@ pub(super) fn pause_rollout(
         });
     }
     for service in updating {
-        let now = draft.now;
-        update(draft, &service, |service| {
-            let reason = crate::model::rollout::PAUSED_BY_USER.to_owned();
-            service.rollout.end(RolloutPhase::Paused, reason, now);
-        });
+        // The pause of a dependency may have changed it.
+        if let Some(service) = draft.state().services.get(&service.id).cloned() {
+            rollout::pause(draft, &service, PAUSED_BY_USER.to_owned());
+        }
     }
     Ok(Reply::Done)
 }

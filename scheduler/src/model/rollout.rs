@@ -64,6 +64,9 @@ pub struct Rollout {
     /// The slots of a global service that a finished rollout has left out, because their nodes were down.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped_slots: BTreeSet<u32>,
+    /// The slots whose old containers were lost with their nodes during the update.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_slots: BTreeSet<u32>,
 }
 
 /// The moment in which a phase of a rollout starts.
@@ -167,6 +170,7 @@ impl Rollout {
         self.has_replaced = false;
         self.is_promoted = false;
         self.skipped_slots.clear();
+        self.lost_slots.clear();
     }
 
     /// Continues a finished rollout for the slots that it has left out.
@@ -185,6 +189,12 @@ impl Rollout {
         if self.phase == RolloutPhase::Canary {
             self.phase = RolloutPhase::Updating;
         }
+    }
+
+    /// Records the rollout of a job, which has nothing to wait for.
+    pub fn complete_at_once(&mut self, start: PhaseStart) {
+        self.enter(RolloutPhase::Completed, String::new(), start);
+        self.ended_at = Some(start.at);
     }
 
     /// Records the end of the rollout.
@@ -207,8 +217,7 @@ impl Service {
         self.version = self.version.max(last) + 1;
         if self.is_job() {
             // A job runs anew with each version: no containers are replaced.
-            self.rollout
-                .end(RolloutPhase::Completed, String::new(), start.at);
+            self.rollout.complete_at_once(start);
             return;
         }
         self.rollout

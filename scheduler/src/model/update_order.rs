@@ -29,6 +29,8 @@ pub enum StopFirstReason {
     AnonymousVolume,
     Device,
     SharedNetwork,
+    /// Another service waits for its completion.
+    OneShot,
     /// `max_replicas_per_node`.
     ReplicasPerNode,
     /// The node has too little for both; with the missing resource.
@@ -54,6 +56,9 @@ impl fmt::Display for StopFirstReason {
             Self::AnonymousVolume => f.write_str("it takes over an anonymous volume"),
             Self::Device => f.write_str("it uses a device of the host"),
             Self::SharedNetwork => f.write_str("it shares the network of another container"),
+            Self::OneShot => {
+                f.write_str("two versions of a migration must not run at the same time")
+            }
             Self::ReplicasPerNode => {
                 f.write_str("the number of its containers on a node is limited")
             }

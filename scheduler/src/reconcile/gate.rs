@@ -2,7 +2,8 @@
 //!
 //! Only the start of a container is held back: a dependency that fails later stops no dependents. Restarts by
 //! policy wait as well, so that stacks start in order after a reboot, but only for dependencies that can
-//! still start. A task that is held back has no address yet. An update also waits for those of its dependencies ([`wave`]).
+//! still start. A task that is held back has no address yet. An update also waits for those of its dependencies ([`wave`]);
+//! until then it creates no successor for a running container ([`of_update`]).
 
 pub(crate) mod wave;
 
@@ -13,6 +14,7 @@ use super::{restart, slot};
 use crate::dependency;
 use crate::model::id::ServiceId;
 use crate::model::node::NodeStatus;
+use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Dependency, DependencyCondition, Service, ServiceMode};
 use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, WaitsFor};
 use crate::state::{Draft, State, is_on_node};
@@ -30,6 +32,33 @@ pub enum Gate {
     Failed(String),
 }
 
+/// The conditions that a run waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Needs {
+    waits_for: WaitsFor,
+    /// The run replaces one that was running, or has an older version: a migration that runs now is not its own.
+    is_migrated: bool,
+}
+
+impl Needs {
+    const ALL: Self = Self::new(WaitsFor::Dependencies);
+
+    const fn new(waits_for: WaitsFor) -> Self {
+        Self {
+            waits_for,
+            is_migrated: false,
+        }
+    }
+
+    fn of(service: &Service, task: &Task) -> Self {
+        Self {
+            waits_for: task.waits_for,
+            is_migrated: task.waits_for != WaitsFor::Dependencies
+                || task.version != service.version,
+        }
+    }
+}
+
 /// Explains the tasks that are held back, and returns those that can be placed.
 pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
     let state = draft.state();
@@ -45,7 +74,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         .filter(|service| service.removal.is_some() && has_live_container(state, service))
         .cloned()
         .collect();
-    let mut gates: BTreeMap<(ServiceId, WaitsFor), Gate> = BTreeMap::new();
+    let mut gates: BTreeMap<(ServiceId, Needs), Gate> = BTreeMap::new();
     let mut open = Vec::new();
     for task in waiting {
         if let Some(reason) = previous_run(draft.state(), &task) {
@@ -63,12 +92,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             open.push(task.clone());
             continue;
         }
-        let gate = gates
-            .entry((service.id.clone(), task.waits_for))
-            .or_insert_with(|| {
-                let state = draft.state();
-                check_dependencies(state, &service, task.waits_for, MAX_DEPENDENCY_DEPTH)
-            });
+        let needs = Needs::of(&service, &task);
+        let gate = gates.entry((service.id.clone(), needs)).or_insert_with(|| {
+            check_dependencies(draft.state(), &service, needs, MAX_DEPENDENCY_DEPTH)
+        });
         match &with_wave(draft.state(), &service, &task, gate.clone()) {
             Gate::Open => open.push(task.clone()),
             Gate::Failed(_) if task.waits_for == WaitsFor::UnfailedDependencies => {
@@ -120,12 +147,46 @@ fn is_exempt(service: &Service, task: &Task) -> bool {
 
 /// The worst result of all dependencies of a service.
 pub fn gate(state: &State, service: &Service) -> Gate {
-    check_dependencies(state, service, WaitsFor::Dependencies, MAX_DEPENDENCY_DEPTH)
+    check_dependencies(state, service, Needs::ALL, MAX_DEPENDENCY_DEPTH)
+}
+
+/// Whether an update or a rollback may replace running containers now. Until then they are the only ones in their slots: they
+/// are restarted and moved like those of any service.
+pub fn of_update(state: &State, service: &Service) -> Gate {
+    let is_updating = matches!(
+        service.rollout.phase,
+        RolloutPhase::Updating | RolloutPhase::RollingBack
+    );
+    // A container loses the namespaces and volumes of a replaced owner at once: its successor must be ready by then.
+    if !is_updating || !dependency::shared_with(&service.spec).is_empty() {
+        return Gate::Open;
+    }
+    worse(gate(state, service), || wave::of_service(state, service))
+}
+
+/// The reason to pause an update: that of a dependency has failed, or a migration has. Unlike other conditions, these do not
+/// change without a user.
+pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String> {
+    wave::failure(state, service).or_else(|| {
+        let mut conditions = conditions(service, Needs::ALL).into_iter();
+        conditions.find_map(|(name, dependency)| {
+            let is_migration =
+                dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
+            if !is_migration || !dependency.required {
+                return None;
+            }
+            // Without depth, the failure is its own.
+            match check_dependency(state, service, name, dependency, 0) {
+                Gate::Failed(reason) => Some(reason),
+                Gate::Open | Gate::Waiting(_) => None,
+            }
+        })
+    })
 }
 
 /// The result for one task, which may ignore some or all of the dependencies.
 pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
-    let conditions = gate_for(state, service, task.waits_for);
+    let conditions = gate_with(state, service, Needs::of(service, task));
     match task.waits_for {
         WaitsFor::Dependencies => with_wave(state, service, task, conditions),
         WaitsFor::Nothing | WaitsFor::UnfailedDependencies => conditions,
@@ -134,31 +195,41 @@ pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
 
 /// The result of the conditions for a run that waits for all dependencies, for some, or for none.
 pub(super) fn gate_for(state: &State, service: &Service, waits_for: WaitsFor) -> Gate {
-    match waits_for {
-        WaitsFor::Nothing => Gate::Open,
-        WaitsFor::Dependencies => gate(state, service),
-        WaitsFor::UnfailedDependencies => {
-            match check_dependencies(state, service, waits_for, MAX_DEPENDENCY_DEPTH) {
-                Gate::Failed(_) => Gate::Open,
-                gate => gate,
-            }
-        }
+    gate_with(state, service, Needs::new(waits_for))
+}
+
+fn gate_with(state: &State, service: &Service, needs: Needs) -> Gate {
+    if needs.waits_for == WaitsFor::Nothing {
+        return Gate::Open;
+    }
+    match check_dependencies(state, service, needs, MAX_DEPENDENCY_DEPTH) {
+        Gate::Failed(_) if needs.waits_for == WaitsFor::UnfailedDependencies => Gate::Open,
+        gate => gate,
     }
 }
 
-/// Adds the [`wave`] to the result of the conditions. A failure counts most; a condition explains waiting best.
+/// Adds the [`wave`] to the result of the conditions.
 fn with_wave(state: &State, service: &Service, task: &Task, conditions: Gate) -> Gate {
+    // The first deployment of a large stack has many services that wait.
+    if service.rollout.phase == RolloutPhase::Deploying && conditions != Gate::Open {
+        return conditions;
+    }
+    worse(conditions, || wave::of_task(state, service, task))
+}
+
+/// A failure counts most; a condition explains waiting best.
+fn worse(conditions: Gate, wave: impl FnOnce() -> Gate) -> Gate {
     if matches!(conditions, Gate::Failed(_)) {
         return conditions;
     }
-    match (wave::gate(state, service, task), conditions) {
+    match (wave(), conditions) {
         (wave @ Gate::Failed(_), _) | (wave, Gate::Open) => wave,
         (_, conditions) => conditions,
     }
 }
 
 /// Checks the dependencies, and their own ones up to `depth`.
-fn check_dependencies(state: &State, service: &Service, waits_for: WaitsFor, depth: usize) -> Gate {
+fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usize) -> Gate {
     let Some(stack) = &service.stack else {
         return Gate::Open;
     };
@@ -171,11 +242,12 @@ fn check_dependencies(state: &State, service: &Service, waits_for: WaitsFor, dep
         }
     }
     let mut waiting = None;
-    for (name, dependency) in conditions(service, waits_for) {
+    for (name, dependency) in conditions(service, needs) {
         match check_dependency(state, service, name, dependency, depth) {
             Gate::Open => {}
             // An optional dependency is waited for as long as it can still start.
             Gate::Failed(_) if !dependency.required => {}
+            Gate::Failed(_) if is_left_behind(state, service, name, dependency) => {}
             Gate::Failed(reason) => return Gate::Failed(reason),
             Gate::Waiting(_) if !dependency.required && is_unhealthy(state, stack, name) => {}
             Gate::Waiting(reason) => {
@@ -186,18 +258,30 @@ fn check_dependencies(state: &State, service: &Service, waits_for: WaitsFor, dep
     waiting.map_or(Gate::Open, Gate::Waiting)
 }
 
+/// True for the migration of a version from which the service has been rolled back.
+fn is_left_behind(state: &State, service: &Service, name: &str, dependency: Dependency) -> bool {
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let is_earlier = |other: &Arc<Service>| other.rollout.started_at < service.rollout.started_at;
+    dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+        && matches!(
+            service.rollout.phase,
+            RolloutPhase::RollingBack | RolloutPhase::RolledBack
+        )
+        && state.service_named(stack, name).is_some_and(is_earlier)
+}
+
 /// True if a service became unhealthy, also while it is restarted for that.
 fn is_unhealthy(state: &State, stack: &str, name: &str) -> bool {
     let service = state.service_named(stack, name);
     service.is_some_and(|service| {
-        let mut tasks = state.slots(&service.id).values();
+        let mut tasks = slot::last_tasks(state, service);
         tasks.any(|task| restart::unhealthy_reason(state, task).is_some())
     })
 }
 
 /// The conditions of `depends_on`, and those that shared namespaces and volumes imply. `--no-deps` suspends the former,
 /// but not for restarts by policy: after a reboot the stack starts in order.
-fn conditions(service: &Service, waits_for: WaitsFor) -> BTreeMap<&str, Dependency> {
+fn conditions(service: &Service, needs: Needs) -> BTreeMap<&str, Dependency> {
     let implied = Dependency {
         condition: DependencyCondition::ServiceStarted,
         restart: false,
@@ -205,14 +289,18 @@ fn conditions(service: &Service, waits_for: WaitsFor) -> BTreeMap<&str, Dependen
     };
     let shared = dependency::shared_with(&service.spec).into_iter();
     let skipped = &service.rollout.skipped_dependencies;
-    let is_skipped = |name: &str| waits_for == WaitsFor::Dependencies && skipped.contains(name);
+    let is_skipped = |name: &str, dependency: &Dependency| {
+        needs.waits_for == WaitsFor::Dependencies && skipped.contains(name)
+            || needs.is_migrated
+                && dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+    };
     let declared = &service.spec.depends_on;
     shared
         .map(|(_, name)| (name, implied))
         .chain(
             declared
                 .iter()
-                .filter(|(name, _)| !is_skipped(name))
+                .filter(|(name, dependency)| !is_skipped(name, dependency))
                 .map(|(name, dependency)| (name.as_str(), *dependency)),
         )
         .collect()
@@ -234,10 +322,15 @@ fn check_dependency(
         // It runs at its own times.
         return Gate::Open;
     }
-    // The run of an older migration is enough only for the old containers that a paused update has kept.
+    // The run of an older migration is not enough for a version that has never served.
+    let is_new = dependent.is_job()
+        || matches!(
+            dependent.rollout.phase,
+            RolloutPhase::Deploying | RolloutPhase::Updating
+        );
     let needs_last_run = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
         && service.rollout.is_paused()
-        && !dependent.rollout.is_paused();
+        && is_new;
     for slot in slot::layout(state, service).into_keys() {
         let task = if needs_last_run {
             slot::last(state, service, slot)
@@ -249,6 +342,9 @@ fn check_dependency(
         };
         let task = task.filter(|task| task.desired != DesiredState::Remove);
         let gate = match task {
+            Some(task) if needs_last_run && task.version != service.version => {
+                Gate::Failed(format!("the update of dependency {name} was paused"))
+            }
             None if service.stopped_slots.contains(&slot) => stopped(name),
             None => Gate::Waiting(waiting_reason(name, dependency.condition)),
             Some(task) => gate_of_dependency(state, service, task, dependency.condition, depth),
@@ -303,7 +399,8 @@ fn gate_of_dependency(
     if depth == 0 {
         return Gate::Waiting(words);
     }
-    match check_dependencies(state, service, WaitsFor::Dependencies, depth - 1) {
+    let conditions = check_dependencies(state, service, Needs::ALL, depth - 1);
+    match with_wave(state, service, task, conditions) {
         // The dependency itself is held back for good.
         Gate::Failed(reason) if !has_run(state, task) => Gate::Failed(reason),
         Gate::Failed(_) | Gate::Waiting(_) | Gate::Open => Gate::Waiting(words),

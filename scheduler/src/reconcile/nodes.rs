@@ -18,6 +18,7 @@ use super::data;
 use super::slot::{self, RerunCause};
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeStatus};
+use crate::model::rollout::RolloutPhase;
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -113,11 +114,20 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     draft.push(Change::Observe(task.id.clone(), Box::new(status)));
 }
 
-/// Empties the slot of a lost container that a failed update has kept.
+/// Empties the slot of a lost container that a failed update has kept. An update that goes on may fail yet, and remembers it.
 fn make_way(draft: &mut Draft<'_>, task: &Task) {
-    let service = draft.state().service_of(task).cloned();
-    if let Some(service) = service.filter(|service| slot::is_kept(draft.state(), service, task)) {
-        slot::make_way(draft, &service, task);
+    let Some(service) = draft.state().service_of(task).cloned() else {
+        return;
+    };
+    if slot::is_kept(draft.state(), &service, task) {
+        slot::make_way(draft, &service, task.slot);
+    } else if service.rollout.phase == RolloutPhase::Updating
+        && task.version != service.version
+        && task.desired == DesiredState::Running
+    {
+        let mut changed = Service::clone(&service);
+        changed.rollout.lost_slots.insert(task.slot);
+        draft.push(Change::SetService(Arc::new(changed)));
     }
 }
 
@@ -127,7 +137,9 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
         return;
     };
     let wanted = service.removal.is_none()
-        && (task.version == service.version || service.rollout.has_ended())
+        && (task.version == service.version
+            || service.rollout.has_ended()
+            || slot::may_run_again(draft.state(), &service, task))
         && !service.stopped_slots.contains(&task.slot)
         && !service.is_on_each_node()
         && !service.is_standalone()

@@ -24,8 +24,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
         .unsettled_services()
         .filter(|service| service.removal.is_none())
         .flat_map(|service| {
-            let last_tasks = state.slots(&service.id).values();
-            last_tasks
+            slot::last_tasks(state, service)
                 .filter(move |task| has_just_failed(service, task))
                 .map(move |task| (service.clone(), task.clone()))
         })

@@ -282,7 +282,7 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
     }
     let is_kept = slot::is_kept(draft.state(), &service, task);
     if is_kept {
-        slot::make_way(draft, &service, task);
+        slot::make_way(draft, &service, task.slot);
     }
     let mut next = slot::make(
         draft,
@@ -300,9 +300,7 @@ fn move_away(draft: &mut Draft<'_>, task: &Task, cause: RerunCause) -> bool {
         next.failures = failures;
         next.start_after = start_after;
     }
-    if is_kept {
-        next.version = task.version;
-    }
+    next.version = task.version;
     next.waits_for = WaitsFor::UnfailedDependencies;
     next.restarts = task.restarts + 1;
     let reason = format!(

@@ -24,7 +24,7 @@ pub use self::progress::{RolloutProgress, progress};
 pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
 use super::allocate::reuse;
-use super::gate::{self, Gate, wave};
+use super::gate::{self, Gate};
 use super::nodes;
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::slot;
@@ -84,7 +84,8 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         let Some(service) = draft.state().services.get(&service.id).cloned() else {
             continue;
         };
-        if pause_held_update(draft, &service, wave::failure) {
+        if let Some(reason) = reason_to_pause(draft.state(), &service) {
+            pause(draft, &service, reason);
             continue;
         }
         let state = draft.state();
@@ -110,6 +111,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                             if changed.rollout.is_finished() {
                                 changed.rollout.skipped_slots = slot::unreachable(state, &service);
                             }
+                            restore_lost_slots(draft, &changed);
                             store(draft, changed);
                         }
                         None
@@ -120,6 +122,16 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         wake = [wake, again_at].into_iter().flatten().min();
     }
     wake
+}
+
+/// Empties the slots in which a paused update has no old container to keep, because that was lost with its node. They get
+/// one of the previous version.
+fn restore_lost_slots(draft: &mut Draft<'_>, service: &Service) {
+    if service.rollout.phase == RolloutPhase::Paused && service.rollout.previous.is_some() {
+        for slot in &service.rollout.lost_slots {
+            slot::make_way(draft, service, *slot);
+        }
+    }
 }
 
 /// Pauses an update because a user stops the service. Otherwise the new containers would replace the stopped ones untested.
@@ -135,54 +147,35 @@ pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
         return;
     }
     let reason = "it was stopped before its update had completed";
-    if !pause_held_update(draft, service, |_, _| Some(reason.to_owned())) {
-        let mut paused = service.clone();
-        paused
-            .rollout
-            .end(RolloutPhase::Paused, reason.to_owned(), draft.now);
-        store(draft, paused);
-    }
+    pause(draft, service, reason.to_owned());
 }
 
-/// Pauses an update whose new containers are held back, if there is a reason, and drops them: the old ones are the service's
-/// own again. Returns true if it did.
-fn pause_held_update(
-    draft: &mut Draft<'_>,
-    service: &Service,
-    reason: impl FnOnce(&State, &Service) -> Option<String>,
-) -> bool {
-    if service.rollout.phase != RolloutPhase::Updating {
-        return false;
-    }
+/// The failure of a dependency, if the update has old containers to keep and new ones left to start.
+fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
+    let is_old = |task: &Arc<Task>| task.version != service.version;
+    let is_open = |task: &Arc<Task>| is_old(task) || slot::is_held_back(task);
+    let can_pause = service.rollout.phase == RolloutPhase::Updating
+        && state.service_tasks(&service.id).any(is_old)
+        && slot::last_tasks(state, service).any(is_open);
+    can_pause.then(|| gate::lasting_failure(state, service))?
+}
+
+/// Pauses an update, and drops its containers that have no node yet: the old ones are the service's own again.
+pub(crate) fn pause(draft: &mut Draft<'_>, service: &Service, reason: String) {
     let state = draft.state();
-    let is_held = |task: &&Arc<Task>| {
-        let is_first_run = task.created_at == task.container_created_at;
-        task.version == service.version && task.status.state < TaskState::Assigned && is_first_run
-    };
     let tasks = || state.service_tasks(&service.id);
-    let held: Vec<Arc<Task>> = tasks().filter(is_held).cloned().collect();
-    if held.is_empty() || tasks().all(|task| task.version == service.version) {
-        return false;
-    }
-    let Some(reason) = reason(state, service) else {
-        return false;
-    };
+    let is_held = |task: &&Arc<Task>| task.version == service.version && slot::is_held_back(task);
     // An empty slot would get another container at once.
     let has_predecessor = |task: &&Arc<Task>| {
         tasks().any(|old| old.slot == task.slot && old.container != task.container)
     };
-    let dropped: Vec<_> = held
-        .iter()
-        .filter(has_predecessor)
-        .map(|task| task.id.clone())
-        .collect();
-    for id in dropped {
-        draft.push(Change::RemoveTask(id));
+    let dropped = tasks().filter(is_held).filter(has_predecessor);
+    for task in dropped.cloned().collect::<Vec<_>>() {
+        draft.push(Change::RemoveTask(task.id.clone()));
     }
     let mut paused = service.clone();
     paused.rollout.end(RolloutPhase::Paused, reason, draft.now);
     store(draft, paused);
-    true
 }
 
 /// True if the service has containers that must be replaced, started or removed.
@@ -204,16 +197,19 @@ fn is_updating(state: &State, service: &Service) -> bool {
 fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
     remember_serving_version(draft, service);
+    drop_superseded(draft, service);
     make_way_for_displaced(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
     let outcome = outcome::of(draft.state(), service, &slots, draft.now);
     let is_paused = service.rollout.has_ended() || matches!(outcome, RolloutOutcome::Failed { .. });
     let mode = if is_paused {
         RolloutMode::Paused
-    } else {
+    } else if gate::of_update(draft.state(), service) == Gate::Open {
         RolloutMode::Active
+    } else {
+        RolloutMode::Waiting
     };
-    if mode == RolloutMode::Paused {
+    if mode != RolloutMode::Active {
         slots = slots::of(draft.state(), service, mode);
     }
     let mut free = free_parallelism(draft.state(), service, &slots, draft.now);
@@ -236,6 +232,19 @@ fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
     changed
 }
 
+/// Drops the containers that were still waiting when the next version came: their conditions are no longer known.
+fn drop_superseded(draft: &mut Draft<'_>, service: &Service) {
+    let is_superseded = |task: &&Arc<Task>| {
+        task.version != service.version
+            && Some(task.version) != service.rollout.previous
+            && slot::is_held_back(task)
+    };
+    let tasks = draft.state().service_tasks(&service.id);
+    for task in tasks.filter(is_superseded).cloned().collect::<Vec<_>>() {
+        draft.push(Change::RemoveTask(task.id.clone()));
+    }
+}
+
 /// Lets the containers move that a failed update has kept, and that must leave their nodes.
 fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
@@ -246,7 +255,7 @@ fn make_way_for_displaced(draft: &mut Draft<'_>, service: &Service) {
         .cloned()
         .collect();
     for kept in leaving {
-        slot::make_way(draft, service, &kept);
+        slot::make_way(draft, service, kept.slot);
     }
 }
 
@@ -339,6 +348,12 @@ fn advance(
                     if gate::gate_of_task(draft.state(), service, new) == Gate::Open =>
                 {
                     draft.desire(new, DesiredState::Running, None);
+                }
+                // A dependency has failed since the container was created. It must not take the slot of the old one.
+                UpdateOrder::StartFirst
+                    if mode == RolloutMode::Waiting && slot.version == service.version =>
+                {
+                    draft.desire(new, DesiredState::Remove, None);
                 }
                 UpdateOrder::StartFirst => {}
             }
@@ -439,7 +454,7 @@ fn start_slots(
     let mut waiting: Vec<&Slot> = slots
         .iter()
         .filter(|slot| slot.new.is_none())
-        .filter(|slot| mode == RolloutMode::Active || slot.displaced.is_some())
+        .filter(|slot| mode != RolloutMode::Paused || slot.displaced.is_some())
         .collect();
     if waiting.is_empty() {
         return proven;
@@ -475,7 +490,8 @@ fn canaries_to_start(service: &Service, slots: &[Slot]) -> usize {
     let Some(canary) = service.open_canary() else {
         return usize::MAX;
     };
-    let started = slots.iter().filter(|slot| slot.new.is_some()).count();
+    let is_started = |slot: &&Slot| slot.new.is_some() && slot.version == service.version;
+    let started = slots.iter().filter(is_started).count();
     usize::try_from(canary.replicas)
         .unwrap_or(usize::MAX)
         .saturating_sub(started)

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::gate::{self, Gate};
 use super::slot;
 use crate::model::id::ContainerId;
 use crate::model::service::{Service, ServiceMode};
@@ -62,7 +63,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
             None,
             node.as_ref(),
         );
-        let version = version_for(service, lost_version);
+        let version = version_for(draft.state(), service, lost_version);
         if replaces_lost || version != made.version {
             draft.set_task(Task {
                 version,
@@ -80,15 +81,19 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
 
 /// The version of a new container in an empty slot. `lost` is the version of the last container lost there with its node.
 /// That may be long ago, and says nothing once a later update has succeeded.
-fn version_for(service: &Service, lost: Option<u64>) -> u64 {
+fn version_for(state: &State, service: &Service, lost: Option<u64>) -> u64 {
     let rollout = &service.rollout;
     let keeps_previous = if service.open_canary().is_some() {
         // The number of canaries stays the same.
         lost != Some(service.version)
     } else if rollout.is_partial_success() {
         lost == rollout.previous
-    } else {
+    } else if rollout.has_ended() {
         rollout.is_paused()
+    } else {
+        // The new version may not start yet.
+        lost.is_some_and(|lost| lost != service.version)
+            && gate::of_update(state, service) != Gate::Open
     };
     (rollout.previous.filter(|_| keeps_previous)).unwrap_or(service.version)
 }

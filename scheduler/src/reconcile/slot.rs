@@ -248,21 +248,23 @@ fn later_containers(state: &State, task: &Task) -> Vec<Arc<Task>> {
 
 /// Removes what a failed update has left beside a container that it has kept, because that one leaves its node. The slot
 /// then gets a new container of the same version, like those that the update has not reached.
-pub(super) fn make_way(draft: &mut Draft<'_>, service: &Service, kept: &Task) {
+pub(super) fn make_way(draft: &mut Draft<'_>, service: &Service, slot: u32) {
     let state = draft.state();
     let is_failed = |task: &Arc<Task>| task.version == service.version && !is_serving(task);
-    let is_beside = |task: &&Arc<Task>| task.slot == kept.slot && is_failed(task);
+    let is_beside = |task: &&Arc<Task>| task.slot == slot && is_failed(task);
     let failed = state.service_tasks(&service.id).filter(is_beside);
     for task in failed.cloned().collect::<Vec<_>>() {
         dismiss(draft, service, &task, DesiredState::Remove);
     }
 }
 
-/// Stops a container for a while: for a drain, or a copy of its volume. One that a failed update has kept gets its next run
+/// Stops a container for a while: for a drain, or a copy of its volume. One of an older version gets its next run
 /// at once. Otherwise it would count as replaced, and be removed.
 pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
     let state = draft.state();
-    let is_kept = (state.service_of(task)).is_some_and(|service| is_kept(state, service, task));
+    let is_kept = (state.service_of(task)).is_some_and(|service| {
+        task.version != service.version && may_run_again(state, service, task)
+    });
     let is_running = task.desired == DesiredState::Running;
     draft.retire(task, DesiredState::Shutdown, None);
     if is_kept && is_running {
@@ -459,6 +461,13 @@ pub fn is_serving(task: &Task) -> bool {
     let health = task.status.health.as_ref();
     task.status.state == TaskState::Running
         && health.is_none_or(|health| health.status == HealthStatus::Healthy)
+}
+
+/// True for a new container that has not passed its dependencies yet, or has no node. It exists only in the state.
+pub fn is_held_back(task: &Task) -> bool {
+    task.status.state < TaskState::Assigned
+        && task.waits_for == WaitsFor::Dependencies
+        && task.created_at == task.container_created_at
 }
 
 /// True if a node runs the container, or may start it at any moment.

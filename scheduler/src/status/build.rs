@@ -20,7 +20,7 @@ use crate::model::node::{NodeState, NodeStatus};
 use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use crate::model::service::{DependencyCondition, Service, ServiceMode};
 use crate::model::task::{DesiredState, Task, TaskState};
-use crate::reconcile::gate::{Gate, gate, gate_of_task};
+use crate::reconcile::gate::{self, Gate, gate_of_task};
 use crate::reconcile::restart::{self, is_final};
 use crate::reconcile::{data, network_users, rolling_restart, slot};
 use crate::state::State;
@@ -317,7 +317,7 @@ fn evaluate(state: &State, service: &Service) -> PhaseAndReason {
         .or_worse(of_restart(state, service));
     for slot in wanted {
         let phase = match slot::last(state, service, slot) {
-            Some(task) => tolerated(service, evaluate_task(state, service, task)),
+            Some(task) => tolerated(state, service, evaluate_task(state, service, task)),
             None => phase_behind_service_gate(state, service, "its container was not created yet"),
         };
         worst = worst.or_worse(phase);
@@ -325,13 +325,18 @@ fn evaluate(state: &State, service: &Service) -> PhaseAndReason {
     worst
 }
 
-/// While an update with `update_config` goes on, it decides how many containers may fail.
-fn tolerated(service: &Service, phase: PhaseAndReason) -> PhaseAndReason {
+/// While an update with `update_config` goes on, it decides how many containers may fail. It cannot go on without its dependencies.
+fn tolerated(state: &State, service: &Service, phase: PhaseAndReason) -> PhaseAndReason {
     let goes_on = matches!(
         service.rollout.phase,
         RolloutPhase::Updating | RolloutPhase::RollingBack
     );
-    if phase.phase == ServicePhase::Failed && goes_on && !service.has_automatic_update() {
+    let is_blocked = || matches!(gate::of_update(state, service), Gate::Failed(_));
+    if phase.phase == ServicePhase::Failed
+        && goes_on
+        && !service.has_automatic_update()
+        && !is_blocked()
+    {
         return PhaseAndReason::progressing(phase.reason);
     }
     phase
@@ -561,7 +566,11 @@ fn describe_exit(task: &Task) -> String {
 
 /// The phase of a slot without a placed container.
 fn phase_behind_service_gate(state: &State, service: &Service, reason: &str) -> PhaseAndReason {
-    phase_behind_gate(gate(state, service), state, service, reason)
+    let gate = match gate::of_update(state, service) {
+        Gate::Open => gate::gate(state, service),
+        held => held,
+    };
+    phase_behind_gate(gate, state, service, reason)
 }
 
 /// The phase of a task that has not been placed for this reason.
@@ -586,7 +595,7 @@ fn unhealthy_dependency(state: &State, service: &Service) -> Option<String> {
     });
     healthy.find_map(|(name, _)| {
         let other = state.service_named(service.stack.as_deref()?, name)?;
-        let mut tasks = state.slots(&other.id).values();
+        let mut tasks = slot::last_tasks(state, other);
         let reason = tasks.find_map(|task| restart::unhealthy_reason(state, task))?;
         Some(format!("dependency {name} is {reason}"))
     })

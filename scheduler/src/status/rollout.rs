@@ -138,7 +138,7 @@ pub(super) fn can_roll_back(state: &State, service: &Service) -> bool {
         return false;
     };
     // The update of a migration may complete before its program fails.
-    let mut tasks = state.slots(&service.id).values();
+    let mut tasks = slot::last_tasks(state, service);
     let has_failed_since = service.rollout.phase == RolloutPhase::Completed
         && tasks.any(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected))
         && (history::deployments(state, stack).last())

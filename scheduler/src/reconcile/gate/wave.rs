@@ -4,7 +4,7 @@
 //!     api:  waiting ─────────────► updating ─► paused
 //!     web:  waiting ─────────────────────────► paused; its old containers go on serving
 //!
-//! Only updates of the same deployment, or of a later one, count. Canaries hold no dependent back: they wait for a user.
+//! Updates that had ended before this one began do not count. Canaries hold no dependent back: they wait for a user.
 
 use std::collections::BTreeSet;
 
@@ -12,26 +12,37 @@ use super::Gate;
 use crate::dependency;
 use crate::model::rollout::RolloutPhase;
 use crate::model::service::{Dependency, Service};
-use crate::model::task::{DesiredState, Task, WaitsFor};
+use crate::model::task::{Task, WaitsFor};
 use crate::model::time::Timestamp;
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// The gate for a container of an update. It waits while an older one runs in its place. The new version of a migration
-/// waits as well: what it changes cannot be taken back.
-pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) -> Gate {
-    let is_update = service.rollout.phase == RolloutPhase::Updating
-        && task.version == service.version
-        && task.waits_for == WaitsFor::Dependencies;
-    if !is_update {
+/// The gate for the successors of running containers.
+pub(super) fn of_service(state: &State, service: &Service) -> Gate {
+    if service.rollout.phase != RolloutPhase::Updating {
         return Gate::Open;
     }
-    let replaces_running = || {
-        state.service_tasks(&service.id).any(|old| {
-            let runs = old.desired == DesiredState::Running && slot::is_live(old);
-            old.slot == task.slot && old.version != task.version && runs
-        })
-    };
+    after_earlier_waves(state, service)
+}
+
+/// The gate for a container of an update, or of a service that the deployment has added. What a migration changes, for
+/// example, cannot be taken back.
+pub(super) fn of_task(state: &State, service: &Service, task: &Task) -> Gate {
+    let is_new = (service.rollout.phase == RolloutPhase::Deploying || service.is_job())
+        && !service.is_scheduled()
+        && task.created_at == task.container_created_at;
+    let is_in_wave = task.version == service.version
+        && task.waits_for == WaitsFor::Dependencies
+        && (is_new
+            || service.rollout.phase == RolloutPhase::Updating
+            || service.rollout.is_paused() && slot::is_held_back(task));
+    if !is_in_wave {
+        return Gate::Open;
+    }
+    after_earlier_waves(state, service)
+}
+
+fn after_earlier_waves(state: &State, service: &Service) -> Gate {
     if let Some(reason) = failure(state, service) {
         return Gate::Failed(reason);
     }
@@ -44,12 +55,9 @@ pub(in crate::reconcile) fn gate(state: &State, service: &Service, task: &Task) 
             matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
                 && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
         });
-    match awaited {
-        Some((_, other)) if replaces_running() || slot::is_one_shot(state, service) => {
-            Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
-        }
-        _ => Gate::Open,
-    }
+    awaited.map_or(Gate::Open, |(_, other)| {
+        Gate::Waiting(format!("waiting for the update of {}", other.spec.name))
+    })
 }
 
 /// The reason to pause the update of a service: an earlier wave has failed.
@@ -80,7 +88,7 @@ pub(in crate::reconcile) fn released_at(state: &State, service: &Service) -> Tim
     ends.max().unwrap_or_default()
 }
 
-/// The direct and indirect dependencies whose rollouts have begun with that of the service, or later.
+/// The direct and indirect dependencies whose rollouts have begun with that of the service or later, or were in progress then.
 fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Dependency, &'a Service)> {
     let stack = service.stack.as_deref().unwrap_or_default();
     let mut seen = BTreeSet::new();
@@ -95,7 +103,11 @@ fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Depende
                 continue;
             };
             unvisited.push(other);
-            if other.rollout.started_at >= service.rollout.started_at {
+            let (rollout, began) = (&other.rollout, service.rollout.started_at);
+            // An earlier rollback leads to the version that this deployment expects.
+            let was_in_progress = rollout.phase != RolloutPhase::RolledBack
+                && rollout.ended_at.is_none_or(|end| end >= began);
+            if rollout.started_at >= began || was_in_progress {
                 waves.push((dependency, other.as_ref()));
             }
         }

@@ -10,7 +10,7 @@ use super::slots::Slot;
 use crate::model::service::{Service, UpdateOrder};
 use crate::model::update_order::StopFirstReason;
 use crate::reconcile::allocate::virtual_ip;
-use crate::reconcile::place;
+use crate::reconcile::{place, slot};
 use crate::state::State;
 
 /// The order that the definition of the service allows.
@@ -36,6 +36,9 @@ pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<St
         .or_else(|| service.spec.shared_resource());
     if reason.is_some() || !service.has_automatic_update() {
         return reason;
+    }
+    if !slot.old.is_empty() && slot::is_one_shot(state, service) {
+        return Some(StopFirstReason::OneShot);
     }
     let new = slot.new.as_ref()?;
     if let Some(network) = virtual_ip::lacking(state, service) {

@@ -5,6 +5,7 @@ use crate::model::rollout::RolloutPhase;
 use crate::model::service::Service;
 use crate::model::task::TaskState;
 use crate::model::time::Timestamp;
+use crate::reconcile::gate::{self, Gate};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -15,7 +16,7 @@ pub struct RolloutProgress {
     pub total: u32,
     /// Start of the next slot, if it only waits for time to pass.
     pub next_at: Option<Timestamp>,
-    /// Reason why the first slot in progress has no node yet.
+    /// Reason why the first slot in progress has no node yet, or why the next one is not started.
     pub waits_for: Option<String>,
 }
 
@@ -46,6 +47,11 @@ pub fn progress(state: &State, service: &Service) -> RolloutProgress {
                 updated_at = updated_at.max(Some(at));
             }
         }
+    }
+    if let Gate::Waiting(reason) | Gate::Failed(reason) = gate::of_update(state, service)
+        && is_waiting
+    {
+        progress.waits_for.get_or_insert(reason);
     }
     if service.rollout.phase == RolloutPhase::Canary {
         let canary = service.open_canary();

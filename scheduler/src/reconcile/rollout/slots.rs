@@ -5,6 +5,7 @@
 //!     slot 3:  old (version 3)                              NotStarted
 //!     slot 4:  old (version 3)     newer (version 4)        rollback to version 3: the newer one is removed
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,8 @@ const MAX_CONSECUTIVE_FAILURES: u32 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RolloutMode {
     Active,
+    /// The update waits for its dependencies. Only slots without a container in service are started.
+    Waiting,
     /// Slots that have not been started keep their version, and only move with their node.
     Paused,
 }
@@ -86,12 +89,13 @@ pub(super) fn of(state: &State, service: &Service, mode: RolloutMode) -> Vec<Slo
         .into_iter()
         .map(|(number, tasks)| Slot {
             must_complete,
-            ..read(&displaced, service, mode, number, &tasks)
+            ..read(state, &displaced, service, mode, number, &tasks)
         })
         .collect()
 }
 
 fn read(
+    state: &State,
     displaced: &Displaced<'_>,
     service: &Service,
     mode: RolloutMode,
@@ -99,7 +103,7 @@ fn read(
     tasks: &[Arc<Task>],
 ) -> Slot {
     let is_kept = |task: &&Arc<Task>| task.desired != DesiredState::Remove;
-    let current = current(service, mode, tasks);
+    let current = current(state, service, mode, tasks);
     let version = current.map_or(service.version, |task| task.version);
     let displaced = current.and_then(|task| displaced.ineligible_reason(task));
     let new = current.filter(|_| displaced.is_none());
@@ -130,6 +134,7 @@ fn read(
 
 /// The container of the target version, if it exists.
 fn current<'a>(
+    state: &State,
     service: &Service,
     mode: RolloutMode,
     tasks: &'a [Arc<Task>],
@@ -149,7 +154,26 @@ fn current<'a>(
             && task.stop.is_none();
         task.version == service.version && (runs || has_completed)
     });
-    untouched.or((mode == RolloutMode::Paused).then_some(last))
+    untouched.or_else(|| match mode {
+        RolloutMode::Active => None,
+        RolloutMode::Waiting => {
+            let in_service = tasks.iter().filter(|task| is_in_service(state, task));
+            let best = in_service.max_by_key(|task| (slot::is_serving(task), Reverse(&task.id)))?;
+            // It may be moving to another node.
+            (tasks.iter()).rfind(|task| task.version == best.version && is_kept(task))
+        }
+        RolloutMode::Paused => Some(last),
+    })
+}
+
+/// True if the container runs, or is about to run again. One that a user or the update has stopped is not.
+fn is_in_service(state: &State, task: &Task) -> bool {
+    slot::is_latest_run(state, task)
+        && match task.status.state {
+            TaskState::Failed | TaskState::Complete => !restart::is_final(state, task),
+            ended if ended.is_terminal() => false,
+            _ => task.desired == DesiredState::Running || task.stopped_as_unhealthy.is_some(),
+        }
 }
 
 /// Progress of a slot towards the current version.
