@@ -6,6 +6,7 @@ mod fleet;
 mod restarts;
 mod rollouts;
 mod schedules;
+mod sequences;
 mod sick_nodes;
 mod steps;
 mod volume_copies;

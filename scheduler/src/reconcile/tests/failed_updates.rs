@@ -251,6 +251,61 @@ fn the_previous_version_is_restarted_if_it_has_crashed_while_the_update_was_fail
     }
 }
 
+/// Found by the simulation.
+#[test]
+fn an_earlier_run_does_not_take_the_slot_of_a_good_successor() {
+    let mut case = Case::deployed("web v1 start-first monitor 5 restart always");
+    case.observe(|status| status.state = TaskState::Failed);
+    case.fleet.settle();
+    case.fleet.run(60);
+    case.fleet.up(&case.file.replace("v1", "v2"));
+    case.command(Command::PauseRollout {
+        stack: "shop".into(),
+        services: Vec::new(),
+    });
+    case.fleet.run(60);
+    assert_eq!(case.fleet.serving("web"), "1:v2");
+}
+
+#[test]
+fn a_drain_does_not_start_a_prepared_successor_beside_the_old_database() {
+    let mut case = Case::deployed("web v1 volume data restart always");
+    let stack = stack("shop", &case.file.replace("v1", "v2"));
+    let options = DeployOptions::default();
+    case.fleet
+        .command(Command::Deploy { stack, options })
+        .unwrap();
+    case.fleet.watch();
+    case.fleet.turn();
+    case.fleet.drain(&case.node);
+    case.fleet.turn();
+    case.fleet.turn();
+    (case.fleet).node(&case.node, |node| node.availability = Availability::Active);
+    case.wait_for_rollouts();
+    assert_eq!(case.fleet.most_alive["web"], 1);
+}
+
+#[test]
+fn a_stopped_container_is_replaced_if_its_node_is_lost_before_the_next_start() {
+    let mut case = Case::deployed("web v1 restart always");
+    case.stop();
+    case.fleet.down(&case.node);
+    assert_eq!(case.result_of(Case::start), "1:v1 (1 new)");
+}
+
+#[test]
+fn a_container_that_crashes_is_restarted_while_a_migration_runs() {
+    let mut fleet = Fleet::new("n1");
+    fleet.fates.insert("m1".into(), Fate::Completes);
+    let file = "migrate m1\nweb v1 needs migrate:completed restart always";
+    let mut case = Case::deployed_on(fleet, file);
+    case.fleet.up(&file.replace('1', "2"));
+    case.observe(|status| status.state = TaskState::Failed);
+    case.fleet.settle();
+    case.fleet.run(10);
+    assert_eq!(case.fleet.serving("web"), "1:v1");
+}
+
 #[test]
 fn a_lost_canary_is_replaced_by_a_canary() {
     let mut case = Case::deployed("web v1 x3 canary 1");
@@ -555,7 +610,7 @@ impl Case {
     }
 }
 
-fn unhealthy() -> Health {
+pub(super) fn unhealthy() -> Health {
     Health {
         status: HealthStatus::Unhealthy,
         failing_streak: 3,

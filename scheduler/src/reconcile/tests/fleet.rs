@@ -164,7 +164,7 @@ impl Fleet {
     }
 
     /// Makes one decision and one step of each container. Returns false if nothing changed.
-    fn turn(&mut self) -> bool {
+    pub(super) fn turn(&mut self) -> bool {
         if self.leader == Leader::Changes {
             let written = serde_json::to_string(&self.state).unwrap();
             let state: State = serde_json::from_str(&written).unwrap();
@@ -257,7 +257,7 @@ impl Fleet {
         lines.join(" ")
     }
 
-    fn image(&self, task: &Task) -> String {
+    pub(super) fn image(&self, task: &Task) -> String {
         let spec = crate::assignment::build::spec_of(&self.state, task).unwrap();
         spec.container.image.clone()
     }
@@ -266,7 +266,7 @@ impl Fleet {
         &self.state.service_named("shop", service).unwrap().rollout
     }
 
-    fn is_ready(&self, task: &Task) -> bool {
+    pub(super) fn is_ready(&self, task: &Task) -> bool {
         let node = task
             .node
             .as_ref()

@@ -1,0 +1,142 @@
+//! Random sequences of deployments, commands and failures, which interrupt each other at any point.
+//!
+//!     up ─► steps ─► the nodes recover ─► check ─► up with a good file ─► check
+//!
+//!     PROPTEST_CASES=100000 PROPTEST_RNG_SEED=2 cargo test -p scheduler --lib sequences
+
+mod checks;
+mod run;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use self::run::Run;
+use super::fleet::Fate;
+
+/// The parts of the file that no step changes, in the shorthand of [`stack`](crate::control_plane::tests::world::stack).
+#[derive(Clone, Debug)]
+struct Settings {
+    web: &'static str,
+    /// The dependency of `web` on `db`.
+    needs: &'static str,
+    db: &'static str,
+    /// `None` until a step adds a migration.
+    migration: Option<&'static str>,
+}
+
+/// A new image has a fate, or works.
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    UpdateWeb(Option<Fate>),
+    UpdateDb(Option<Fate>),
+    /// A new version of `web` with its migration. One without a fate runs until the end of the steps.
+    Migrate(Option<Fate>),
+    /// All three services at once. The fate is that of `db`.
+    UpdateAll(Option<Fate>),
+    SameFile,
+    PreviousFile,
+    RollBack,
+    RollBackWeb,
+    Promote,
+    Abort,
+    Pause,
+    Resume,
+    Stop,
+    Start,
+    Restart(&'static str),
+    Backup,
+    /// The number selects among the running containers of `web`.
+    Crash(usize),
+    BecomeUnhealthy(usize),
+    LoseNode(&'static str),
+    Drain(&'static str),
+    RecoverNodes,
+}
+
+/// The time until the next action.
+#[derive(Clone, Copy, Debug)]
+enum Pause {
+    Decisions(usize),
+    Seconds(u64),
+}
+
+fn settings() -> impl Strategy<Value = Settings> {
+    let web = select(vec![
+        "",
+        "x3",
+        "global",
+        "volume data",
+        "start-first",
+        "x3 start-first one-by-one",
+        "x3 start-first or-else rollback",
+        "x3 one-by-one or-else rollback",
+        "x3 canary 1",
+        "x3 canary 1 promoted-after 30",
+        "x3 canary 2 start-first or-else rollback",
+    ]);
+    let needs = select(vec!["", "needs db:started", "needs db:started+restart"]);
+    let db = select(vec!["", "monitor 6", "monitor 6 or-else rollback"]);
+    let migration = select(vec![None, Some(""), Some("job 1/1")]);
+    (web, needs, db, migration).prop_map(|(web, needs, db, migration)| Settings {
+        web,
+        needs,
+        db,
+        migration,
+    })
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    use Fate::{Completes, Crashes, Hangs, Missing, Unhealthy};
+    let server = || {
+        let failure = select(vec![Missing, Crashes, Hangs, Unhealthy]);
+        proptest::option::of(failure)
+    };
+    let migration = select(vec![Some(Completes), None, Some(Crashes), Some(Missing)]);
+    let node = || select(vec!["n1", "n2", "n3"]);
+    let command = select(vec![
+        Action::SameFile,
+        Action::PreviousFile,
+        Action::RollBack,
+        Action::RollBackWeb,
+        Action::Promote,
+        Action::Abort,
+        Action::Pause,
+        Action::Resume,
+        Action::Stop,
+        Action::Start,
+        Action::Restart("web"),
+        Action::Restart("db"),
+        Action::Backup,
+        Action::RecoverNodes,
+    ]);
+    prop_oneof![
+        4 => server().prop_map(Action::UpdateWeb),
+        1 => server().prop_map(Action::UpdateDb),
+        2 => migration.prop_map(Action::Migrate),
+        1 => server().prop_map(Action::UpdateAll),
+        8 => command,
+        2 => (0..4usize).prop_map(Action::Crash),
+        1 => (0..4usize).prop_map(Action::BecomeUnhealthy),
+        1 => node().prop_map(Action::LoseNode),
+        1 => node().prop_map(Action::Drain),
+    ]
+}
+
+fn pause() -> impl Strategy<Value = Pause> {
+    prop_oneof![
+        select(vec![900, 60, 7, 3, 0]).prop_map(Pause::Seconds),
+        (0..6usize).prop_map(Pause::Decisions),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_stack_recovers_from_any_sequence(
+        settings in settings(),
+        steps in proptest::collection::vec((action(), pause()), 2..9),
+    ) {
+        Run::check(settings, &steps);
+    }
+}
