@@ -302,8 +302,10 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
         let is_new = |task: &Arc<Task>| !state.tasks.contains_key(&task.id);
         if deployed.service_tasks(&service.id).any(is_new) {
             let has_failed = |task: &Arc<Task>| rollout::failure(state, task).is_some();
-            let reason = if state.slots(&service.id).values().any(has_failed) {
+            let reason = if slot::last_tasks(state, service).any(has_failed) {
                 "it had failed"
+            } else if slot::is_one_shot(deployed, service) {
+                "its dependencies or its mounted files may have changed"
             } else {
                 "it does not run"
             };

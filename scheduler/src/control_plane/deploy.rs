@@ -1,6 +1,7 @@
 //! `up`: writes the file's definitions to the state. Equal rows stay, so that a second `up` changes nothing.
 
 mod check;
+mod migrations;
 mod takeover;
 
 pub(super) use check::{Used, ports_are_free};
@@ -95,10 +96,15 @@ pub(super) fn deploy_because(
     }
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
     if options.start == Start::Now {
+        let due = if cause == DeploymentCause::Up && options.recreate != Recreate::Never {
+            migrations::due(draft.state(), &stack.name, &selected, &changed)
+        } else {
+            BTreeSet::new()
+        };
         // A changed service may return to the version of containers that have ended.
         for name in &selected {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-                let scope = if options.rerun.contains(name) {
+                let scope = if options.rerun.contains(name) || due.contains(name) {
                     services::RerunScope::Ended
                 } else {
                     services::RerunScope::Failed
