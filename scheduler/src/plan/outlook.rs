@@ -10,7 +10,7 @@ use crate::model::id::ServiceId;
 use crate::model::node::NodeStatus;
 use crate::model::service::{DependencyCondition, Service};
 use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, TaskStatus};
-use crate::reconcile::{ReconcileCache, reconcile};
+use crate::reconcile::{ReconcileCache, reconcile, slot};
 use crate::state::draft::Draft;
 use crate::state::{Change, State, is_on_node};
 
@@ -23,6 +23,10 @@ pub(super) fn settle(draft: &mut Draft<'_>) {
     let mut cache = ReconcileCache::default();
     stop_schedules(draft);
     let completing = completing(draft.state());
+    // The first decision would pause an update again for the container that it has failed with.
+    for change in steps(draft, &completing) {
+        draft.push(change);
+    }
     let mut idle = 0;
     for _ in 0..MAX_STEPS {
         let before = draft.len();
@@ -137,8 +141,18 @@ fn step(draft: &Draft<'_>, service: &Service, task: &Arc<Task>, ends: bool) -> O
             report(TaskState::Running)
         }
         DesiredState::Running if state == TaskState::Running && ends => report(TaskState::Complete),
+        DesiredState::Running
+            if state == TaskState::Running && is_awaited_by_update(service, task) =>
+        {
+            report(TaskState::Running)
+        }
         _ => None,
     }
+}
+
+/// True for a new container that an update in progress needs to become healthy.
+fn is_awaited_by_update(service: &Service, task: &Task) -> bool {
+    !service.rollout.has_ended() && task.version == service.version && !slot::is_serving(task)
 }
 
 /// True if a dependent waits until the service is healthy: its image has a health check then.

@@ -3,8 +3,9 @@
 use super::*;
 use crate::control_plane::command::Dependents;
 use crate::control_plane::history;
-use crate::control_plane::tests::world::{World, stack};
+use crate::control_plane::tests::world::{Fate, World, stack};
 use crate::model::node::Availability;
+use crate::model::task::HealthStatus;
 
 fn plan(world: &World, text: &str) -> Plan {
     let state = world.plane.state();
@@ -315,6 +316,37 @@ fn says_whether_a_migration_runs() {
     assert!(!while_it_runs.has_changes(), "{while_it_runs:?}");
     let next = plan(&world, &text("v2"));
     assert_eq!(next.services[0].one_shot, Some(OneShot::Runs));
+}
+
+#[test]
+fn a_failed_update_is_tried_again() {
+    let (starting, unhealthy) = (HealthStatus::Starting, HealthStatus::Unhealthy);
+    let fates = [
+        Fate::Health(starting),
+        Fate::Health(unhealthy),
+        Fate::Exit(1),
+        Fate::Reject,
+    ];
+    for fate in fates {
+        for policy in ["", "restart always"] {
+            let text = |version| format!("web {version} x3 checked {policy}");
+            let mut world = World::new();
+            world.up(&text("v1")).unwrap();
+            world.finish_update();
+            world.fate("v2", fate.clone());
+            world.up(&text("v2")).unwrap();
+            for _ in 0..8 {
+                world.finish_update();
+                world.wait(std::time::Duration::from_secs(100));
+            }
+            let expected = "web: Replace 3 → 3 StartFirst 1 no reason";
+            assert_eq!(
+                shown(&plan(&world, &text("v2"))),
+                expected,
+                "{fate:?} {policy}"
+            );
+        }
+    }
 }
 
 #[test]
