@@ -322,6 +322,11 @@ fn check_dependency(
         // It runs at its own times.
         return Gate::Open;
     }
+    if let Some(node) = lost_with(state, service) {
+        return Gate::Failed(format!(
+            "dependency {name} is on node {node}, which is down"
+        ));
+    }
     // The run of an older migration is not enough for a version that has never served.
     let is_new = dependent.is_job()
         || matches!(
@@ -354,6 +359,18 @@ fn check_dependency(
         }
     }
     Gate::Open
+}
+
+/// The name of a node that is down, if all containers of the service wait for such nodes. Their last status is out of date.
+fn lost_with<'a>(state: &'a State, service: &'a Service) -> Option<&'a str> {
+    let down_node = |task: &Arc<Task>| {
+        let node = state.nodes.get(task.node.as_ref()?)?;
+        let is_lost = node.status == NodeStatus::Down && task.status.state == TaskState::Running;
+        is_lost.then(|| node.name())
+    };
+    let mut nodes = slot::last_tasks(state, service).map(down_node);
+    let first = nodes.next()??;
+    nodes.all(|node| node.is_some()).then_some(first)
 }
 
 fn gate_of_dependency(
