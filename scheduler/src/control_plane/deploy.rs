@@ -120,10 +120,14 @@ pub(super) fn deploy_because(
         schedule_dependents(draft, &stack.name, &selected, &replaced, &changed);
     }
     if let DeploymentCause::RollBack(_) = cause {
-        // That version is known to work: canaries would only delay the way back.
         for name in &replaced {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-                services::update(draft, &service, |service| service.rollout.promote());
+                let is_one_shot = slot::is_one_shot(draft.state(), &service);
+                services::update(draft, &service, |service| {
+                    service.rollout.mark_as_return();
+                    // It is watched until it serves, whatever the state of the containers that it replaces.
+                    service.rollout.has_replaced |= !service.is_job() && !is_one_shot;
+                });
             }
         }
     }

@@ -54,6 +54,9 @@ pub struct Rollout {
     /// Containers that served were stopped for the new version: its failure is an outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_replaced: bool,
+    /// The version has served before: a user has rolled the stack back, or deployed the previous file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_return: bool,
     /// The containers after the canaries may be replaced as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_promoted: bool,
@@ -162,12 +165,14 @@ impl Rollout {
     }
 
     fn enter(&mut self, phase: RolloutPhase, reason: String, start: PhaseStart) {
+        // The outage that a failed update has caused lasts until the next one succeeds.
+        self.has_replaced &= self.is_unfinished_update() && phase == RolloutPhase::Updating;
+        self.is_return = false;
         self.phase = phase;
         self.reason = reason;
         self.started_at = start.at;
         self.tasks_before = start.tasks_before;
         self.ended_at = None;
-        self.has_replaced = false;
         self.is_promoted = false;
         self.skipped_slots.clear();
         self.lost_slots.clear();
@@ -181,6 +186,17 @@ impl Rollout {
             self.enter(RolloutPhase::Updating, String::new(), start);
         }
         self.is_promoted = true;
+    }
+
+    /// Records that the version is known to work: canaries would only delay the way back.
+    pub fn mark_as_return(&mut self) {
+        self.is_return = true;
+        self.promote();
+    }
+
+    /// True if the rollout leads, or has led, to a version that has served before.
+    pub fn goes_back(&self) -> bool {
+        self.is_return || self.is_rollback() || self.phase == RolloutPhase::RolledBack
     }
 
     /// Lets the containers after the canaries follow.
@@ -239,8 +255,7 @@ impl Service {
         self.anonymous_volumes = AnonymousVolumes::TakeOver;
         self.rollout
             .enter(RolloutPhase::Updating, String::new(), start);
-        // The version is known: canaries would only delay the way back.
-        self.rollout.is_promoted = true;
+        self.rollout.mark_as_return();
     }
 
     /// The way to stop a container that the service no longer needs. `up --timeout` applies to those that the command
@@ -270,10 +285,11 @@ impl Service {
     pub fn resume(&mut self, start: PhaseStart) {
         match self.rollout.phase {
             RolloutPhase::Paused | RolloutPhase::RollbackPaused => {
-                let is_promoted = self.rollout.is_promoted;
+                let (is_promoted, is_return) = (self.rollout.is_promoted, self.rollout.is_return);
                 self.rollout
                     .enter(RolloutPhase::Updating, String::new(), start);
                 self.rollout.is_promoted = is_promoted;
+                self.rollout.is_return = is_return;
             }
             RolloutPhase::RolledBack => {
                 self.rollout.phase = RolloutPhase::Completed;

@@ -172,7 +172,7 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
         conditions.find_map(|(name, dependency)| {
             let is_migration =
                 dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
-            if !is_migration || !dependency.required {
+            if !is_migration || wave::can_do_without(service, &dependency) {
                 return None;
             }
             // Without depth, the failure is its own.
@@ -246,8 +246,7 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         match check_dependency(state, service, name, dependency, depth) {
             Gate::Open => {}
             // An optional dependency is waited for as long as it can still start.
-            Gate::Failed(_) if !dependency.required => {}
-            Gate::Failed(_) if is_left_behind(state, service, name, dependency) => {}
+            Gate::Failed(_) if wave::can_do_without(service, &dependency) => {}
             Gate::Failed(reason) => return Gate::Failed(reason),
             Gate::Waiting(_) if !dependency.required && is_unhealthy(state, stack, name) => {}
             Gate::Waiting(reason) => {
@@ -256,18 +255,6 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         }
     }
     waiting.map_or(Gate::Open, Gate::Waiting)
-}
-
-/// True for the migration of a version from which the service has been rolled back.
-fn is_left_behind(state: &State, service: &Service, name: &str, dependency: Dependency) -> bool {
-    let stack = service.stack.as_deref().unwrap_or_default();
-    let is_earlier = |other: &Arc<Service>| other.rollout.started_at < service.rollout.started_at;
-    dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
-        && matches!(
-            service.rollout.phase,
-            RolloutPhase::RollingBack | RolloutPhase::RolledBack
-        )
-        && state.service_named(stack, name).is_some_and(is_earlier)
 }
 
 /// True if a service became unhealthy, also while it is restarted for that.

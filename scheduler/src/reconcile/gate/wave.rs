@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::Gate;
 use crate::dependency;
 use crate::model::rollout::RolloutPhase;
-use crate::model::service::{Dependency, Service};
+use crate::model::service::{Dependency, DependencyCondition, Service};
 use crate::model::task::{Task, WaitsFor};
 use crate::model::time::Timestamp;
 use crate::reconcile::slot;
@@ -62,8 +62,8 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
 
 /// The reason to pause the update of a service: an earlier wave has failed.
 pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
-    let mut required =
-        (earlier_waves(state, service).into_iter()).filter(|(dependency, _)| dependency.required);
+    let mut required = (earlier_waves(state, service).into_iter())
+        .filter(|(dependency, _)| !can_do_without(service, dependency));
     required.find_map(|(_, other)| {
         let outcome = match other.rollout.phase {
             RolloutPhase::Paused | RolloutPhase::RollbackPaused => "was paused",
@@ -79,6 +79,13 @@ pub(crate) fn failure(state: &State, service: &Service) -> Option<String> {
             other.spec.name
         ))
     })
+}
+
+/// True if the failure of a dependency holds nothing back. No migration blocks the way back: an older one often refuses the
+/// schema that a newer one has made.
+pub(super) fn can_do_without(service: &Service, dependency: &Dependency) -> bool {
+    let is_migration = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
+    !dependency.required || is_migration && service.rollout.goes_back()
 }
 
 /// The end of the last update that the service has waited for: the deadlines of its own containers count from there.

@@ -110,12 +110,7 @@ const EVENTS: &[(&str, Event)] = &[
         case.fleet.up(&case.file.replace("db1", "db2"));
         case.wait_for_rollouts();
         case.before = case.serving_ids();
-        case.command(Command::RollBack {
-            stack: "shop".into(),
-            services: vec!["db".into()],
-            to: None,
-            by: String::new(),
-        });
+        case.roll_back(&["db"]);
     }),
     ("the previous file and a changed network", |case| {
         let mut stack = stack("shop", &case.file.replace("web v2", "web v1"));
@@ -304,6 +299,62 @@ fn a_container_that_crashes_is_restarted_while_a_migration_runs() {
     case.fleet.settle();
     case.fleet.run(10);
     assert_eq!(case.fleet.serving("web"), "1:v1");
+}
+
+#[test]
+fn an_update_waits_for_a_database_whose_node_is_down() {
+    let mut case = Case::deployed("db d1 volume data\nweb v1 needs db:started");
+    case.fleet.down("n1");
+    case.fleet.up(&case.file.replace("v1", "v2"));
+    case.fleet.run(60);
+    assert_eq!(case.fleet.serving("web"), "1:v1", "{}", case.fleet.shown());
+    case.fleet.back("n1");
+    case.wait_for_rollouts();
+    assert_eq!(case.fleet.serving("web"), "1:v2");
+}
+
+/// A stop-first update has failed after its migration. The older migration refuses the new schema, as Alembic does.
+fn after_a_migration_and_an_outage() -> Case {
+    let mut fleet = Fleet::new("n1");
+    fleet.fates.insert("m1".into(), Fate::Completes);
+    fleet.fates.insert("m2".into(), Fate::Completes);
+    let file = "migrate m1\nweb v1 named web needs migrate:completed restart always";
+    let mut case = Case::deployed_on(fleet, file);
+    case.fleet.fates.insert("v2".into(), Fate::Crashes);
+    case.fleet.up(&file.replace('1', "2"));
+    case.wait_for_rollouts();
+    assert_eq!(case.fleet.serving("web"), "");
+    case.fleet.fates.insert("m1".into(), Fate::Crashes);
+    case
+}
+
+#[test]
+fn an_older_migration_that_fails_does_not_block_the_way_back() {
+    let stack: Event = |case| case.roll_back(&[]);
+    let service: Event = |case| case.roll_back(&["web"]);
+    let file: Event = |case| case.fleet.up(&case.file);
+    for way_back in [stack, service, file] {
+        let result = after_a_migration_and_an_outage().result_of(way_back);
+        assert_eq!(result, "1:v1 (1 new)");
+    }
+}
+
+#[test]
+fn the_deployment_after_an_outage_is_watched_until_it_serves() {
+    let back: Event = |case| case.roll_back(&[]);
+    let forward: Event = |case| {
+        case.fleet
+            .up(&case.file.replace("m1", "m2").replace("v1", "v3"))
+    };
+    for next in [back, forward] {
+        let mut case = after_a_migration_and_an_outage();
+        for image in ["v1", "v3"] {
+            case.fleet.fates.insert(image.into(), Fate::Hangs);
+        }
+        next(&mut case);
+        let status = status::of(&case.fleet.state, "shop");
+        assert_eq!(status.services[1].phase, status::ServicePhase::Progressing);
+    }
 }
 
 #[test]
@@ -583,6 +634,15 @@ impl Case {
     fn command(&mut self, command: Command) {
         self.fleet.command(command).unwrap();
         self.fleet.settle();
+    }
+
+    fn roll_back(&mut self, services: &[&str]) {
+        self.command(Command::RollBack {
+            stack: "shop".into(),
+            services: services.iter().map(ToString::to_string).collect(),
+            to: None,
+            by: String::new(),
+        });
     }
 
     fn stop(&mut self) {
