@@ -121,6 +121,9 @@ fn describe(service: &ServiceStatus) -> String {
         (None, _) if converge::was_stopped_in_update(service) => {
             "stopped during its update: `wharfie start` goes on with it".to_owned()
         }
+        (None, ServicePhase::Settled) if service.can_roll_back => {
+            "not completed: the new containers have yet to become healthy or finish".to_owned()
+        }
         (None, ServicePhase::Settled) => "up to date".to_owned(),
         (None, _) => service.reason.clone(),
     }
