@@ -111,20 +111,25 @@ services:
     image: job:1
     command: sh -c 'echo $$STEP $$(cat /plan /kind) >>/diary/log'
     environment: {STEP: one}
-    volumes: ['./diary:/diary']
+    volumes: ['diary:/diary']
     configs: [plan]
   web:
     image: busybox:1.35
     init: true
     command: sleep 1000000
+    volumes: ['diary:/diary']
     depends_on: {migrate: {condition: service_completed_successfully}}
+volumes: {diary: {}}
 configs:
   plan: {file: ./plan.txt}
 ";
     host.import_with("job:1", &[("kind", "0:0 644", "first\n")]);
     let beside = host.project("app", text);
     let plan = beside.with_file_name("plan.txt");
-    let log = || fs::read_to_string(beside.with_file_name("diary/log")).unwrap_or_default();
+    let log = || {
+        let read = host.wharfie("container exec app-web-1 cat /diary/log");
+        read.succeeds().stdout
+    };
     fs::write(&plan, "small\n").unwrap();
     let up = |text: &str| host.compose("app", text, "up -d --wait").succeeds();
     up(text);
@@ -144,6 +149,15 @@ configs:
     up(&text);
     expected += "two large second\n";
     assert_eq!(log(), expected, "its image has changed");
-    host.compose("app", &text, "down").succeeds();
+    // Docker Compose 5.5.1 runs it with each `up`, and so applies new files.
+    let text = text.replace("    configs: [plan]\n", "").replace("/plan /kind", "/sql/plan.txt");
+    let text = text.replacen("'diary:/diary'", "'diary:/diary', '.:/sql:ro'", 1);
+    for content in ["third", "fourth"] {
+        fs::write(&plan, content).unwrap();
+        up(&text);
+        expected += &format!("two {content}\n");
+        assert_eq!(log(), expected, "it mounts files of the host");
+    }
+    host.compose("app", &text, "down -v").succeeds();
     host.leaves_nothing();
 }

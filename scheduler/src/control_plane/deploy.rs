@@ -96,21 +96,19 @@ pub(super) fn deploy_because(
     }
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
     if options.start == Start::Now {
-        let due = if cause == DeploymentCause::Up && options.recreate != Recreate::Never {
-            migrations::due(draft.state(), &stack.name, &selected, &changed)
-        } else {
-            BTreeSet::new()
-        };
         // A changed service may return to the version of containers that have ended.
         for name in &selected {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-                let scope = if options.rerun.contains(name) || due.contains(name) {
+                let scope = if options.rerun.contains(name) {
                     services::RerunScope::Ended
                 } else {
                     services::RerunScope::Failed
                 };
                 services::rerun_ended(draft, &service, scope);
             }
+        }
+        if cause == DeploymentCause::Up && options.recreate != Recreate::Never {
+            migrations::run_due(draft, &stack.name, &selected);
         }
         for name in &resumed {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
@@ -122,11 +120,10 @@ pub(super) fn deploy_because(
     if let DeploymentCause::RollBack(_) = cause {
         for name in &replaced {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
-                let is_one_shot = slot::is_one_shot(draft.state(), &service);
                 services::update(draft, &service, |service| {
                     service.rollout.mark_as_return();
                     // It is watched until it serves, whatever the state of the containers that it replaces.
-                    service.rollout.has_replaced |= !service.is_job() && !is_one_shot;
+                    service.rollout.has_replaced |= !service.is_job();
                 });
             }
         }

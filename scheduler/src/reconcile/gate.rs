@@ -314,15 +314,17 @@ fn check_dependency(
             "dependency {name} is on node {node}, which is down"
         ));
     }
-    // The run of an older migration is not enough for a version that has never served.
-    let is_new = dependent.is_job()
-        || matches!(
-            dependent.rollout.phase,
-            RolloutPhase::Deploying | RolloutPhase::Updating
-        );
+    // The run of an older migration is enough only for the old containers that a paused update has kept.
     let needs_last_run = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
         && service.rollout.is_paused()
-        && is_new;
+        && !dependent.rollout.is_paused();
+    // If the new one has never run, a version that has served before may go on.
+    let needs_new_version = || {
+        let phase = dependent.rollout.phase;
+        matches!(phase, RolloutPhase::Deploying | RolloutPhase::Updating)
+            || dependent.is_job()
+            || slot::is_one_shot(state, dependent)
+    };
     for slot in slot::layout(state, service).into_keys() {
         let task = if needs_last_run {
             slot::last(state, service, slot)
@@ -334,7 +336,9 @@ fn check_dependency(
         };
         let task = task.filter(|task| task.desired != DesiredState::Remove);
         let gate = match task {
-            Some(task) if needs_last_run && task.version != service.version => {
+            Some(task)
+                if needs_last_run && task.version != service.version && needs_new_version() =>
+            {
                 Gate::Failed(format!("the update of dependency {name} was paused"))
             }
             None if service.stopped_slots.contains(&slot) => stopped(name),

@@ -320,7 +320,7 @@ pub(super) fn keeping_log(state: &State, task: &Task, request: &StopRequest) -> 
 }
 
 /// Drains and ends a container that its service goes on without.
-pub(super) fn dismiss(
+pub(crate) fn dismiss(
     draft: &mut Draft<'_>,
     service: &Service,
     task: &Task,
@@ -439,7 +439,7 @@ pub fn last_tasks<'a>(
 }
 
 /// False for an earlier run, which says nothing about its container.
-pub(super) fn is_latest_run(state: &State, task: &Task) -> bool {
+pub fn is_latest_run(state: &State, task: &Task) -> bool {
     (state.container(&task.container)).is_some_and(|run| run.id == task.id)
 }
 

@@ -1,62 +1,114 @@
-//! Chooses the completed migrations that a deployment runs again.
+//! Runs completed migrations again in a deployment.
 //!
 //! Docker Compose runs all of them with each `up`. That is left out only for a migration whose inputs are known to be the same:
 //!
 //! | input | may differ |
 //! |---|---|
 //! | files of the host | always: the managers do not know what is in them |
-//! | a dependency, direct or not | if it is created, replaced or started: its data may be new |
+//! | a dependency, direct or not | if it has been started since the migration completed, or is about to be: its data may be new |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::control_plane::services::is_up;
-use crate::dependency::DependencyGraph;
+use crate::dependency::{self, DependencyGraph};
 use crate::model::container::MountSource;
 use crate::model::service::Service;
+use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::reconcile::slot;
-use crate::state::State;
+use crate::state::{Draft, State};
 
-/// The names of the `selected` migrations that are due. `changed` has the services that are created or replaced.
-pub(super) fn due(
-    state: &State,
-    stack: &str,
-    selected: &BTreeSet<String>,
-    changed: &BTreeSet<String>,
-) -> BTreeSet<String> {
-    let unchanged =
-        (selected.difference(changed)).filter_map(|name| state.service_named(stack, name));
-    let (migrations, others): (Vec<_>, Vec<_>) = unchanged.partition(|service| {
+/// Adds a run for each `selected` migration that is due. The services have their new definitions already.
+pub(super) fn run_due(draft: &mut Draft<'_>, stack: &str, selected: &BTreeSet<String>) {
+    let state = draft.state();
+    let migrations: Vec<Arc<Service>> = (selected.iter())
+        .filter_map(|name| state.service_named(stack, name))
         // Most services run, and need no search for their dependents.
-        !runs(state, service) && slot::is_one_shot(state, service)
-    });
-    if migrations.is_empty() {
-        return BTreeSet::new();
-    }
-    let starts = |service: &&Arc<Service>| {
-        !runs(state, service) && !service.is_job() && !slot::active(state, service).is_empty()
-    };
-    let with_files = migrations
-        .iter()
-        .copied()
-        .filter(|service| mounts_host_files(service));
-    let differing: BTreeSet<&String> = (others.into_iter().filter(starts).chain(with_files))
-        .map(|service| &service.spec.name)
-        .chain(changed)
-        .collect();
-    let graph = DependencyGraph::new(state.stack_services(stack).map(|service| &*service.spec));
-    let names = migrations.iter().map(|service| &service.spec.name);
-    names
-        .filter(|name| {
-            let inputs = graph.with_dependencies([name.as_str()]);
-            inputs.iter().any(|input| differing.contains(input))
-        })
+        .filter(|service| completed(state, service).next().is_some())
+        .filter(|service| !service.is_scheduled() && service.spec.pre_start_of.is_none())
+        .filter(|service| slot::is_one_shot(state, service))
         .cloned()
-        .collect()
+        .collect();
+    if migrations.is_empty() {
+        return;
+    }
+    let graph = DependencyGraph::new(state.stack_services(stack).map(|service| &*service.spec));
+    let mut due = Vec::new();
+    for migration in &migrations {
+        let names = graph.with_dependencies([migration.spec.name.as_str()]);
+        let inputs = || {
+            names
+                .iter()
+                .filter_map(|name| state.service_named(stack, name))
+        };
+        let is_run_anyway = |other: &Arc<Service>| {
+            mounts_host_files(other) && migrations.iter().any(|known| known.id == other.id)
+        };
+        let is_due = |task: &&Arc<Task>| {
+            let has_changed = |other: &Arc<Service>| {
+                other.id != migration.id && starts_after(state, other, selected, task)
+            };
+            task.version != migration.version
+                || inputs().any(|other| is_run_anyway(other) || has_changed(other))
+        };
+        let tasks = completed(state, migration).filter(is_due);
+        due.extend(tasks.map(|task| (migration, task.clone())));
+    }
+    for (migration, task) in due {
+        if is_stranded(draft.state(), migration, &task) {
+            slot::dismiss(draft, migration, &task, DesiredState::Remove);
+        } else if task.version == migration.version {
+            slot::run_again(
+                draft,
+                &task,
+                WaitsFor::Dependencies,
+                "its inputs may have changed",
+            );
+        }
+    }
 }
 
-fn runs(state: &State, service: &Service) -> bool {
-    state.service_tasks(&service.id).any(|task| is_up(task))
+/// The containers whose last runs have completed.
+fn completed<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Arc<Task>> {
+    state.service_tasks(&service.id).filter(|task| {
+        task.status.state == TaskState::Complete
+            && task.desired != DesiredState::Remove
+            && slot::is_latest_run(state, task)
+    })
+}
+
+/// True if a dependency has a run that is younger than the end of the migration's, or gets one in this deployment.
+fn starts_after(
+    state: &State,
+    dependency: &Service,
+    selected: &BTreeSet<String>,
+    migration: &Task,
+) -> bool {
+    if dependency.is_scheduled() {
+        return false;
+    }
+    let tasks = || state.service_tasks(&dependency.id);
+    let is_in_place = |task: &Arc<Task>| {
+        task.version == dependency.version
+            && (is_up(task) || task.status.state == TaskState::Complete)
+    };
+    let will_start = selected.contains(&dependency.spec.name)
+        && !slot::active(state, dependency).is_empty()
+        && !tasks().any(is_in_place);
+    will_start || tasks().any(|task| task.created_at > migration.status.at)
+}
+
+/// True if only its anonymous volumes tie the container to a node that is down or drained, as those of a database's image do. The
+/// next run gets new ones on another node, like that of a job. The old ones are not deleted.
+fn is_stranded(state: &State, migration: &Service, task: &Task) -> bool {
+    let shares_with_it = |other: &Arc<Service>| {
+        let mut owners = dependency::shared_with(&other.spec).into_iter();
+        owners.any(|(_, owner)| owner == migration.spec.name)
+    };
+    let mut others = state.stack_services(migration.stack.as_deref().unwrap_or_default());
+    task.status.anonymous_volumes
+        && (state.unavailable_nodes()).any(|node| task.node.as_ref() == Some(node))
+        && !others.any(shares_with_it)
 }
 
 fn mounts_host_files(service: &Service) -> bool {
@@ -66,8 +118,8 @@ fn mounts_host_files(service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::control_plane::command::Command;
-    use crate::control_plane::tests::world::{Fate, World};
+    use crate::control_plane::command::{Command, DeployOptions};
+    use crate::control_plane::tests::world::{Fate, World, stack};
 
     const FILE: &str = "db d1 volume data
         migrate m1 needs db:started
@@ -77,13 +129,14 @@ mod tests {
     /// The services that start with the second `up`, in their order.
     fn started(first: &str, between: Option<Command>, second: &str) -> String {
         let mut world = World::new();
-        world.fate("migrate", Fate::Exit(0));
-        world.fate("seed", Fate::Exit(0));
+        world.fate("m1", Fate::Exit(0));
+        world.fate("s1", Fate::Exit(0));
+        world.fate("broken", Fate::Exit(1));
         world.up(first).unwrap();
         world.finish_update();
         if let Some(command) = between {
             world.command(command).unwrap();
-            world.settle();
+            world.finish_update();
         }
         world.take_trace();
         world.up(second).unwrap();
@@ -110,6 +163,27 @@ mod tests {
             grace_seconds: None,
         };
         assert_eq!(started(FILE, Some(stop), FILE), "db migrate seed");
+    }
+
+    #[test]
+    fn a_migration_runs_again_for_a_database_that_an_earlier_command_has_replaced() {
+        let renamed = FILE.replace("volume data", "volume other");
+        let only_db = Command::Deploy {
+            stack: stack("shop", &renamed),
+            options: DeployOptions {
+                services: vec!["db".into()],
+                ..DeployOptions::default()
+            },
+        };
+        assert_eq!(started(FILE, Some(only_db), &renamed), "migrate seed");
+        let with_broken_migration = Command::Deploy {
+            stack: stack("shop", &renamed.replace("m1", "broken")),
+            options: DeployOptions::default(),
+        };
+        assert_eq!(
+            started(FILE, Some(with_broken_migration), &renamed),
+            "migrate seed"
+        );
     }
 
     /// As with Docker Compose 5.5.1.

@@ -358,6 +358,30 @@ fn the_deployment_after_an_outage_is_watched_until_it_serves() {
 }
 
 #[test]
+fn the_anonymous_volumes_of_a_completed_migration_do_not_block_a_deployment() {
+    let file = "db d1\nmigrate m1 needs db:started\nweb v1 needs migrate:completed";
+    for next in [file.replace("d1", "d2"), file.replace("m1", "m2")] {
+        for remove_node in [Fleet::down, Fleet::drain] {
+            let mut fleet = Fleet::new("n1\nn2\nn3");
+            fleet.fates.insert("m1".into(), Fate::Completes);
+            fleet.fates.insert("m2".into(), Fate::Completes);
+            let mut case = Case::deployed_on(fleet, file);
+            let task = slot::named(&case.fleet.state, "shop-migrate-1")
+                .unwrap()
+                .clone();
+            let mut status = Box::new(task.status.clone());
+            status.anonymous_volumes = true;
+            (case.fleet).change(|_| vec![Change::Observe(task.id.clone(), status)]);
+            remove_node(&mut case.fleet, task.node.as_ref().unwrap().as_str());
+            let next = next.replace("v1", "v2");
+            case.fleet.up(&next);
+            case.wait_for_rollouts();
+            assert_eq!(case.fleet.serving("web"), "1:v2", "{}", case.fleet.shown());
+        }
+    }
+}
+
+#[test]
 fn a_lost_canary_is_replaced_by_a_canary() {
     let mut case = Case::deployed("web v1 x3 canary 1");
     case.fleet.up("web v2 x3 canary 1");
