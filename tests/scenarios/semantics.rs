@@ -150,7 +150,9 @@ configs:
     expected += "two large second\n";
     assert_eq!(log(), expected, "its image has changed");
     // Docker Compose 5.5.1 runs it with each `up`, and so applies new files.
-    let text = text.replace("    configs: [plan]\n", "").replace("/plan /kind", "/sql/plan.txt");
+    let text = text
+        .replace("    configs: [plan]\n", "")
+        .replace("/plan /kind", "/sql/plan.txt");
     let text = text.replacen("'diary:/diary'", "'diary:/diary', '.:/sql:ro'", 1);
     for content in ["third", "fourth"] {
         fs::write(&plan, content).unwrap();

@@ -68,7 +68,7 @@ impl Imports {
         images: &Images,
         diff_ids: &[Digest],
     ) -> Result<bool, BuildError> {
-        let missing = diff_ids.iter().filter(|layer| !images.knows_layer(layer));
+        let missing = diff_ids.iter().filter(|layer| !images.has_layer(layer));
         let missing: Vec<&Digest> = missing.filter(|_| !self.is_empty()).collect();
         if missing.is_empty() {
             return Ok(false);

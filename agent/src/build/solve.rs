@@ -235,7 +235,7 @@ impl<'a> Solver<'a> {
         if !self.imports.is_empty() {
             // Layers that nothing needed have stayed in their registry.
             let images = &self.builder.images;
-            finished.retain(|_, step| step.diff_ids.iter().all(|layer| images.knows_layer(layer)));
+            finished.retain(|_, step| step.diff_ids.iter().all(|layer| images.has_layer(layer)));
         }
         finished
     }

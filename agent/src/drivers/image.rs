@@ -568,18 +568,21 @@ impl Images {
         })
     }
 
-    fn has_layer(&self, diff_id: &Digest) -> bool {
-        let is_known = self.view().metadata.layers.contains_key(diff_id)
-            || self.pending_layers().contains_key(diff_id);
-        is_known && self.store.has_layer(diff_id)
+    /// True if the store has a layer with its description.
+    pub(crate) fn has_layer(&self, diff_id: &Digest) -> bool {
+        self.layer_record(diff_id).is_some() && self.store.has_layer(diff_id)
     }
 
     /// The blob that a layer of this store was unpacked from.
     fn blob_of(&self, diff_id: &Digest) -> Option<Descriptor> {
-        if let Some(layer) = self.pending_layers().get(diff_id) {
-            return Some(layer.blob.clone());
-        }
-        Some(self.view().metadata.layers.get(diff_id)?.blob.clone())
+        Some(self.layer_record(diff_id)?.blob)
+    }
+
+    /// The description of a layer. An update adds it to the view before it removes the pending one, so in this order
+    /// it is always found.
+    fn layer_record(&self, diff_id: &Digest) -> Option<LayerRecord> {
+        let pending = self.pending_layers().get(diff_id).cloned();
+        pending.or_else(|| self.view().metadata.layers.get(diff_id).cloned())
     }
 
     fn pending_layers(&self) -> MutexGuard<'_, BTreeMap<Digest, LayerRecord>> {
@@ -630,10 +633,11 @@ impl Images {
             Ok(new)
         })
         .await?;
+        let new = Arc::new(new);
+        *self.view.write().unwrap_or_else(PoisonError::into_inner) = new.clone();
         // Layers of other pulls in progress are in no image yet: they stay pending.
         self.pending_layers()
             .retain(|diff_id, _| !new.metadata.layers.contains_key(diff_id));
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         Ok(outcome)
     }
 

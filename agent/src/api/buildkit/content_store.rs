@@ -154,7 +154,7 @@ impl<'a> ClientStore<'a> {
             let digest = |value: &Value| value.as_str()?.parse::<Digest>().ok();
             let layer = digest(&part["annotations"]["containerd.io/uncompressed"]);
             if let Some(blob) = digest(&part["digest"])
-                && !layer.is_some_and(|layer| images.knows_layer(&layer))
+                && !layer.is_some_and(|layer| images.has_layer(&layer))
             {
                 self.read(&blob, &blobs.join(blob.hex())).await?;
             }

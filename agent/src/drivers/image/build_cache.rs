@@ -256,7 +256,7 @@ impl Images {
             CacheSource::Directory(directory) => {
                 let lock = self.layer_lock(diff_id);
                 let _lock = lock.lock().await;
-                if !self.knows_layer(diff_id) {
+                if !self.has_layer(diff_id) {
                     let file = directory.copy_blob(blob, &self.store).await?;
                     let (blob, id) = (blob.clone(), diff_id.short());
                     self.unpack_layer(file, blob, *diff_id, &id, &progress)

@@ -49,11 +49,7 @@ impl Images {
 
     /// The descriptions of layers that images have.
     pub(crate) fn layer_records(&self, diff_ids: &[Digest]) -> LayerRecords {
-        let (view, pending) = (self.view(), self.pending_layers());
-        let record = |id: &Digest| {
-            let record = pending.get(id).or_else(|| view.metadata.layers.get(id))?;
-            Some((*id, record.clone()))
-        };
+        let record = |id: &Digest| Some((*id, self.layer_record(id)?));
         diff_ids.iter().filter_map(record).collect()
     }
 
@@ -99,7 +95,7 @@ impl Images {
     pub(crate) fn cached_step(&self, key: &str) -> Option<CachedStep> {
         let view = self.view();
         let record = view.metadata.steps.get(key)?;
-        let is_complete = record.diff_ids.iter().all(|layer| self.knows_layer(layer));
+        let is_complete = record.diff_ids.iter().all(|layer| self.has_layer(layer));
         is_complete.then(|| CachedStep {
             diff_ids: record.diff_ids.clone(),
             created: record.created.clone(),
@@ -298,12 +294,5 @@ impl Images {
         let layers = self.layer_records(&diff_ids);
         self.add_built(config, diff_ids, layers, names, &BTreeMap::new())
             .await
-    }
-
-    /// True if the store has a layer with its description.
-    pub(crate) fn knows_layer(&self, diff_id: &Digest) -> bool {
-        let is_known = self.pending_layers().contains_key(diff_id)
-            || self.view().metadata.layers.contains_key(diff_id);
-        is_known && self.has_layer(diff_id)
     }
 }

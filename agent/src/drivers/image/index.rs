@@ -217,7 +217,7 @@ impl Images {
         &self,
         diff_id: &Digest,
     ) -> Result<Option<Descriptor>, ImageError> {
-        match self.blob_of(diff_id).filter(|_| self.knows_layer(diff_id)) {
+        match self.blob_of(diff_id).filter(|_| self.has_layer(diff_id)) {
             Some(blob) if blob.media_type == PLAIN_LAYER => {
                 Ok(Some(self.compressed(diff_id, &blob).await?))
             }

@@ -168,6 +168,37 @@ async fn a_metadata_update_keeps_the_pending_layers_of_another_pull() {
     assert!(fixture.images.has_layer(&diff_id));
 }
 
+/// A build that shared a step with another one failed with "a layer was removed".
+#[tokio::test]
+async fn a_new_layer_is_known_while_the_cache_takes_it() {
+    let fixture = Fixture::new().await;
+    let images = &fixture.images;
+    for number in 0..50 {
+        let directory = images.store.layer_path(&Digest::of(b"new"));
+        std::fs::create_dir(&directory).unwrap();
+        std::fs::write(directory.join("file"), number.to_string()).unwrap();
+        let added = images.add_layer(directory, DeferredContents::default());
+        let diff_id = added.await.unwrap();
+        let step = CachedStep {
+            diff_ids: vec![diff_id],
+            created: String::new(),
+        };
+        let (reader, is_cached) = (images.clone(), Arc::new(std::sync::OnceLock::new()));
+        let has_ended = is_cached.clone();
+        let reading = std::thread::spawn(move || {
+            while has_ended.get().is_none() {
+                assert_eq!(reader.layer_records(&[diff_id]).len(), 1);
+            }
+        });
+        let steps = [(number.to_string(), step)].into();
+        let cached = images.cache_steps(steps, BTreeMap::new(), Durability::WithNextUpdate);
+        let cached = cached.await;
+        is_cached.set(()).unwrap();
+        cached.unwrap();
+        reading.join().unwrap();
+    }
+}
+
 #[tokio::test]
 async fn saved_archives_can_be_loaded() {
     let from = Fixture::new().await;

@@ -52,7 +52,7 @@ async fn a_directory_brings_steps_to_another_node_and_does_not_grow() {
     let cache = to.import_cache(&place("latest")).await.unwrap();
     assert_eq!(cache.steps, steps);
     assert!(
-        !to.knows_layer(&one.diff_ids[0]),
+        !to.has_layer(&one.diff_ids[0]),
         "layers are not fetched in advance"
     );
     for layer in &two.diff_ids {
@@ -112,7 +112,7 @@ async fn a_damaged_cache_is_an_error_and_brings_nothing() {
         .await
         .unwrap_err();
     assert!(wrong.to_string().contains("digest mismatch"), "{wrong}");
-    assert!(!other.knows_layer(&one.diff_ids[0]));
+    assert!(!other.has_layer(&one.diff_ids[0]));
     std::fs::write(path.join("index.json"), "{").unwrap();
     assert!(matches!(
         other.import_cache(&place).await,
