@@ -259,16 +259,7 @@ pub(super) fn roll_back(
     let known: Vec<&Arc<Deployment>> = deployments(state, stack).collect();
     let found = match to {
         Some(number) => known.iter().find(|deployment| deployment.number == number),
-        None => {
-            // After a rollback the stack is as it was then: the next one goes on from there.
-            let last = known.last().map(|last| &last.definition);
-            let as_now = known.iter().position(|row| Some(&row.definition) == last);
-            let earlier = known.get(..as_now.unwrap_or_default()).unwrap_or_default();
-            let is_completed = |deployment: &&&Arc<Deployment>| {
-                outcome(state, deployment) == DeploymentOutcome::Completed
-            };
-            earlier.iter().rev().find(is_completed)
-        }
+        None => previous_release(state, &known),
     };
     let Some(target) = found.map(|found| (**found).clone()) else {
         // The second deployment has overtaken the first one, whose containers may serve all the same.
@@ -320,4 +311,38 @@ pub(super) fn roll_back(
     };
     let cause = DeploymentCause::RollBack(Some(target.number));
     deploy::deploy_because(draft, target.definition.clone(), &options, cause)
+}
+
+/// The last completed deployment before the current release. After a rollback the stack is as it was at its target: the next one
+/// goes on from there.
+fn previous_release<'a>(
+    state: &State,
+    known: &'a [&'a Arc<Deployment>],
+) -> Option<&'a &'a Arc<Deployment>> {
+    let current = release(known.last()?);
+    let is_current = |deployment: &Deployment| release(deployment) == current;
+    let mut earlier = known;
+    while let Some((last, before)) = earlier.split_last().filter(|(last, _)| is_current(last)) {
+        let target = match last.cause {
+            DeploymentCause::Up => None,
+            DeploymentCause::RollBack(number) => before.iter().rposition(|other| {
+                is_current(other) && number.is_none_or(|number| other.number <= number)
+            }),
+        };
+        earlier = target.map_or(before, |target| &before[..=target]);
+    }
+    earlier.iter().rfind(|deployment| {
+        !is_current(deployment) && outcome(state, deployment) == DeploymentOutcome::Completed
+    })
+}
+
+/// The definition of a deployment without the numbers of replicas, which a rollback does not change.
+fn release(deployment: &Deployment) -> Stack {
+    let mut definition = deployment.definition.clone();
+    for spec in definition.services.values_mut() {
+        if let ServiceMode::Replicated { replicas } = &mut spec.mode {
+            *replicas = 0;
+        }
+    }
+    definition
 }

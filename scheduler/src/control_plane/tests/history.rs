@@ -139,6 +139,35 @@ fn a_rollback_keeps_the_number_of_containers_and_is_not_undone_by_the_next() {
     assert_eq!(world.tasks(), "web.1 running, web.2 running, web.3 running");
 }
 
+/// `<` is a rollback of the stack, `<web` one of the service.
+#[test]
+fn a_rollback_leads_to_the_release_before_the_current_one() {
+    for (steps, expected) in [
+        ("v1, v2, v2 x3, <", "v1"),
+        ("v1, v1 x2, v2 x2, v2 x3, v2 x1, <", "v1"),
+        ("v1, v2, <, hotfix, v2, <", "hotfix"),
+        ("v1, v2, <web, hotfix, v2, <", "hotfix"),
+        ("v1, v2, v3, v2, <", "v3"),
+        ("v1, v2, v1, <", "v2"),
+        ("v1, v2, v3, v2, <, <", "v2"),
+        ("v1, v2, v3, <, <", "v1"),
+        ("v1, v2, v3, <web, <", "v1"),
+        ("v1, v2, v3, <, v2 x3, <", "v1"),
+    ] {
+        let mut world = World::new();
+        for step in steps.split(", ") {
+            match step.strip_prefix('<') {
+                Some("") => back(&mut world, &[], None),
+                Some(service) => back(&mut world, &[service], None),
+                None => world.up(&format!("web {step}")),
+            }
+            .unwrap();
+            world.finish_update();
+        }
+        assert_eq!(images(&world), format!("web={expected}"), "{steps}");
+    }
+}
+
 #[test]
 fn an_aborted_canary_is_no_way_back() {
     let mut world = World::new();
