@@ -120,10 +120,13 @@ pub(super) fn deploy_because(
     if let DeploymentCause::RollBack(_) = cause {
         for name in &replaced {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
+                let is_back =
+                    |task: &Arc<Task>| task.version == service.version && slot::is_serving(task);
+                let still_serves = draft.state().service_tasks(&service.id).any(is_back);
                 services::update(draft, &service, |service| {
                     service.rollout.mark_as_return();
                     // It is watched until it serves, whatever the state of the containers that it replaces.
-                    service.rollout.has_replaced |= !service.is_job();
+                    service.rollout.has_replaced |= !service.is_job() && !still_serves;
                 });
             }
         }
