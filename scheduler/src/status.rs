@@ -49,6 +49,9 @@ pub struct StackStatus {
 pub struct ServiceStatus {
     pub name: String,
     pub image: String,
+    /// The number of its current version. A rollback returns to an earlier number.
+    #[serde(default)]
+    pub version: u64,
     /// Desired containers, without stopped slots.
     pub wanted: u32,
     pub phase: ServicePhase,

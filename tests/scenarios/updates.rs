@@ -475,7 +475,7 @@ fn a_service_behind_a_failed_wave_keeps_its_version_through_stop_start_and_rollb
 }
 
 #[test]
-fn an_update_that_is_stopped_half_way_is_no_success() {
+fn an_update_that_is_rolled_back_or_stopped_half_way_is_no_success() {
     let host = Host::new();
     let text = |version: u32| {
         format!(
@@ -490,17 +490,21 @@ fn an_update_that_is_stopped_half_way_is_no_success() {
         )
     };
     host.compose("app", &text(1), "up -d").succeeds();
-    std::thread::scope(|scope| {
-        let update = scope.spawn(|| host.compose("app", &text(2), "up -d"));
-        eventually("both versions run", || {
-            let running = host.wharfie("container ls -q").stdout;
-            (running.lines().count() == 2).then_some(()).ok_or(running)
-        });
-        host.wharfie("-p app stop -t0").succeeds();
-        (update.join().unwrap().fails_with(1))
-            .says("it was stopped before its update had completed")
-            .says("wharfie rollback web");
-    });
+    let update_interrupted_by = |command: &str| {
+        std::thread::scope(|scope| {
+            let update = scope.spawn(|| host.compose("app", &text(2), "up -d"));
+            eventually("both versions run", || {
+                let running = host.wharfie("container ls -q").stdout;
+                (running.lines().count() == 2).then_some(()).ok_or(running)
+            });
+            host.wharfie(command).succeeds();
+            update.join().unwrap().fails_with(1)
+        })
+    };
+    update_interrupted_by("-p app rollback").says("another command has replaced or rolled back");
+    update_interrupted_by("-p app stop -t0")
+        .says("it was stopped before its update had completed")
+        .says("wharfie rollback web");
     host.wharfie("-p app rollout status").says("stopped");
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();

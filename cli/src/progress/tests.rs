@@ -37,6 +37,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
     let (container, phase) = shorthand.split_once('/').unwrap_or((shorthand, "settled"));
     let phase: ServicePhase = serde_json::from_value(phase.into()).unwrap();
     ServiceStatus {
+        version: 1,
         name: name.to_owned(),
         image: "img".to_owned(),
         wanted: 1,

@@ -164,6 +164,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
     ServiceStatus {
         name: spec.name.clone(),
         image: spec.container.image.clone(),
+        version: service.version,
         wanted: 0,
         phase: ServicePhase::Settled,
         reason: String::new(),
