@@ -321,7 +321,7 @@ fn previous_release<'a>(
 ) -> Option<&'a &'a Arc<Deployment>> {
     let current = release(known.last()?);
     let is_current = |deployment: &Deployment| release(deployment) == current;
-    let mut earlier = known;
+    let (mut earlier, mut withdrawn) = (known, Vec::new());
     while let Some((last, before)) = earlier.split_last().filter(|(last, _)| is_current(last)) {
         let target = match last.cause {
             DeploymentCause::Up => None,
@@ -329,10 +329,21 @@ fn previous_release<'a>(
                 is_current(other) && number.is_none_or(|number| other.number <= number)
             }),
         };
+        // Only a part of a release was rolled back: the next step must not bring that part back.
+        if let Some(left) = before
+            .last()
+            .filter(|_| last.cause != DeploymentCause::Up && target.is_none())
+        {
+            let services = release(left).services.into_iter();
+            withdrawn.extend(services.filter(|(name, _)| last.changed.contains(name)));
+        }
         earlier = target.map_or(before, |target| &before[..=target]);
     }
     earlier.iter().rfind(|deployment| {
-        !is_current(deployment) && outcome(state, deployment) == DeploymentOutcome::Completed
+        let release = release(deployment);
+        release != current
+            && (withdrawn.iter()).all(|(name, spec)| release.services.get(name) != Some(spec))
+            && outcome(state, deployment) == DeploymentOutcome::Completed
     })
 }
 

@@ -169,6 +169,18 @@ fn a_rollback_leads_to_the_release_before_the_current_one() {
 }
 
 #[test]
+fn a_rollback_of_the_stack_does_not_undo_that_of_a_service() {
+    let mut world = World::new();
+    for version in ["v1", "v2", "v3"] {
+        world.up(&format!("web {version}\ndb {version}")).unwrap();
+        world.finish_update();
+    }
+    back(&mut world, &["web"], None).unwrap();
+    back(&mut world, &[], None).unwrap();
+    assert_eq!(images(&world), "db=v2 web=v2");
+}
+
+#[test]
 fn an_aborted_canary_is_no_way_back() {
     let mut world = World::new();
     let web = "x3 start-first canary 1";
