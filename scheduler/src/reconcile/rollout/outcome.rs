@@ -160,7 +160,10 @@ impl SlotTally {
             slot.new.is_none() || old.any(|task| task.version != service.version)
         });
         // Without a container to keep, a pause would be of no use while the new ones may recover.
-        let is_lenient = service.has_automatic_update() && !has_old_containers;
+        // One that was lost with its node comes back with the pause.
+        let is_lenient = service.has_automatic_update()
+            && !has_old_containers
+            && service.rollout.lost_slots.is_empty();
         let counts = |failure: &&SlotFailure| !is_lenient || failure.recovery == Recovery::None;
         let counted: Vec<&SlotFailure> = self.failures.iter().filter(counts).collect();
         let first = counted.first()?;

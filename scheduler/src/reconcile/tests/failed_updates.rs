@@ -382,6 +382,23 @@ fn the_anonymous_volumes_of_a_completed_migration_do_not_block_a_deployment() {
 }
 
 #[test]
+fn a_container_that_was_lost_during_an_update_returns_with_its_first_failure() {
+    let mut case = Case::deployed("web v1 restart always");
+    case.begin_update(Fate::Hangs);
+    case.fleet.down(&case.node);
+    case.fleet.run(30);
+    let mut tasks = case.fleet.state.tasks.values();
+    let new = tasks.find(|task| task.version == 2).unwrap().clone();
+    drop(tasks);
+    let mut status = Box::new(new.status.clone());
+    status.health = Some(Box::new(unhealthy()));
+    (case.fleet).change(|_| vec![Change::Observe(new.id.clone(), status)]);
+    case.fleet.settle();
+    case.fleet.run(10);
+    assert_eq!(case.fleet.serving("web"), "1:v1", "{}", case.fleet.shown());
+}
+
+#[test]
 fn a_lost_canary_is_replaced_by_a_canary() {
     let mut case = Case::deployed("web v1 x3 canary 1");
     case.fleet.up("web v2 x3 canary 1");
