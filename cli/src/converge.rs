@@ -1,6 +1,7 @@
 //! Waits until the status of a stack reaches the goal of a command, and shows the progress.
 
 mod baseline;
+mod versions;
 mod wait;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use crate::connect::{ApiError, Client, JsonLines, escape};
 use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
+pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;
 
 /// Interval between two redraws of the progress board.

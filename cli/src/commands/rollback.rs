@@ -55,14 +55,19 @@ pub(super) async fn change_versions(
         status_diff = status_diff.only(&request.services);
     }
     let mut progress = context.progress(title);
+    let versions = converge::DeployedVersions::of(&request.services);
     let converging = converge::converge(
         &client,
         &project,
         accepted.revision,
         &mut status_diff,
         &mut progress,
-        |stack| converge::settled(stack, &request.services),
+        |stack| {
+            versions.observe(stack);
+            converge::settled(stack, &request.services)
+        },
     );
     let (convergence, status) = deploy::interruptible(converging).await?;
+    versions.check(&convergence, &status)?;
     deploy::finish(&client, &convergence, &status).await
 }

@@ -5,7 +5,7 @@
 //!
 //! `create` is `up --no-start`, and `scale` is `up --detach --no-recreate --scale`.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use scheduler::control_plane::command::{DeployOptions, Orphans, Recreate, Start}
 use scheduler::model::container::PullPolicy;
 use scheduler::model::service::{AnonymousVolumes, DependencyCondition, ServiceMode};
 use scheduler::model::stack::Stack;
-use scheduler::status::{ServicePhase, StackStatus};
+use scheduler::status::StackStatus;
 
 use super::watcher::Watcher;
 use super::{CommandResult, plan, pull};
@@ -216,16 +216,6 @@ impl Deployment {
             service.wanted > 0 && !ends && self.scope.contains(&service.name)
         });
         wanted.map(|service| service.name.clone()).collect()
-    }
-
-    /// The deployed services with their versions.
-    fn versions(&self, status: &StackStatus) -> BTreeSet<(String, u64)> {
-        let services = status.services.iter();
-        let own = services.filter(|service| {
-            service.phase != ServicePhase::Removing && self.scope.contains(&service.name)
-        });
-        own.map(|service| (service.name.clone(), service.version))
-            .collect()
     }
 }
 
@@ -489,9 +479,9 @@ impl Args {
             .map(|container| &container.task)
             .collect();
         let begun = RefCell::new(BTreeSet::new());
-        let deployed = OnceCell::new();
+        let versions = converge::DeployedVersions::of(&deployment.scope);
         let has_reached = |stack: &StackStatus| {
-            deployed.get_or_init(|| deployment.versions(stack));
+            versions.observe(stack);
             begun.borrow_mut().extend(deployment.wanted_services(stack));
             let convergence = converge::reached(stack, &deployment.scope, goal);
             let has_orphans = converge::has_leaving_services(stack)
@@ -524,18 +514,7 @@ impl Args {
             let error = CliError::new(format!("another command has stopped service {name}"));
             return Err(error.hint("Run `wharfie up` again to start it."));
         }
-        let (deployed, now) = (
-            deployed.into_inner().unwrap_or_default(),
-            deployment.versions(&status),
-        );
-        if let (Convergence::Reached, Some((name, _))) =
-            (&convergence, deployed.difference(&now).next())
-        {
-            let error = CliError::new(format!(
-                "another command has replaced or rolled back service {name}"
-            ));
-            return Err(error.hint("Run `wharfie rollout history` to see what is deployed."));
-        }
+        versions.check(&convergence, &status)?;
         deploy::finish(&deployment.client, &convergence, &status).await
     }
 }
