@@ -24,7 +24,7 @@ impl<'a> DeployedVersions<'a> {
         self.first.get_or_init(|| {
             let services = status.services.iter().filter(|service| {
                 let is_in_scope = self.scope.is_empty() || self.scope.contains(&service.name);
-                // An entry without wanted containers may stand only for those of `run`.
+                // An entry without wanted containers may have only one-off containers.
                 is_in_scope && service.wanted > 0 && service.job.is_none()
             });
             versions(services)

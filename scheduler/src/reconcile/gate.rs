@@ -2,7 +2,7 @@
 //!
 //! Only the start of a container is held back: a dependency that fails later stops no dependents. Restarts by
 //! policy wait as well, so that stacks start in order after a reboot, but only for dependencies that can
-//! still start. A task that is held back has no address yet. An update also waits for those of its dependencies ([`wave`]);
+//! still start. A task that is held back has no address yet. An update also waits for the updates of its dependencies ([`wave`]);
 //! until then it creates no successor for a running container ([`of_update`]).
 
 pub(crate) mod wave;
@@ -151,7 +151,7 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 }
 
 /// Whether an update or a rollback may replace running containers now. Until then they are the only ones in their slots: they
-/// are restarted and moved like those of any service.
+/// are restarted and moved as usual.
 pub fn of_update(state: &State, service: &Service) -> Gate {
     let is_updating = matches!(
         service.rollout.phase,
@@ -164,7 +164,7 @@ pub fn of_update(state: &State, service: &Service) -> Gate {
     worse(gate(state, service), || wave::of_service(state, service))
 }
 
-/// The reason to pause an update: that of a dependency has failed, or a migration has. Unlike other conditions, these do not
+/// The reason to pause an update: a dependency's update or a migration has failed. Unlike other conditions, these do not
 /// change without a user.
 pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String> {
     wave::failure(state, service).or_else(|| {
@@ -245,7 +245,7 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
     for (name, dependency) in conditions(service, needs) {
         match check_dependency(state, service, name, dependency, depth) {
             Gate::Open => {}
-            // An optional dependency is waited for as long as it can still start.
+            // An optional dependency, or a migration during a rollback, is waited for only until it fails.
             Gate::Failed(_) if wave::can_do_without(service, &dependency) => {}
             Gate::Failed(reason) => return Gate::Failed(reason),
             Gate::Waiting(_) if !dependency.required && is_unhealthy(state, stack, name) => {}
@@ -267,7 +267,7 @@ fn is_unhealthy(state: &State, stack: &str, name: &str) -> bool {
 }
 
 /// The conditions of `depends_on`, and those that shared namespaces and volumes imply. `--no-deps` suspends the former,
-/// but not for restarts by policy: after a reboot the stack starts in order.
+/// but not for restarts by policy: after a reboot the stack starts in order. Restarts wait for no migration.
 fn conditions(service: &Service, needs: Needs) -> BTreeMap<&str, Dependency> {
     let implied = Dependency {
         condition: DependencyCondition::ServiceStarted,

@@ -98,8 +98,8 @@ fn starts_after(
     will_start || tasks().any(|task| task.created_at > migration.status.at)
 }
 
-/// True if only its anonymous volumes tie the container to a node that is down or drained, as those of a database's image do. The
-/// next run gets new ones on another node, like that of a job. The old ones are not deleted.
+/// True if only its anonymous volumes tie the container to a node that is down or drained, for example because it uses
+/// a database's image. The next run gets new volumes on another node, as a job does. The old volumes are not deleted.
 fn is_stranded(state: &State, migration: &Service, task: &Task) -> bool {
     let shares_with_it = |other: &Arc<Service>| {
         let mut owners = dependency::shared_with(&other.spec).into_iter();

@@ -95,7 +95,7 @@ pub(in crate::reconcile) fn released_at(state: &State, service: &Service) -> Tim
     ends.max().unwrap_or_default()
 }
 
-/// The direct and indirect dependencies whose rollouts have begun with that of the service or later, or were in progress then.
+/// The direct and indirect dependencies whose rollouts began no earlier than the service's rollout, or were in progress then.
 fn earlier_waves<'a>(state: &'a State, service: &'a Service) -> Vec<(&'a Dependency, &'a Service)> {
     let stack = service.stack.as_deref().unwrap_or_default();
     let mut seen = BTreeSet::new();

@@ -31,7 +31,7 @@ enum Action {
     UpdateDb(Option<Fate>),
     /// A new version of `web` with its migration. One without a fate runs until the end of the steps.
     Migrate(Option<Fate>),
-    /// All three services at once. The fate is that of `db`.
+    /// All three services at once. The fate applies to `db`.
     UpdateAll(Option<Fate>),
     SameFile,
     PreviousFile,
