@@ -430,13 +430,21 @@ impl Context {
 
     /// Loads the names in the project. Errors that would keep services from running are ignored.
     pub(crate) fn load_names(&self) -> Result<Project, CliError> {
+        self.load_names_of(ServiceSelection::ALL)
+    }
+
+    /// As [`Self::load_names`]. Selected services are loaded even if their profiles are not active.
+    pub(crate) fn load_names_of(
+        &self,
+        selection: ServiceSelection<'_>,
+    ) -> Result<Project, CliError> {
         let steps = Steps {
             purpose: Purpose::Name,
             resolve_environment: false,
             check_consistency: false,
             ..Steps::default()
         };
-        self.load(ServiceSelection::ALL, steps, Warnings::Hidden)
+        self.load(selection, steps, Warnings::Hidden)
     }
 
     /// Fails if a path of a fetched project leads out of that project.

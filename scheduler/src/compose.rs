@@ -253,6 +253,20 @@ impl Project {
             .collect()
     }
 
+    /// Final names of the project's own volumes that one of these services mounts.
+    pub fn own_volumes_of(&self, services: &[String]) -> BTreeSet<String> {
+        let mounts = services
+            .iter()
+            .filter_map(|name| self.model.get("services")?.get(name)?.get("volumes"))
+            .flat_map(Node::items);
+        mounts
+            .filter(|mount| mount.get_str("type") == Some("volume"))
+            .filter_map(|mount| self.model.get("volumes")?.get(mount.get_str("source")?))
+            .filter(|volume| volume.get_bool("external") != Some(true))
+            .filter_map(|volume| volume.get_str("name").map(str::to_owned))
+            .collect()
+    }
+
     /// Services with a `build` section; the value is true if the service also has an `image`.
     pub fn built_services(&self) -> BTreeMap<String, bool> {
         let services = self.model.get("services").into_iter();

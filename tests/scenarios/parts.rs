@@ -162,6 +162,43 @@ fn down_removes_the_networks_of_its_own_files() {
     host.leaves_nothing();
 }
 
+/// As Docker Compose 5.5.1 does.
+#[test]
+fn down_removes_the_volumes_of_a_service_unless_others_use_them() {
+    let host = Host::new();
+    let file = "
+x-box: &box {image: 'busybox:1.35', command: sleep 1000, init: true}
+services:
+  db: {<<: *box, volumes: ['data:/data', 'both:/both', 'foreign:/foreign']}
+  web: {<<: *box, volumes: ['pages:/pages', 'both:/both'], depends_on: [cache]}
+  cache: {<<: *box, volumes: ['dump:/dump']}
+  tool: {<<: *box, volumes: ['work:/work'], profiles: [tools]}
+volumes: {data: , both: , pages: , dump: , work: , foreign: {external: true}}
+";
+    let run = |words: &str| host.compose("app", file, words).succeeds();
+    let volumes = || {
+        host.wharfie("volume ls -q")
+            .succeeds()
+            .stdout
+            .replace('\n', " ")
+    };
+    host.wharfie("volume create foreign").succeeds();
+    run("--profile tools up -d");
+    run("down -v db --dry-run")
+        .says("app_data")
+        .never_says("app_both");
+    run("down -v db").says("Volume app_both Kept");
+    run("down tool");
+    run("down -v tool");
+    assert_eq!(volumes(), "app_both app_dump app_pages foreign ");
+    run("ps").says("app-web-1");
+    host.wharfie("-p app down -v web").succeeds();
+    assert_eq!(volumes(), "app_dump foreign ");
+    run("down -v");
+    host.wharfie("volume rm foreign").succeeds();
+    host.leaves_nothing();
+}
+
 #[test]
 fn what_takes_room_is_told_and_removed_as_docker_does_it() {
     let host = Host::new();

@@ -5,6 +5,7 @@
 
 mod remaining;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use agent::api::x::DownRequest;
 use clap::ValueEnum;
 use hyper::Method;
 use scheduler::content_template::may_become;
+use scheduler::control_plane::command::Dependencies;
 use scheduler::status::{ResourceStatus, ServiceStatus, StackStatus};
 
 use super::CommandResult;
@@ -19,11 +21,11 @@ use crate::connect::{Client, escape};
 use crate::converge;
 use crate::converge::{Convergence, stack_path};
 use crate::deploy;
-use crate::docker::ContainerInspect;
+use crate::docker::{self, Container, ContainerInspect};
 use crate::error::CliError;
 use crate::output;
 use crate::progress::{EventStatus, Intent, Progress, ProgressEvent, StatusDiff};
-use crate::project::{Context, OrphanSelection, ProjectNames};
+use crate::project::{Context, OrphanSelection, ProjectNames, ServiceSelection};
 
 /// Time that the removal may take on top of the containers' stop timeouts, unless
 /// [`REMOVAL_TIMEOUT_VARIABLE`] sets it, in seconds.
@@ -69,7 +71,10 @@ impl Args {
             return Ok(nothing_to_remove(&project));
         };
         let before = converge::status(&client, &project).await?;
-        if is_empty(&before, &self, false) {
+        let of_services = self
+            .volumes_of_services(context, &client, &names, &before)
+            .await?;
+        if is_empty(&before, &self, false) && of_services.is_empty() {
             if !warn_of_kept_networks(&before) {
                 nothing_to_remove(&project);
             }
@@ -89,7 +94,7 @@ impl Args {
             // An earlier `down` has removed the containers.
             None => {
                 let networks = existing(&names.networks, &before.networks);
-                let mut volumes = existing(names.volumes.iter().flatten(), &before.volumes);
+                let mut volumes = existing_volumes(names.volumes.iter().flatten(), &before);
                 volumes.retain(|_| self.volumes);
                 if networks.is_empty() && volumes.is_empty() {
                     return Ok(nothing_to_remove(&project));
@@ -111,13 +116,30 @@ impl Args {
             existing(&names.networks, &before.networks)
         };
         // The volumes of other Compose files of the project stay: those of this one are removed by name.
-        let own_volumes = self.own_volumes(&names, &before, is_partial);
+        let own_volumes = if is_partial {
+            Some(of_services)
+        } else {
+            self.own_volumes(&names, &before)
+        };
         if context.global.dry_run {
             self.preview(&before, &own_networks, own_volumes.as_deref());
             return Ok(ExitCode::SUCCESS);
         }
+        let services = deploy::existing(&self.services, &before);
+        if is_partial && services.is_empty() {
+            // An earlier `down` has removed their containers. An empty list would mean the whole project.
+            let volumes = own_volumes.as_deref().unwrap_or_default();
+            remove_resources(
+                &client,
+                Kind::Volume,
+                volumes,
+                &mut context.progress("Running"),
+            )
+            .await;
+            return Ok(ExitCode::SUCCESS);
+        }
         let request = DownRequest {
-            services: deploy::existing(&self.services, &before),
+            services,
             volumes: self.volumes,
             keep_named_volumes: own_volumes.is_some(),
             timeout: self.timeout,
@@ -206,20 +228,41 @@ impl Args {
 
     /// The volumes to remove by name, if other Compose files of the project have volumes or containers that
     /// stay. `None` if the node can remove all volumes of the project.
-    fn own_volumes(
+    fn own_volumes(&self, project: &ProjectNames, stack: &StackStatus) -> Option<Vec<String>> {
+        let own = existing_volumes(project.volumes.as_ref()?, stack);
+        let is_divided = own.len() < stack.volumes.len() || !self.services.is_empty();
+        (self.volumes && is_divided).then_some(own)
+    }
+
+    /// The named volumes that `down -v SERVICE` removes, unless other containers use them.
+    async fn volumes_of_services(
         &self,
+        context: &Context,
+        client: &Client,
         project: &ProjectNames,
         stack: &StackStatus,
-        is_partial: bool,
-    ) -> Option<Vec<String>> {
-        let own = project.volumes.as_ref()?;
-        let (own, others): (Vec<_>, Vec<_>) =
-            (stack.volumes.iter().map(|volume| volume.name.clone())).partition(|name| {
-                let mut templates = own.iter();
-                own.contains(name) || templates.any(|own| may_become(own, name))
-            });
-        let is_divided = !others.is_empty() || !self.services.is_empty();
-        (self.volumes && !is_partial && is_divided).then_some(own)
+    ) -> Result<Vec<String>, CliError> {
+        if !self.volumes || self.services.is_empty() {
+            return Ok(Vec::new());
+        }
+        let containers = docker::list_containers(client, &project.name).await?;
+        let (own, others): (Vec<_>, Vec<_>) = containers.iter().partition(|container| {
+            !container.is_one_off() && self.services.iter().any(|name| name == container.service())
+        });
+        let names = if project.volumes.is_some() {
+            let selection = ServiceSelection::new(&self.services, Dependencies::Ignore);
+            context
+                .load_names_of(selection)?
+                .own_volumes_of(&self.services)
+        } else {
+            mounted_volumes(&own)
+        };
+        let mut volumes = existing_volumes(&names, stack);
+        if context.global.dry_run {
+            let in_use = mounted_volumes(&others);
+            volumes.retain(|name| !in_use.contains(name));
+        }
+        Ok(volumes)
     }
 
     /// Sleeps until the removal is overdue, and returns how long that took.
@@ -309,6 +352,24 @@ fn existing<'a>(
 ) -> Vec<String> {
     let exists = |name: &&String| resources.iter().any(|resource| resource.name == **name);
     own.into_iter().filter(exists).cloned().collect()
+}
+
+/// The volumes of the stack that have one of the `declared` names. A name with a template stands for several.
+fn existing_volumes<'a>(
+    declared: impl IntoIterator<Item = &'a String> + Clone,
+    stack: &StackStatus,
+) -> Vec<String> {
+    let is_declared = |name: &&String| {
+        (declared.clone().into_iter()).any(|own| own == *name || may_become(own, name))
+    };
+    let names = stack.volumes.iter().map(|volume| &volume.name);
+    names.filter(is_declared).cloned().collect()
+}
+
+fn mounted_volumes(containers: &[&Container]) -> BTreeSet<String> {
+    let mounts = containers.iter().flat_map(|container| &container.mounts);
+    let volumes = mounts.filter(|mount| mount.kind == "volume");
+    volumes.map(|mount| mount.name.clone()).collect()
 }
 
 fn preview_resources(networks: &[String], volumes: &[String]) {
