@@ -107,8 +107,8 @@ pub(super) fn deploy_because(
                 services::rerun_ended(draft, &service, scope);
             }
         }
-        if cause == DeploymentCause::Up && options.recreate != Recreate::Never {
-            migrations::run_due(draft, &stack.name, &selected);
+        if options.recreate != Recreate::Never {
+            migrations::run_due(draft, &stack.name, &selected, cause);
         }
         for name in &resumed {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
-use super::deploy::{ports_are_free, schedule_dependents};
+use super::deploy::{migrations, ports_are_free, schedule_dependents};
 use super::history::HistoryEntry;
 use super::{container, history};
 use crate::control_plane::error::CommandError;
@@ -624,10 +624,12 @@ pub(super) fn roll_back(
     let all = before.stack_services(stack);
     let all = all.map(|service| service.spec.name.clone()).collect();
     let replaced = changed.iter().cloned().collect();
+    let cause = DeploymentCause::RollBack(None);
+    migrations::run_due(draft, stack, &replaced, cause);
     schedule_dependents(draft, stack, &all, &replaced, &replaced);
     let entry = HistoryEntry {
         by,
-        cause: DeploymentCause::RollBack(None),
+        cause,
         selected: changed.clone(),
         changed,
     };

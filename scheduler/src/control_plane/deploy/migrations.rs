@@ -4,7 +4,7 @@
 //!
 //! | input | may differ |
 //! |---|---|
-//! | files of the host | always: the managers do not know what is in them |
+//! | files of the host | with each `up`: the managers do not know what is in them. A rollback does not bring older files back |
 //! | a dependency, direct or not | if it has been started since the migration completed, or is about to be: its data may be new |
 
 use std::collections::BTreeSet;
@@ -13,13 +13,19 @@ use std::sync::Arc;
 use crate::control_plane::services::is_up;
 use crate::dependency::{self, DependencyGraph};
 use crate::model::container::MountSource;
+use crate::model::deployment::DeploymentCause;
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
 use crate::reconcile::slot;
 use crate::state::{Draft, State};
 
 /// Adds a run for each `selected` migration that is due. The services have their new definitions already.
-pub(super) fn run_due(draft: &mut Draft<'_>, stack: &str, selected: &BTreeSet<String>) {
+pub(in crate::control_plane) fn run_due(
+    draft: &mut Draft<'_>,
+    stack: &str,
+    selected: &BTreeSet<String>,
+    cause: DeploymentCause,
+) {
     let state = draft.state();
     let migrations: Vec<Arc<Service>> = (selected.iter())
         .filter_map(|name| state.service_named(stack, name))
@@ -42,7 +48,9 @@ pub(super) fn run_due(draft: &mut Draft<'_>, stack: &str, selected: &BTreeSet<St
                 .filter_map(|name| state.service_named(stack, name))
         };
         let is_run_anyway = |other: &Arc<Service>| {
-            mounts_host_files(other) && migrations.iter().any(|known| known.id == other.id)
+            cause == DeploymentCause::Up
+                && mounts_host_files(other)
+                && migrations.iter().any(|known| known.id == other.id)
         };
         let is_due = |task: &&Arc<Task>| {
             let has_changed = |other: &Arc<Service>| {
@@ -128,6 +136,26 @@ mod tests {
 
     /// The services that start with the second `up`, in their order.
     fn started(first: &str, between: Option<Command>, second: &str) -> String {
+        started_by(first, between, up(second))
+    }
+
+    fn up(file: &str) -> Command {
+        Command::Deploy {
+            stack: stack("shop", file),
+            options: DeployOptions::default(),
+        }
+    }
+
+    fn rollback(services: &[&str]) -> Command {
+        Command::RollBack {
+            stack: "shop".into(),
+            services: services.iter().map(|name| (*name).to_owned()).collect(),
+            to: None,
+            by: String::new(),
+        }
+    }
+
+    fn started_by(first: &str, between: Option<Command>, last: Command) -> String {
         let mut world = World::new();
         world.fate("m1", Fate::Exit(0));
         world.fate("s1", Fate::Exit(0));
@@ -139,7 +167,7 @@ mod tests {
             world.finish_update();
         }
         world.take_trace();
-        world.up(second).unwrap();
+        world.command(last).unwrap();
         world.finish_update();
         let trace = world.take_trace();
         let steps = trace.split([',', '|']).map(str::trim);
@@ -176,14 +204,32 @@ mod tests {
             },
         };
         assert_eq!(started(FILE, Some(only_db), &renamed), "migrate seed");
-        let with_broken_migration = Command::Deploy {
-            stack: stack("shop", &renamed.replace("m1", "broken")),
-            options: DeployOptions::default(),
-        };
+        let with_broken_migration = up(&renamed.replace("m1", "broken"));
         assert_eq!(
             started(FILE, Some(with_broken_migration), &renamed),
             "migrate seed"
         );
+    }
+
+    #[test]
+    fn a_rollback_runs_a_migration_again_for_a_database_that_may_be_empty() {
+        let renamed = FILE.replace("volume data", "volume other");
+        let after = |file: &str, services| started_by(FILE, Some(up(file)), rollback(services));
+        assert_eq!(after(&renamed, &[]), "db migrate seed");
+        // `seed` has been waiting for a migration of the new database.
+        assert_eq!(
+            after(&renamed.replace("m1", "broken"), &["migrate"]),
+            "migrate seed"
+        );
+        assert_eq!(after(&FILE.replace("m1", "broken"), &["migrate"]), "seed");
+        assert_eq!(after(&FILE.replace("w1", "w2"), &[]), "web");
+    }
+
+    #[test]
+    fn a_rollback_does_not_run_a_migration_for_its_files() {
+        let file = FILE.replace("m1", "m1 reads /sql");
+        let update = up(&file.replace("w1", "w2"));
+        assert_eq!(started_by(&file, Some(update), rollback(&[])), "web");
     }
 
     /// As with Docker Compose 5.5.1.
