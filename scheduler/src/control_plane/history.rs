@@ -1,7 +1,7 @@
 //! Records what was deployed, by whom, and with which result; and returns to it.
 //!
 //! A record holds the definition that the stack had afterwards, so that `rollback --to` needs no files. The last
-//! [`KEPT`] are kept, and are removed with the stack.
+//! [`KEPT`] are kept, and as many that only scale services. They are removed with the stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -161,12 +161,6 @@ pub(super) fn record(
         })
         .map(|old| old.spec.name.clone())
         .collect();
-    for oldest in known.iter().take((known.len() + 1).saturating_sub(KEPT)) {
-        draft.push(Change::RemoveDeployment(Deployment::key(
-            name,
-            oldest.number,
-        )));
-    }
     draft.push(Change::SetDeployment(Arc::new(Deployment {
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
@@ -179,6 +173,35 @@ pub(super) fn record(
         definition,
         outcome: None,
     })));
+    remove_oldest(draft, name);
+}
+
+/// Records that only scale count apart, so that they do not push out the releases that a rollback returns to.
+fn remove_oldest(draft: &mut Draft<'_>, stack: &str) {
+    let (mut releases, mut scalings) = (Vec::new(), Vec::new());
+    let mut before: Option<&Arc<Deployment>> = None;
+    for deployment in deployments(draft.state(), stack) {
+        if before.is_some_and(|before| only_scales(before, deployment)) {
+            scalings.push(deployment.number);
+        } else {
+            releases.push(deployment.number);
+        }
+        before = Some(deployment);
+    }
+    for numbers in [releases, scalings] {
+        for number in numbers.into_iter().rev().skip(KEPT) {
+            draft.push(Change::RemoveDeployment(Deployment::key(stack, number)));
+        }
+    }
+}
+
+/// True if a rollback can use the record before this one instead.
+fn only_scales(before: &Deployment, deployment: &Deployment) -> bool {
+    let is_completed = |record: &Deployment| record.outcome == Some(DeploymentOutcome::Completed);
+    deployment.cause == DeploymentCause::Up
+        && deployment.changed.is_empty()
+        && (is_completed(before) || !is_completed(deployment))
+        && release(before) == release(deployment)
 }
 
 /// `up SERVICE` sends only the resources of the selected services. Adds those of the other services from the last record.

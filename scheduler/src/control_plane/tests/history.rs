@@ -99,6 +99,41 @@ fn remembers_ten_deployments_and_none_after_down() {
 }
 
 #[test]
+fn scaling_does_not_push_releases_out_of_the_history() {
+    let mut world = World::new();
+    let scalings = (2..30).map(|replicas| format!("web v2 x{}", replicas % 3 + 2));
+    for text in ["web v1".into(), "web v2".into()]
+        .into_iter()
+        .chain(scalings)
+    {
+        world.up(&text).unwrap();
+        world.finish_update();
+    }
+    assert_eq!(shown(&world).len(), 12);
+    back(&mut world, &[], None).unwrap();
+    assert_eq!(images(&world), "web=v1");
+}
+
+#[test]
+fn a_rollback_reports_that_an_automatic_one_has_done_its_work() {
+    let mut world = World::new();
+    world.fate("bad", Fate::Exit(7));
+    for version in ["v1", "v2", "bad"] {
+        world
+            .up(&format!("web {version} monitor 1 or-else rollback"))
+            .unwrap();
+        world.finish_update();
+    }
+    for (deployment, has_changed) in [(2, false), (1, true)] {
+        let expected = Reply::RolledBack {
+            deployment,
+            has_changed,
+        };
+        assert_eq!(back(&mut world, &[], None).unwrap(), expected);
+    }
+}
+
+#[test]
 fn an_overtaken_deployment_was_not_completed() {
     let mut world = World::new();
     world.up("web v1").unwrap();
