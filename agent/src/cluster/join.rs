@@ -85,6 +85,7 @@ impl From<Reply> for LeaveProgress {
             Reply::NodeRemoved { .. } => Self::Removed,
             Reply::NodeDemoted => Self::Demoted,
             Reply::Deployed { .. }
+            | Reply::RolledBack { .. }
             | Reply::ContainerCreated { .. }
             | Reply::NetworkCreated { .. }
             | Reply::JobRequested { .. }

@@ -508,6 +508,12 @@ pub enum Reply {
         #[serde(default)]
         stop_first: BTreeMap<String, String>,
     },
+    /// The stack returns to an earlier deployment.
+    RolledBack {
+        deployment: u64,
+        /// False if its services had these definitions already, for example after an automatic rollback.
+        has_changed: bool,
+    },
     ContainerCreated {
         id: ContainerId,
         name: String,

@@ -12,7 +12,7 @@ use super::{deploy, former_content, services};
 use crate::model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
 use crate::model::image::ImagePin;
 use crate::model::rollout::RolloutPhase;
-use crate::model::service::{Service, ServiceMode};
+use crate::model::service::{Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::model::task::{Task, TaskState};
 use crate::reconcile::gate::{self, Gate, wave};
@@ -333,7 +333,17 @@ pub(super) fn roll_back(
         ..DeployOptions::default()
     };
     let cause = DeploymentCause::RollBack(Some(target.number));
-    deploy::deploy_because(draft, target.definition.clone(), &options, cause)
+    let before = draft.state().clone();
+    deploy::deploy_because(draft, target.definition.clone(), &options, cause)?;
+    Ok(Reply::RolledBack {
+        deployment: target.number,
+        has_changed: !specs(&before, stack).eq(specs(draft.state(), stack)),
+    })
+}
+
+fn specs<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Arc<ServiceSpec>> {
+    let services = state.stack_services(stack);
+    (services.filter(|service| service.removal.is_none())).map(|service| &service.spec)
 }
 
 /// The last completed deployment before the current release. After a rollback the stack is as it was at its target: the next one

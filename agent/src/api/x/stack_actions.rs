@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use scheduler::control_plane::CommandError;
-use scheduler::control_plane::command::{Command, Dependents, RunningContainers, Volumes};
+use scheduler::control_plane::command::{Command, Dependents, Reply, RunningContainers, Volumes};
 use scheduler::model::container::BindCopy;
 use scheduler::model::task::{Task, TaskState};
 use scheduler::plan;
@@ -189,7 +189,24 @@ async fn execute(context: &Context, command: Command, warnings: Vec<String>) -> 
     response::json(&Accepted {
         revision: answer.revision,
         warnings,
-        notes: Vec::new(),
+        notes: rollback_note(&answer.reply).into_iter().collect(),
+    })
+}
+
+fn rollback_note(reply: &Reply) -> Option<String> {
+    let Reply::RolledBack {
+        deployment,
+        has_changed,
+    } = reply
+    else {
+        return None;
+    };
+    Some(if *has_changed {
+        format!("Rolling back to deployment {deployment}.")
+    } else {
+        format!(
+            "The services already have the definitions of deployment {deployment}. To go back further, choose a deployment from `wharfie rollout history` and pass it to `--to`."
+        )
     })
 }
 
