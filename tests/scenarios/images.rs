@@ -1,10 +1,12 @@
 //! Images in a cluster: what one node has, the others get from it, and all run the same bytes.
 
 use std::fs;
+use std::thread::sleep;
 
 use crate::registry::{Registry, log_in, only_anna};
 use crate::support::binary;
 use crate::support::cluster::{Cluster, REGISTRY, secs};
+use crate::swarm::docker;
 
 /// One container on each of so many hosts, that answers with its files.
 fn file(image: &str, replicas: usize) -> String {
@@ -244,4 +246,50 @@ services:
         .find(|it| it.contains("app_default"));
     assert!(line.is_some_and(|it| it.contains("swarm")), "{networks}");
     cluster.host(0).wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn up_deploys_the_latest_image_of_a_name_whatever_came_in_between() {
+    let cluster = Cluster::without_images(2, 0);
+    let text = "
+x-box: &box
+  image: brought.invalid/box:1
+  init: true
+  command: sleep 1000000
+  deploy: {placement: {constraints: [node.hostname == node0]}}
+services: {api: *box, web: *box}
+";
+    let run =
+        |index: usize, words: &str| cluster.host(index).compose("app", text, words).succeeds();
+    let build = |marker: &str| {
+        let files = [("etc/marker", "0:0 755", marker)];
+        cluster.host(0).import_with("brought.invalid/box:1", &files);
+        // The times of images are compared to the second.
+        sleep(secs(1));
+    };
+    let marker = |service: &str| run(0, &format!("exec -T {service} cat /etc/marker")).stdout;
+    let running = || [marker("api"), marker("web")];
+    build("one");
+    run(0, "up -d");
+
+    build("two");
+    run(0, "up -d api");
+    assert_eq!(running(), ["two", "one"]);
+    run(0, "up -d");
+    assert_eq!(running(), ["two", "two"]);
+
+    build("three");
+    run(0, "scale api=2");
+    docker(cluster.host(0), "service scale app_web=2").succeeds();
+    assert_eq!(running(), ["two", "two"]);
+    run(0, "up -d");
+    assert_eq!(running(), ["three", "three"]);
+
+    run(0, "rollback").says("Rolling back to deployment");
+    docker(cluster.host(0), "service update --env-add A=1 app_web").succeeds();
+    assert_eq!(running(), ["two", "two"]);
+    // This manager has never had the image.
+    run(1, "up -d");
+    assert_eq!(running(), ["three", "three"]);
+    run(0, "down");
 }

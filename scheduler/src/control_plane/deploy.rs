@@ -1,7 +1,8 @@
 //! `up`: writes the file's definitions to the state. Equal rows stay, so that a second `up` changes nothing.
 
 mod check;
-mod migrations;
+mod images;
+pub(super) mod migrations;
 mod takeover;
 
 pub(super) use check::{Used, ports_are_free};
@@ -16,10 +17,9 @@ use super::history::HistoryEntry;
 use super::resource::{self, ContentKind};
 use super::{former_content, history, services};
 use crate::control_plane::error::CommandError;
-use crate::model::container::{ContainerSpec, NetworkMode};
+use crate::model::container::NetworkMode;
 use crate::model::deployment::DeploymentCause;
 use crate::model::id::NetworkId;
-use crate::model::image::{ImagePin, mount_pin_key};
 use crate::model::network_options::bind_ports;
 use crate::model::rollout::{Rollout, RolloutPhase};
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
@@ -63,7 +63,7 @@ pub(super) fn deploy_because(
         takeover::take_over(draft, &stack, &selected);
     }
     check::check(draft.state(), &stack, &selected, options)?;
-    record_stack(draft, &stack, options);
+    record_stack(draft, &stack, options, cause);
     let used = if options.all_resources {
         check::Used::all(&stack)
     } else {
@@ -317,16 +317,26 @@ fn skip_dependencies(
     }
 }
 
-fn record_stack(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) {
+fn record_stack(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    options: &DeployOptions,
+    cause: DeploymentCause,
+) {
     let known = draft.state().stacks.get(&stack.name);
     let mut logins = known.map_or_else(BTreeMap::new, |known| known.logins.clone());
     logins.extend(options.logins.clone());
+    let mut images = known.map_or_else(BTreeMap::new, |known| known.images.clone());
+    if cause == DeploymentCause::Up {
+        images::update(&mut images, draft, stack, &options.pins);
+    }
     let mut record = StackRecord {
         name: stack.name.clone(),
         working_dir: stack.working_dir.clone(),
         config_files: stack.config_files.clone(),
         removal: None,
         logins,
+        images,
         created_at: known.map_or(draft.now, |known| known.created_at),
         updated_at: known.map_or(draft.now, |known| known.updated_at),
     };
@@ -414,14 +424,14 @@ fn set_service(
 ) -> Result<ServiceChange, CommandError> {
     let mut spec = spec.clone();
     let Some(old) = draft.state().service_named(stack, &spec.name).cloned() else {
-        pin_images(&mut spec, None, options);
+        images::pin(&mut spec, None, options);
         new_service(draft, stack, &spec, options);
         return Ok(ServiceChange::New);
     };
     let previous = returns_to(draft.state(), &old, &spec, options);
     let returns = previous.is_some();
     let base = previous.unwrap_or_else(|| (*old).clone());
-    pin_images(&mut spec, Some(&base.spec), options);
+    images::pin(&mut spec, Some(&base.spec), options);
     if options.recreate == Recreate::Never {
         spec.container = old.spec.container.clone();
         spec.container_name.clone_from(&old.spec.container_name);
@@ -535,7 +545,7 @@ fn returns_to(
     options: &DeployOptions,
 ) -> Option<Service> {
     let mut current = wanted.clone();
-    pin_images(&mut current, Some(&service.spec), options);
+    images::pin(&mut current, Some(&service.spec), options);
     must_replace(state, service, &current, options)
         .then(|| unreplaced_version(state, service, wanted, options))?
 }
@@ -563,7 +573,7 @@ fn unreplaced_version(
         ..service.clone()
     };
     let mut wanted = wanted.clone();
-    pin_images(&mut wanted, Some(&before.spec), options);
+    images::pin(&mut wanted, Some(&before.spec), options);
     (!must_replace(state, &before, &wanted, options)).then_some(before)
 }
 
@@ -589,39 +599,6 @@ fn has_failed_everywhere(state: &State, service: &Service) -> bool {
     let rollout = &service.rollout;
     let is_current = |task: &Arc<Task>| task.version == service.version && slot::is_serving(task);
     rollout.is_partial_success() && !state.service_tasks(&service.id).any(is_current)
-}
-
-/// Pins all images of a spec: its own and the mounted ones. An image keeps its `old` pin as long as its name is the same
-/// and the deployment has not resolved it to another one.
-fn pin_images(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, options: &DeployOptions) {
-    let (wanted, old) = (&spec.container, old.map(|old| &old.container));
-    let same_name = old.filter(|old| old.image == wanted.image && old.platform == wanted.platform);
-    let pinned = same_name.and_then(|old| old.pin.as_ref());
-    let pin = choose_pin(pinned, options.pins.get(&spec.name));
-    let mount_pins: BTreeMap<String, ImagePin> = (wanted.mounted_images())
-        .filter_map(|image| {
-            let pinned = old.and_then(|old| old.mount_pins.get(image));
-            let resolved = options.pins.get(&mount_pin_key(&spec.name, image));
-            // The definition that a rollback deploys has the pins of its time.
-            let resolved = resolved.or(wanted.mount_pins.get(image));
-            Some((image.to_owned(), choose_pin(pinned, resolved)?))
-        })
-        .collect();
-    if wanted.pin != pin || wanted.mount_pins != mount_pins {
-        let container = Arc::make_mut(&mut spec.container);
-        container.pin = pin;
-        container.mount_pins = mount_pins;
-    }
-}
-
-/// The newly resolved image if it differs, otherwise the pinned one.
-fn choose_pin(pinned: Option<&ImagePin>, resolved: Option<&ImagePin>) -> Option<ImagePin> {
-    match resolved {
-        Some(resolved) if pinned.is_none_or(|pinned| !pinned.is_same(resolved)) => {
-            Some(resolved.clone())
-        }
-        Some(_) | None => pinned.cloned(),
-    }
 }
 
 /// Releases the virtual IPs on networks that the service does not use any more.
@@ -758,34 +735,7 @@ fn must_recreate(
         || spec.container.has_changed_copy(&old.spec.container)
         || old.spec.container_name != spec.container_name
         || old.spec.content_digest != spec.content_digest
-        || image_differs(state, old, spec.container.pin.as_ref())
-        || mounted_image_differs(&old.spec.container, &spec.container)
-}
-
-/// True if the resolved image is another one. Without a pinned image, it is compared with the images
-/// that the containers of the current version report.
-fn image_differs(state: &State, service: &Service, wanted: Option<&ImagePin>) -> bool {
-    let Some(wanted) = wanted else {
-        return false;
-    };
-    if let Some(pin) = &service.spec.container.pin {
-        return !pin.is_same(wanted);
-    }
-    let mut running = state
-        .service_tasks(&service.id)
-        .filter(|task| task.version == service.version)
-        .filter_map(|task| task.status.image_id.as_ref());
-    running.any(|image| **image != *wanted.id)
-}
-
-/// True if a mounted image was resolved to another one than before.
-fn mounted_image_differs(old: &ContainerSpec, wanted: &ContainerSpec) -> bool {
-    let mut pins = wanted.mount_pins.iter();
-    pins.any(|(image, pin)| {
-        old.mount_pins
-            .get(image)
-            .is_some_and(|old| !old.is_same(pin))
-    })
+        || images::differ(state, old, &spec.container)
 }
 
 /// The specs that are still needed: the current one, the rollback target, and those of existing

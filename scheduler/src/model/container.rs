@@ -155,6 +155,14 @@ impl ContainerSpec {
         }
     }
 
+    /// The key of its image in [`StackRecord::images`](super::stack::StackRecord::images): the name and the platform.
+    pub fn image_key(&self) -> String {
+        match &self.platform {
+            Some(platform) => format!("{} {platform}", self.image),
+            None => self.image.clone(),
+        }
+    }
+
     /// The pins of all images that the container uses: its own and the mounted ones.
     pub fn pins(&self) -> impl Iterator<Item = &ImagePin> {
         self.pin.iter().chain(self.mount_pins.values())

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::time::Timestamp;
+
 /// The exact image that all containers of one version of a service run, on every node and even if the
 /// tag moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +14,14 @@ pub struct ImagePin {
     /// `sha256:…`, the registry's digest for all platforms. Absent if the image came from no registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+}
+
+/// The image that a name was last resolved to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResolvedImage {
+    pub pin: ImagePin,
+    /// The time of the first deployment with this result. A node's own image takes precedence only if it is newer.
+    pub since: Timestamp,
 }
 
 /// The registry of an image name: the first component if it cannot be part of a path (it contains a

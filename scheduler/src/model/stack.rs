@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Secret;
+use super::image::ResolvedImage;
 use super::network::NetworkSpec;
 use super::service::ServiceSpec;
 use super::time::Timestamp;
@@ -41,6 +42,10 @@ pub struct StackRecord {
     /// have images to pull.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub logins: BTreeMap<String, Secret>,
+    /// The images that the names in the file stand for, by [`image_key`](super::container::ContainerSpec::image_key).
+    /// Services may run older ones: after a rollback, or because the last deployment did not replace them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, ResolvedImage>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
 }

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use scheduler::control_plane::command::{Command, DeployOptions, Orphans, Reply};
+use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::model::cluster::Secret;
 use scheduler::model::container::{NetworkMode, Protocol, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
 use scheduler::model::network_options::bind_ports;
+use scheduler::model::service::ServiceSpec;
 use scheduler::model::stack::Stack;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 
-use super::image_resolution::ResolvedImages;
+use super::image_resolution::{Baseline, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::{
     Accepted, DeployRequest, deploy_check, exposed_port, host_paths, image_resolution, login,
@@ -119,7 +120,28 @@ impl Prepared {
         }
         let options = &self.options;
         let selected = options.dependencies.select(&self.stack, &options.services);
-        image_resolution::resolve_all(context, &self.stack, &selected, &self.logins).await
+        let is_edit = |expected| matches!(expected, &ExpectedService::ChangedAt(_));
+        let baseline = if options.expected.values().any(is_edit) {
+            if self.only_scales(&context.state()) {
+                return Ok(ResolvedImages::default());
+            }
+            Baseline::Service
+        } else {
+            Baseline::Stack
+        };
+        image_resolution::resolve_all(context, &self.stack, &selected, &self.logins, baseline).await
+    }
+
+    /// True for `docker service scale`, which keeps the images even if there are newer ones.
+    fn only_scales(&self, state: &State) -> bool {
+        let has_same_containers = |(name, wanted): (&String, &ServiceSpec)| {
+            let deployed = state.service_named(&self.stack.name, name);
+            deployed.is_some_and(|deployed| {
+                deployed.spec.force_update == wanted.force_update
+                    && deployed.spec.container.recreate_spec() == wanted.container.recreate_spec()
+            })
+        };
+        !self.options.scale.is_empty() && self.stack.services.iter().all(has_same_containers)
     }
 
     /// Asks the images for ports that the file leaves to them.

@@ -64,11 +64,7 @@ async fn exposed_ports(
     if let Ok(image) = context.images.resolve(name) {
         return Ok(image.config.defaults.exposed_ports.clone());
     }
-    let resolution = Resolution {
-        spec: &service.container,
-        deployed: None,
-        logins,
-    };
+    let resolution = Resolution::new(&service.container, logins);
     let image = ask_registry(context, &resolution).await?;
     Ok(image.exposed_ports)
 }

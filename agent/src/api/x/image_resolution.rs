@@ -3,7 +3,7 @@
 //! | pull policy | single host | cluster |
 //! |---|---|---|
 //! | `always` | pulled now if the service has containers, else by its first container | the registry's image |
-//! | `missing` | the local image | the local image, if newer than the last deployment; the last deployment's image; another manager's; the registry's; a worker's |
+//! | `missing` | the local image | the local image, if it is newer than the stack's; the stack's image; another manager's; the registry's; a worker's |
 //! | `never` | the local image | the same without the registry |
 //!
 //! If several nodes have an image with the name, the latest one counts. A worker's image comes last, and
@@ -13,19 +13,20 @@
 //! taken it, and the policies `always` and `every_…` mean `missing`.
 //!
 //! A deployment without changes makes no requests, unless the policy says so. The name may have an old
-//! meaning on another manager; the last deployment's image overrides it, until the manager has a newer
-//! one. (This compares the clocks of the managers, to the second.)
+//! meaning on another manager. So the stack remembers its image for each name (`StackRecord::images`), which takes precedence until the
+//! manager has a newer one. (This compares the clocks of the managers, to the second.) Rollbacks and scaling do not change it.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::model::cluster::Secret;
 use scheduler::model::container::{ContainerSpec, PullPolicy};
-use scheduler::model::image::{ImagePin, mount_pin_key, registry_of};
+use scheduler::model::image::{ImagePin, ResolvedImage, mount_pin_key, registry_of};
 use scheduler::model::service::Service;
 use scheduler::model::stack::Stack;
 use scheduler::model::time::Timestamp;
+use scheduler::state::State;
 use tokio::time::timeout;
 
 use super::login;
@@ -48,17 +49,28 @@ pub(super) struct ResolvedImages {
     pub(super) warnings: Vec<String>,
 }
 
+/// The image that a name stands for unless a node has a newer one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Baseline {
+    /// The stack's image: a file is deployed, which also takes back a rollback.
+    Stack,
+    /// The service's image: `docker service update` edits the current definition.
+    Service,
+}
+
 /// A service whose image is resolved.
 pub(super) struct Resolution<'a> {
     pub(super) spec: &'a ContainerSpec,
-    /// The service of the last deployment.
-    pub(super) deployed: Option<&'a Service>,
+    /// True if the service exists.
+    pub(super) is_deployed: bool,
+    /// The image that the name has stood for so far.
+    pub(super) known: Option<ResolvedImage>,
     /// Credentials of the user who deploys, by registry.
     pub(super) logins: &'a BTreeMap<String, Secret>,
 }
 
-/// Services with the same image, platform and kind of policy share one resolution.
-type ResolutionKey = (String, Option<String>, PolicyKind);
+/// Services with the same image, platform, kind of policy and known image share one resolution.
+type ResolutionKey = (String, PolicyKind, Option<String>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PolicyKind {
@@ -81,6 +93,7 @@ pub(super) async fn resolve_all(
     stack: &Stack,
     selected: &BTreeSet<String>,
     logins: &BTreeMap<String, Secret>,
+    baseline: Baseline,
 ) -> Result<ResolvedImages, EngineError> {
     let state = context.state();
     let mut images = ResolvedImages::default();
@@ -89,55 +102,85 @@ pub(super) async fn resolve_all(
         if !selected.contains(name) {
             continue;
         }
-        let resolution = Resolution {
-            spec: &service.container,
-            deployed: state.service_named(&stack.name, name).map(AsRef::as_ref),
-            logins,
-        };
-        let key = resolution.key();
-        let pin = match resolved.get(&key) {
-            Some(pin) => pin.clone(),
-            None => {
-                let pin = resolve(context, &resolution, &mut images.warnings).await?;
-                resolved.insert(key, pin.clone());
-                pin
+        let deployed = state.service_named(&stack.name, name);
+        let own = (name.clone(), ContainerSpec::clone(&service.container));
+        let mounted = service.container.mounted_images().map(|image| {
+            (
+                mount_pin_key(name, image),
+                service.container.of_mounted_image(image),
+            )
+        });
+        for (pin_key, spec) in [own].into_iter().chain(mounted) {
+            let is_mounted = pin_key != *name;
+            let of_service =
+                deployed.and_then(|deployed| image_of_service(deployed, &spec, is_mounted));
+            let known = match baseline {
+                Baseline::Stack => image_of_stack(&state, &stack.name, &spec).or(of_service),
+                Baseline::Service => of_service,
+            };
+            let resolution = Resolution {
+                spec: &spec,
+                is_deployed: deployed.is_some(),
+                known,
+                logins,
+            };
+            let mut pin = match resolved.entry(resolution.key()) {
+                Entry::Occupied(entry) => entry.get().clone(),
+                Entry::Vacant(entry) => {
+                    let pin = resolve(context, &resolution, &mut images.warnings).await?;
+                    entry.insert(pin).clone()
+                }
+            };
+            // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry
+            // fails, the container reports the error when it pulls.
+            if is_mounted && pin.is_none() && resolution.known.is_none() && state.nodes.len() <= 1 {
+                pin = ask_registry(context, &resolution)
+                    .await
+                    .ok()
+                    .map(remote_pin);
             }
-        };
-        images.pins.extend(pin.map(|pin| (name.clone(), pin)));
-        for image in service.container.mounted_images() {
-            let pin = resolve_mounted(context, &resolution, image, &mut images.warnings).await?;
-            (images.pins).extend(pin.map(|pin| (mount_pin_key(name, image), pin)));
+            // The stack must not take the image of a rolled-back service for the name's.
+            let is_kept =
+                |pin: &ImagePin| baseline == Baseline::Service && resolution.is_known(pin);
+            (images.pins).extend(pin.filter(|pin| !is_kept(pin)).map(|pin| (pin_key, pin)));
         }
     }
     Ok(images)
 }
 
-/// Resolves an image that a service mounts, as if it were the service's own; `None` if it is unchanged or unknown.
-async fn resolve_mounted(
-    context: &Context,
-    service: &Resolution<'_>,
-    image: &str,
-    warnings: &mut Vec<String>,
-) -> Result<Option<ImagePin>, EngineError> {
-    let deployed = service.deployed.cloned().map(|mut deployed| {
-        let spec = Arc::make_mut(&mut deployed.spec);
-        spec.container = Arc::new(spec.container.of_mounted_image(image));
-        deployed
-    });
-    let spec = service.spec.of_mounted_image(image);
-    let resolution = Resolution {
-        spec: &spec,
-        deployed: deployed.as_ref(),
-        logins: service.logins,
+/// The image that the deployments of a stack have resolved the name to.
+pub(super) fn image_of_stack(
+    state: &State,
+    stack: &str,
+    spec: &ContainerSpec,
+) -> Option<ResolvedImage> {
+    state
+        .stacks
+        .get(stack)?
+        .images
+        .get(&spec.image_key())
+        .cloned()
+}
+
+/// The image that a deployed service runs, or mounts, under the same name.
+fn image_of_service(
+    service: &Service,
+    spec: &ContainerSpec,
+    is_mounted: bool,
+) -> Option<ResolvedImage> {
+    let container = &service.spec.container;
+    let pin = if is_mounted {
+        container.mount_pins.get(&spec.image)
+    } else {
+        container
+            .pin
+            .as_ref()
+            .filter(|_| container.image_key() == spec.image_key())
     };
-    let resolved = resolve(context, &resolution, warnings).await?;
-    let is_known = resolved.is_some() || resolution.deployed_with_pin().is_some();
-    if is_known || context.state().nodes.len() > 1 {
-        return Ok(resolved);
-    }
-    // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry fails,
-    // the container reports the error when it pulls.
-    Ok(ask_registry(context, &resolution).await.ok().map(pin))
+    Some(ResolvedImage {
+        pin: pin?.clone(),
+        since: service.updated_at,
+    })
 }
 
 /// Asks the registries for the images of these services, and pulls nothing. The errors are for the user.
@@ -152,13 +195,9 @@ pub(super) async fn resolve_remotely(
         .iter()
         .filter_map(|name| stack.services.get_key_value(name))
     {
-        let resolution = Resolution {
-            spec: &service.container,
-            deployed: None,
-            logins,
-        };
+        let resolution = Resolution::new(&service.container, logins);
         let answer = ask_registry(context, &resolution).await;
-        answers.insert(name.clone(), answer.map(pin));
+        answers.insert(name.clone(), answer.map(remote_pin));
     }
     answers
 }
@@ -179,7 +218,7 @@ pub(super) async fn ask_registry(
     }
 }
 
-/// Resolves one image; `None` if it is unchanged or unknown.
+/// Resolves one image; `None` if it is unknown.
 pub(super) async fn resolve(
     context: &Context,
     resolution: &Resolution<'_>,
@@ -200,7 +239,7 @@ pub(super) async fn resolve(
         let _: Reference = spec.image.parse().map_err(ImageError::from)?;
     }
     if context.state().nodes.len() <= 1 {
-        return resolve_on_single_host(context, request, resolution.deployed.is_some()).await;
+        return resolve_on_single_host(context, request, resolution.is_deployed).await;
     }
     let must_ask_registry = match request.policy {
         PullPolicy::Always => true,
@@ -211,24 +250,22 @@ pub(super) async fn resolve(
         PullPolicy::Missing | PullPolicy::Never => false,
     };
     if must_ask_registry {
-        return Ok(Some(pin(context.puller.resolve_remote(request).await?)));
+        return Ok(Some(remote_pin(
+            context.puller.resolve_remote(request).await?,
+        )));
     }
     let local = peer_images.resolve_locally(&spec.image);
-    let deployed = resolution.deployed_with_pin();
-    if let Some(deployed) = deployed {
-        let since = seconds(deployed.updated_at);
+    if let Some(known) = &resolution.known {
+        let since = seconds(known.since);
         let pushed = peer_images.pushed_since(&spec.image, since).await;
-        if let Some(pushed) =
-            pushed.filter(|pushed| !is_built_since(local.as_ref(), pushed, deployed))
-        {
-            return Ok(Some(pushed.pin));
-        }
+        let pushed = pushed.filter(|pushed| !is_built_since(local.as_ref(), pushed, known));
+        let newer = pushed.or(local.filter(|local| local.updated >= since));
+        return Ok(Some(
+            newer.map_or_else(|| known.pin.clone(), |image| image.pin),
+        ));
     }
-    match (local, deployed) {
-        (Some(local), Some(deployed)) if !is_newer(&local, deployed) => return Ok(None),
-        (Some(local), _) => return Ok(Some(local.pin)),
-        (None, Some(_)) => return Ok(None),
-        (None, None) => {}
+    if let Some(local) = local {
+        return Ok(Some(local.pin));
     }
     if let Some(image) = peer_images.resolve_on_managers(&spec.image).await {
         return Ok(Some(image.pin));
@@ -238,7 +275,7 @@ pub(super) async fn resolve(
             return Err(String::new());
         }
         match timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(request)).await {
-            Ok(Ok(image)) => Ok(pin(image)),
+            Ok(Ok(image)) => Ok(remote_pin(image)),
             // Without the causes: each node reports the whole error when its own pull fails.
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("the registry did not answer in time".to_owned()),
@@ -313,15 +350,26 @@ async fn resolve_on_single_host(
 }
 
 impl<'a> Resolution<'a> {
+    /// For an image that has not been deployed.
+    pub(super) fn new(spec: &'a ContainerSpec, logins: &'a BTreeMap<String, Secret>) -> Self {
+        Self {
+            spec,
+            is_deployed: false,
+            known: None,
+            logins,
+        }
+    }
+
     fn key(&self) -> ResolutionKey {
         let policy = match self.spec.pull_policy {
-            PullPolicy::Always if self.deployed.is_none() => PolicyKind::AlwaysForNewService,
+            PullPolicy::Always if !self.is_deployed => PolicyKind::AlwaysForNewService,
             PullPolicy::Always => PolicyKind::Always,
             PullPolicy::Missing => PolicyKind::Missing,
             PullPolicy::Never => PolicyKind::Never,
             PullPolicy::Every(_) => PolicyKind::Every,
         };
-        (self.spec.image.clone(), self.spec.platform.clone(), policy)
+        let known = self.known.as_ref().map(|known| known.pin.id.clone());
+        (self.spec.image_key(), policy, known)
     }
 
     fn login(&self) -> Option<Credentials> {
@@ -342,33 +390,23 @@ impl<'a> Resolution<'a> {
         }
     }
 
-    /// The service of the last deployment, if it had the same image name and a known image.
-    fn deployed_with_pin(&self) -> Option<&'a Service> {
-        self.deployed.filter(|deployed| {
-            let container = &deployed.spec.container;
-            container.image == self.spec.image && container.pin.is_some()
-        })
+    fn is_known(&self, pin: &ImagePin) -> bool {
+        (self.known.as_ref()).is_some_and(|known| known.pin.is_same(pin))
     }
 }
 
-fn pin(image: RemoteImage) -> ImagePin {
+fn remote_pin(image: RemoteImage) -> ImagePin {
     ImagePin {
         id: image.id.to_string(),
         digest: Some(image.digest.to_string()),
     }
 }
 
-/// True if the image was pulled or tagged on this node after the last deployment.
-fn is_newer(image: &LocalImage, deployed: &Service) -> bool {
-    image.updated >= seconds(deployed.updated_at)
-}
-
 /// True if this node has got another image under the name after the push, such as by a build. Its copy of the deployed one
 /// does not count.
-fn is_built_since(local: Option<&LocalImage>, pushed: &LocalImage, deployed: &Service) -> bool {
+fn is_built_since(local: Option<&LocalImage>, pushed: &LocalImage, known: &ResolvedImage) -> bool {
     local.is_some_and(|local| {
-        let deployed = deployed.spec.container.pin.as_ref();
-        let is_copy = deployed.is_some_and(|deployed| deployed.is_same(&local.pin));
+        let is_copy = known.pin.is_same(&local.pin);
         local.pushed.is_none() && Some(local.updated) > pushed.pushed && !is_copy
     })
 }

@@ -64,11 +64,7 @@ impl FilePolicies {
                 *of_file == PullPolicy::Never && !is_single_host
             };
             if is_needed {
-                let resolution = Resolution {
-                    spec,
-                    deployed: None,
-                    logins,
-                };
+                let resolution = Resolution::new(spec, logins);
                 let pin = image_resolution::pull(context, &resolution, pins.get(name)).await?;
                 pins.entry(name.clone()).or_insert(pin);
             }

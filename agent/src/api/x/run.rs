@@ -19,6 +19,7 @@ use scheduler::reconcile::data::one_off_node;
 use scheduler::reconcile::data::survey::{Survey, paths_of};
 
 use super::deploy::check_name;
+use super::image_resolution::{Baseline, Resolution};
 use super::pull_override::FilePolicies;
 use super::{RunCreated, RunRequest, deploy_check, host_paths, image_resolution, login};
 use crate::api::Context;
@@ -37,10 +38,9 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
             context.puller.login(registry, credentials);
         }
     }
-    let resolution = image_resolution::Resolution {
-        spec: &body.spec.container,
-        deployed: None,
-        logins: &logins,
+    let resolution = Resolution {
+        known: image_resolution::image_of_stack(&context.state(), name, &body.spec.container),
+        ..Resolution::new(&body.spec.container, &logins)
     };
     let pin = image_resolution::resolve(context, &resolution, &mut Vec::new()).await?;
     Arc::make_mut(&mut body.spec.container).pin = pin;
@@ -169,7 +169,8 @@ async fn deploy_dependencies(
     deploy_check::check(context, &body.stack, &selected, &BTreeMap::new()).await?;
     let mut stack = body.stack.clone();
     let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
-    let mut images = image_resolution::resolve_all(context, &stack, &selected, &logins).await?;
+    let mut images =
+        image_resolution::resolve_all(context, &stack, &selected, &logins, Baseline::Stack).await?;
     file_policies
         .pull(context, &stack, &selected, &logins, &mut images.pins)
         .await?;

@@ -126,6 +126,7 @@ fn stack(name: &str) -> StackRecord {
         config_files: Vec::new(),
         removal: None,
         logins: BTreeMap::new(),
+        images: BTreeMap::new(),
         created_at: Timestamp::EPOCH,
         updated_at: Timestamp::EPOCH,
     }

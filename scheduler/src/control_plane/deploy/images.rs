@@ -1,0 +1,109 @@
+//! Pins the images of a deployment, and remembers with the stack what their names were resolved to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::control_plane::command::DeployOptions;
+use crate::model::container::ContainerSpec;
+use crate::model::image::{ImagePin, ResolvedImage, mount_pin_key};
+use crate::model::service::{Service, ServiceSpec};
+use crate::model::stack::Stack;
+use crate::state::{Draft, State};
+
+/// Adds the `pins` of a deployment to the images of its stack, and forgets the names that are no longer used.
+pub(super) fn update(
+    images: &mut BTreeMap<String, ResolvedImage>,
+    draft: &Draft<'_>,
+    stack: &Stack,
+    pins: &BTreeMap<String, ImagePin>,
+) {
+    let resolved = (stack.services.values().flat_map(keys))
+        .filter_map(|(pin_key, image_key)| Some((image_key, pins.get(&pin_key)?)));
+    // Services with different pull policies may have different results for a name: the new one counts.
+    let changed: Vec<_> = resolved
+        .filter(|(key, pin)| images.get(key).is_none_or(|known| !known.pin.is_same(pin)))
+        .collect();
+    for (key, pin) in changed {
+        let (pin, since) = (pin.clone(), draft.now);
+        images.insert(key, ResolvedImage { pin, since });
+    }
+    let deployed = draft.state().stack_services(&stack.name);
+    let specs = (deployed.map(|service| &*service.spec)).chain(stack.services.values());
+    let used: BTreeSet<String> = specs.flat_map(keys).map(|(_, key)| key).collect();
+    images.retain(|key, _| used.contains(key));
+}
+
+/// For each image of a service: its key among the pins of a deployment, and among the images of the stack.
+fn keys(spec: &ServiceSpec) -> impl Iterator<Item = (String, String)> {
+    let container = &spec.container;
+    let mounted = container.mounted_images().map(|image| {
+        let key = container.of_mounted_image(image).image_key();
+        (mount_pin_key(&spec.name, image), key)
+    });
+    mounted.chain([(spec.name.clone(), container.image_key())])
+}
+
+/// Pins all images of a spec: its own and the mounted ones. An image keeps its `old` pin as long as its name is the same
+/// and the deployment has not resolved it to another one.
+pub(super) fn pin(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, options: &DeployOptions) {
+    let (wanted, old) = (&spec.container, old.map(|old| &old.container));
+    let same_name = old.filter(|old| old.image == wanted.image && old.platform == wanted.platform);
+    let pinned = same_name.and_then(|old| old.pin.as_ref());
+    let pin = choose_pin(pinned, options.pins.get(&spec.name));
+    let mount_pins: BTreeMap<String, ImagePin> = (wanted.mounted_images())
+        .filter_map(|image| {
+            let pinned = old.and_then(|old| old.mount_pins.get(image));
+            let resolved = options.pins.get(&mount_pin_key(&spec.name, image));
+            // The definition that a rollback deploys has the pins of its time.
+            let resolved = resolved.or(wanted.mount_pins.get(image));
+            Some((image.to_owned(), choose_pin(pinned, resolved)?))
+        })
+        .collect();
+    if wanted.pin != pin || wanted.mount_pins != mount_pins {
+        let container = Arc::make_mut(&mut spec.container);
+        container.pin = pin;
+        container.mount_pins = mount_pins;
+    }
+}
+
+/// The newly resolved image if it differs, otherwise the pinned one.
+fn choose_pin(pinned: Option<&ImagePin>, resolved: Option<&ImagePin>) -> Option<ImagePin> {
+    match resolved {
+        Some(resolved) if pinned.is_none_or(|pinned| !pinned.is_same(resolved)) => {
+            Some(resolved.clone())
+        }
+        Some(_) | None => pinned.cloned(),
+    }
+}
+
+/// True if the service's own image, or a mounted one, was resolved to another one than before.
+pub(super) fn differ(state: &State, service: &Service, wanted: &ContainerSpec) -> bool {
+    image_differs(state, service, wanted.pin.as_ref())
+        || mounted_image_differs(&service.spec.container, wanted)
+}
+
+/// True if the resolved image is another one. Without a pinned image, it is compared with the images
+/// that the containers of the current version report.
+fn image_differs(state: &State, service: &Service, wanted: Option<&ImagePin>) -> bool {
+    let Some(wanted) = wanted else {
+        return false;
+    };
+    if let Some(pin) = &service.spec.container.pin {
+        return !pin.is_same(wanted);
+    }
+    let mut running = state
+        .service_tasks(&service.id)
+        .filter(|task| task.version == service.version)
+        .filter_map(|task| task.status.image_id.as_ref());
+    running.any(|image| **image != *wanted.id)
+}
+
+/// True if a mounted image was resolved to another one than before.
+fn mounted_image_differs(old: &ContainerSpec, wanted: &ContainerSpec) -> bool {
+    let mut pins = wanted.mount_pins.iter();
+    pins.any(|(image, pin)| {
+        old.mount_pins
+            .get(image)
+            .is_some_and(|old| !old.is_same(pin))
+    })
+}
