@@ -56,12 +56,8 @@ pub fn parse(
     format: Format,
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<IndexMap<String, Option<String>>, DotenvError> {
-    let text = text
-        .strip_prefix('\u{feff}')
-        .unwrap_or(text)
-        .replace("\r\n", "\n");
     let mut values = IndexMap::new();
-    let mut rest = text.as_str();
+    let mut rest = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut line = 1;
     let mut total_bytes = 0;
     while !rest.is_empty() {
@@ -71,7 +67,8 @@ pub fn parse(
             kind,
         };
         let (current, _) = rest.split_once('\n').unwrap_or((rest, ""));
-        let used = match entry(current, format) {
+        let content = current.strip_suffix('\r').unwrap_or(current);
+        let used = match entry(content, format) {
             None => current.len(),
             Some((name, None)) => {
                 check_name(name, format).map_err(fail)?;
@@ -81,7 +78,7 @@ pub fn parse(
             Some((name, Some(start))) => {
                 check_name(name, format).map_err(fail)?;
                 let (value, length) = match format {
-                    Format::Raw => (current[start..].to_owned(), current.len() - start),
+                    Format::Raw => (content[start..].to_owned(), current.len() - start),
                     Format::Compose => value(&rest[start..], &values, lookup).map_err(fail)?,
                 };
                 total_bytes += value.len();
@@ -168,7 +165,10 @@ fn value(
         }
         _ => {
             let line = text.split('\n').next().unwrap_or(text);
-            Ok((substitute(without_comment(line).trim())?, line.len()))
+            Ok((
+                substitute(without_comment(line.trim_start()).trim_end())?,
+                line.len(),
+            ))
         }
     }
 }
@@ -197,16 +197,9 @@ fn rest_of_line(text: &str) -> Result<usize, DotenvErrorKind> {
     })
 }
 
-/// Removes the comment of an unquoted value: `#` begins one at the start or after white space.
-fn without_comment(line: &str) -> &str {
-    let mut blank = true;
-    for (at, char) in line.char_indices() {
-        if char == '#' && blank {
-            return &line[..at];
-        }
-        blank = char.is_whitespace();
-    }
-    line
+/// Removes the comment of an unquoted value. Only a space begins one, and only after the value has begun: `COLOR=#f00` has none.
+fn without_comment(value: &str) -> &str {
+    value.split_once(" #").map_or(value, |(value, _)| value)
 }
 
 /// Resolves the escapes of a double-quoted value. `\$` becomes `$$`, the template's escape of a dollar.

@@ -114,7 +114,10 @@ fn parses_files_of_variables() {
         "A=1\nB: 2\nexport C = 3 \n# c\n\n  D.x=4",
         r#"A="1" B="2" C="3" D.x="4""#,
     );
-    check_file("A=x # c\nB=x#c\nC=# c\nD=", r#"A="x" B="x#c" C="" D="""#);
+    check_file(
+        "A=x # c\nB=x#c\nC=# c\nD=",
+        r##"A="x" B="x#c" C="# c" D="""##,
+    );
     check_file(
         "A='a $HOST \\n' # c\nB='it\\'s'",
         r#"A="a $HOST \\n" B="it's""#,
@@ -127,6 +130,7 @@ fn parses_files_of_variables() {
     );
     check_file("A\nexport B", "A B");
     check_file("\u{feff}A=1\r\nB=2\r\n", r#"A="1" B="2""#);
+    check_file("A='1\r\n2'\r\nB\r\n", r#"A="1\r\n2" B"#);
     check_file("URL=http://x/y?a=b", r#"URL="http://x/y?a=b""#);
 }
 
