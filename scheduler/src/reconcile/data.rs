@@ -177,10 +177,16 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
     };
     let warning = |task: &Task| {
         let node = state.nodes.get(task.node.as_ref()?)?;
-        if service.is_on_each_node() || !place::violates_constraints(spec, node) {
+        if !place::violates_constraints(spec, node) {
             return None;
         }
         let data = held_by(state, task).pop_first()?;
+        let (name, node) = (&spec.name, node.name());
+        if service.is_on_each_node() {
+            return Some(format!(
+                "{name}: node {node} does not meet the placement constraints, so its container is removed. Containers on other nodes do not get the data of {data} from it."
+            ));
+        }
         let remedy = match data {
             Data::Volume { .. } => "Move it with `wharfie volume move`",
             Data::HostPath { .. } => {
@@ -190,7 +196,6 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
                 "Give it up with `up --force-recreate --renew-anon-volumes`"
             }
         };
-        let (name, node) = (&spec.name, node.name());
         Some(format!(
             "{name}: node {node} does not meet the placement constraints, but has the data of {data}: the container stays there, and cannot be updated. {remedy}."
         ))

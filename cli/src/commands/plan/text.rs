@@ -105,7 +105,13 @@ fn describe(service: &ServicePlan) -> (char, String) {
             }
             ('~', text)
         }
-        Action::Update if before == after => ('~', format!("update, {} stay", containers(after))),
+        Action::Update if before == after && service.placements.is_empty() => {
+            ('~', format!("update, and keep {}", containers(after)))
+        }
+        Action::Update if before == after => {
+            let moved = containers(service.placements.len());
+            ('~', format!("update, and create {moved}{}", nodes(service)))
+        }
         Action::Update => (
             '~',
             format!(

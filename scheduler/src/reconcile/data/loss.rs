@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{anonymous_volumes, host_paths, keeps_anonymous_volumes};
+use super::{anonymous_volumes, held_by, host_paths, keeps_anonymous_volumes};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::Node;
@@ -24,12 +24,12 @@ pub fn on_node(state: &State, node: &NodeId) -> BTreeSet<Data> {
     let paths = (state.data.values())
         .filter(|record| matches!(&record.location, Location::Node(home) if home == node))
         .map(|record| record.data.clone());
-    let anonymous = state.node_tasks(node).filter(|task| {
-        let service = state.service_of(task);
-        service.is_some_and(|service| keeps_anonymous_volumes(service, task))
-    });
-    let anonymous = anonymous.map(|task| anonymous_volumes(task));
-    volumes.chain(paths).chain(anonymous).collect()
+    // Anonymous volumes, and the paths of global services, have no record.
+    let tasks = state
+        .node_tasks(node)
+        .filter(|task| task.desired != DesiredState::Remove);
+    let held = tasks.flat_map(|task| held_by(state, task));
+    volumes.chain(paths).chain(held).collect()
 }
 
 /// All lost data.

@@ -126,7 +126,9 @@ function sentence(service) {
     case "create": return `gets ${count(after, "container")}${where}`;
     case "remove": return `loses ${count(before, "container")}, and is gone`;
     case "replace": return `gets ${count(after, "new container")}${how(service.replacement, before)}${where}`;
-    case "update": return before === after ? "gets other settings, its containers stay" : `has ${count(after, "container")} instead of ${before}${where}`;
+    case "update":
+      if (before === after) return where ? `gets ${count(placements.length, "new container")}${where}` : "gets other settings, its containers stay";
+      return `has ${count(after, "container")} instead of ${before}${where}`;
     case "keep": return service.restart ? `restarts ${count(after, "container")}${how(service.replacement, after)}${because(service.restart)}` : null;
     default: return null;
   }
