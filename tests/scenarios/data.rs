@@ -636,3 +636,34 @@ fn a_restart_warns_that_other_nodes_have_an_earlier_copy_of_a_file() {
     has_data(&cluster, 0, "web", "two\n");
     compose("down -t 0");
 }
+
+#[test]
+fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
+    let cluster = Cluster::of(1, 2);
+    let first = cluster.host(0);
+    let directory = hide_project(&cluster);
+    for index in 0..3 {
+        let host = cluster.host(index);
+        host.shell(&format!("cd {directory} && mkdir a b c"))
+            .succeeds();
+        let name = ["a", "b", "c"][(index + 1) % 3];
+        host.shell(&format!("echo {name} >{directory}/{name}/log"))
+            .succeeds();
+    }
+    let mut file = "services:\n".to_owned();
+    let mut volumes = "volumes:\n".to_owned();
+    for name in ["a", "b", "c"] {
+        file += &format!("  {name}: {{image: busybox:1.35, {SLEEP}, volumes: ['{name}:/data']}}\n");
+        volumes += &format!(
+            "  {name}: {{driver_opts: {{type: none, o: bind, device: {directory}/{name}}}}}\n"
+        );
+    }
+    file += &volumes;
+    let compose = |words: &str| first.compose("app", &file, words).succeeds();
+    assert_eq!(compose("run --rm -T a cat /data/log").stdout, "a\n");
+    compose("up -d");
+    for name in ["a", "b", "c"] {
+        has_data(&cluster, 0, name, &format!("{name}\n"));
+    }
+    compose("down -v -t 0");
+}

@@ -22,6 +22,15 @@ pub struct VolumeSpec {
     pub external: bool,
 }
 
+impl VolumeSpec {
+    /// The directory or block device of the host that `driver_opts` mount. `None` for plain volumes, network file systems and tmpfs.
+    pub fn host_device(&self) -> Option<&str> {
+        let device = self.driver_opts.get("device")?;
+        // `//server/share` is a CIFS export.
+        (device.starts_with('/') && !device.starts_with("//")).then_some(device)
+    }
+}
+
 /// True for the names that volumes without a name get, here as in Docker: 64 hexadecimal digits.
 pub fn is_generated_name(name: &str) -> bool {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
@@ -35,6 +44,9 @@ pub struct Volume {
     pub stack: Option<String>,
     /// The node with the data; set when the first task that uses the volume is placed.
     pub node: Option<NodeId>,
+    /// Until it has a node: the nodes that had its [device](VolumeSpec::host_device) at the last deployment. Empty for any node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub candidates: BTreeSet<NodeId>,
     /// Other nodes with data of their own under this name: those of services with a container on each node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub also_on: BTreeSet<NodeId>,
@@ -85,6 +97,7 @@ impl Volume {
             spec,
             stack,
             node: None,
+            candidates: BTreeSet::new(),
             also_on: BTreeSet::new(),
             copy: None,
             moved_from: None,
@@ -120,6 +133,7 @@ impl Volume {
     /// Adds a node that gets data of its own.
     pub fn add_node(&mut self, node: &NodeId) {
         self.found_on.remove(node);
+        self.candidates.clear();
         self.lost_on = None;
         match &self.node {
             None => self.node = Some(node.clone()),

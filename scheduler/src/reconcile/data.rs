@@ -2,7 +2,7 @@
 //!
 //! | data | its node is | until |
 //! |---|---|---|
-//! | named volume | the one in its row, chosen with its first container | it is moved or removed |
+//! | named volume | the one in its row, chosen with its first container; among the nodes with its [device](devices), if it has one | it is moved or removed |
 //! | bind mount that the stack writes to | the one in its record: see [`host_paths`] | a user adopts it on another node |
 //! | anonymous volumes | that of the container, and of each successor | the slot has no container |
 //! | `volumes_from` | that of the other container | |
@@ -11,6 +11,7 @@
 //! themselves: they wait until a user restores, adopts or discards the data.
 
 pub(crate) mod abandoned;
+pub mod devices;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
@@ -231,7 +232,9 @@ fn volume_records(state: &State, spec: &ServiceSpec, task: Option<&Task>) -> Vec
     let record = |name: &str| {
         let volume = state.volumes.get(name)?;
         let lost = volume.lost_on.clone().map(Location::Lost);
-        let location = volume.node.clone().map(Location::Node).or(lost)?;
+        let candidates = || Some(volume.candidates.clone()).filter(|nodes| !nodes.is_empty());
+        let location = (volume.node.clone().map(Location::Node).or(lost))
+            .or_else(|| candidates().map(Location::AnyOf))?;
         Some(DataRecord::new(
             Data::Volume { name: name.into() },
             location,

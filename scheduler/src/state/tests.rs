@@ -18,6 +18,7 @@ fn batch(base: u64, name: &str) -> Batch {
         },
         stack: None,
         node: None,
+        candidates: [].into(),
         also_on: BTreeSet::new(),
         is_created: false,
         lost_on: None,

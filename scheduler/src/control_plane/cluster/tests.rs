@@ -549,6 +549,7 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
                 ..VolumeSpec::default()
             },
             node: Some(NodeId::new("b")),
+            candidates: [].into(),
             also_on: BTreeSet::new(),
             is_created: false,
             lost_on: None,

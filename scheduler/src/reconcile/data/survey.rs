@@ -15,6 +15,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::devices;
 use super::host_paths::{
     StackMounts, bind_mounts, current_mounts, data, overlaps, possible_mounts, set, set_pending,
     users,
@@ -109,6 +110,7 @@ pub fn paths_of(state: &State, stack: &Stack) -> BTreeSet<String> {
     let recorded = records(state).filter(|(owner, ..)| *owner == stack.name);
     (mounts.map(|mount| mount.path))
         .chain(recorded.map(|(_, path, _)| path.to_owned()))
+        .chain(devices::paths(state, stack).map(str::to_owned))
         .filter(|path| !is_template(path))
         .collect()
 }
@@ -236,6 +238,7 @@ pub(crate) fn record(
     }
     if let Some(survey) = survey {
         forget_emptied(draft, stack, survey);
+        devices::record(draft, stack, survey);
     }
     Ok(())
 }

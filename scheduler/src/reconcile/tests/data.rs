@@ -25,7 +25,7 @@ use crate::{plan, why};
 /// Each kind of data, as words of a service's line. `anonymous` stands for what its node reports.
 const KINDS: [&str; 3] = ["volume data", "writes /shop/data", "anonymous"];
 
-/// Deploys from `n1`. `files` lists who has which path: `n1:/shop/data n2:/shop/conf`, and `n2:/shop/data/` for an empty directory.
+/// Deploys from `n1`. The volume `disk` has the device `/srv/disk`. `files` lists who has which path: `n1:/shop/data n2:/shop/conf`, and `n2:/shop/data/` for an empty directory.
 fn up(fleet: &mut Fleet, services: &str, files: &str) {
     try_up(fleet, "shop", "/shop", services, files).unwrap();
 }
@@ -39,6 +39,9 @@ fn try_up(
 ) -> Result<(), CommandError> {
     let mut stack = stack(name, &services.replace("anonymous", ""));
     stack.working_dir = directory.to_owned();
+    if let Some(volume) = stack.volumes.get_mut("disk") {
+        volume.driver_opts = [("device".into(), "/srv/disk".into())].into();
+    }
     let files = files.split_whitespace().filter_map(|at| at.split_once(':'));
     let entry = |(_, path): (&str, &str)| match path.strip_suffix('/') {
         Some(path) => (path.to_owned(), Contents::EmptyDirectory),
@@ -305,6 +308,42 @@ fn a_constraint_that_a_container_cannot_follow_is_reported() {
         };
         assert!(warnings("n1").is_empty());
         assert!(warnings("n2")[0].contains("node n1 does not meet"));
+    }
+}
+
+#[test]
+fn a_volume_with_a_device_goes_to_the_node_with_its_files() {
+    for (words, files, expected) in [
+        ("", "n3:/srv/disk", "n3"),
+        ("", "n1:/srv/disk/ n2:/srv/disk/ n3:/srv/disk", "n3"),
+        ("", "n1:/srv/disk n2:/srv/disk", "n1"),
+        ("", "n2:/srv/disk/", "n2"),
+        ("", "", "n1"),
+        ("on node.hostname==n2", "", "n2"),
+        ("on node.hostname!=n1", "n1:/srv/disk n3:/srv/disk", "n3"),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        // Without data, `n1` would not be the first choice.
+        up(&mut fleet, "web v1 x2 on node.hostname==n1", "");
+        up(&mut fleet, &format!("db v1 volume disk {words}"), files);
+        assert_eq!(
+            db(&fleet).node,
+            Some(NodeId::new(expected)),
+            "{words}: {files}"
+        );
+    }
+}
+
+#[test]
+fn the_data_of_a_global_service_is_not_left_without_a_word() {
+    for kind in ["volume data", "writes /shop/data"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        let on = |node: &str| format!("db v1 global {kind} on node.hostname=={node}");
+        up(&mut fleet, &on("n2"), "");
+        assert_eq!(loss::on_node(&fleet.state, &NodeId::new("n2")).len(), 1);
+        let moved = stack("shop", &on("n1"));
+        let warnings = unmet_constraints(&fleet.state, "shop", &moved.services["db"]);
+        assert!(warnings[0].contains("so its container is removed"));
     }
 }
 

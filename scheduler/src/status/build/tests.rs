@@ -261,6 +261,7 @@ fn a_container_with_data_waits_for_its_node() {
             },
             stack: Some("shop".into()),
             node: Some(NodeId::new("lost")),
+            candidates: [].into(),
             also_on: BTreeSet::new(),
             is_created: false,
             lost_on: None,

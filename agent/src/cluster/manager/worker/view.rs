@@ -72,6 +72,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             stack: assigned.spec.labels.get(STACK_LABEL).cloned(),
             spec: assigned.spec.clone(),
             node: Some(node.id.clone()),
+            candidates: [].into(),
             also_on: BTreeSet::new(),
             is_created: false,
             lost_on: None,

@@ -1,0 +1,112 @@
+//! Volumes that mount a directory or a disk of the host (`driver_opts: {o: bind, device: /srv/db}`): their data may be older
+//! than they are.
+//!
+//! Such a volume gets its node with its first container, as any other does. Until then, each deployment limits it to the first of
+//! these groups that has a node within the placement constraints.
+//!
+//! 1. the nodes with files at the device's path, or only the deploying node if it is one of them;
+//! 2. the nodes with an empty directory there;
+//! 3. the deploying node, where the user can create it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::survey::Survey;
+use crate::model::id::NodeId;
+use crate::model::service::ServiceSpec;
+use crate::model::stack::Stack;
+use crate::model::volume::{Volume, VolumeSpec};
+use crate::reconcile::{place, slot};
+use crate::state::{Change, Draft, State};
+
+/// The paths to ask the nodes about.
+pub(super) fn paths<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a str> {
+    unplaced(state, stack).filter_map(VolumeSpec::host_device)
+}
+
+/// Writes the candidates to the rows of the stack's volumes.
+pub(super) fn record(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
+    let state = draft.state();
+    let changed = unplaced(state, stack).filter_map(|spec| {
+        let known = state.volumes.get(&spec.name)?;
+        let candidates = candidates(state, stack, spec, survey);
+        (known.candidates != candidates).then(|| Volume {
+            candidates,
+            ..Volume::clone(known)
+        })
+    });
+    for volume in changed.collect::<Vec<_>>() {
+        draft.push(Change::SetVolume(Arc::new(volume)));
+    }
+}
+
+/// The node for a one-off container that is the first user of such a volume: the `preferred` one, if that is a candidate.
+pub fn one_off_node(
+    state: &State,
+    stack: &Stack,
+    spec: &ServiceSpec,
+    survey: &Survey,
+    preferred: NodeId,
+) -> NodeId {
+    let mut nodes = unplaced(state, stack)
+        .filter(|volume| mounts(spec, volume))
+        .map(|volume| candidates(state, stack, volume, survey));
+    let other = nodes.find(|nodes| !nodes.is_empty() && !nodes.contains(&preferred));
+    other
+        .and_then(|mut nodes| nodes.pop_first())
+        .unwrap_or(preferred)
+}
+
+/// The volumes of a stack that have a device and no node.
+fn unplaced<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a VolumeSpec> {
+    stack.volumes.values().filter(|spec| {
+        let known = state.volumes.get(&spec.name);
+        state.nodes.len() > 1
+            && spec.host_device().is_some()
+            && known.is_none_or(|known| known.node.is_none())
+    })
+}
+
+fn candidates(
+    state: &State,
+    stack: &Stack,
+    volume: &VolumeSpec,
+    survey: &Survey,
+) -> BTreeSet<NodeId> {
+    let Some(path) = volume.host_device() else {
+        return BTreeSet::new();
+    };
+    let users = || stack.services.values().filter(|spec| mounts(spec, volume));
+    // A drained node keeps its claim to files, but gets no new data.
+    let may_keep = |node: &NodeId| {
+        let node = state.nodes.get(node);
+        node.is_some_and(|node| !users().any(|spec| place::violates_constraints(spec, node)))
+    };
+    let may_get = |node: &NodeId| {
+        let node = state.nodes.get(node);
+        node.is_some_and(|node| users().all(|spec| place::suits(spec, node)))
+    };
+    let with_path = (survey.found.iter()).filter(|(_, listing)| listing.contains_key(path));
+    let groups: [BTreeSet<NodeId>; 3] = [
+        survey.holders(path).into_iter().filter(may_keep).collect(),
+        with_path
+            .map(|(node, _)| node.clone())
+            .filter(may_get)
+            .collect(),
+        Some(survey.origin.clone())
+            .filter(may_get)
+            .into_iter()
+            .collect(),
+    ];
+    match groups.into_iter().find(|nodes| !nodes.is_empty()) {
+        Some(nodes) if nodes.contains(&survey.origin) && survey.has_files(&survey.origin, path) => {
+            BTreeSet::from([survey.origin.clone()])
+        }
+        Some(nodes) => nodes,
+        None => BTreeSet::new(),
+    }
+}
+
+fn mounts(spec: &ServiceSpec, volume: &VolumeSpec) -> bool {
+    slot::volumes(&spec.container).any(|name| name == volume.name)
+}
