@@ -110,3 +110,52 @@ fn only_yes_recreates_a_volume_whose_options_have_changed() {
     host.wharfie("volume inspect app_cache").fails_with(1);
     host.leaves_nothing();
 }
+
+/// As Docker Compose 5.5.1 does. Otherwise tests would pass against old code.
+#[test]
+fn run_replaces_the_dependencies_that_have_changed_and_waits_for_them() {
+    let host = Host::new();
+    let file = |db: &str, app: &str| {
+        let server = |text: &str| {
+            format!(
+                "image: busybox:1.35, init: true, command: [sh, -c, 'test {text} != bad && echo {text} >/v && exec httpd -f -h /']"
+            )
+        };
+        let (db, app) = (server(db), server(app));
+        format!(
+            "services:
+  db: {{{db}}}
+  app: {{{app}, depends_on: [db]}}
+  other: {{{SLEEPS}}}
+  test:
+    image: busybox:1.35
+    environment: {{KEPT: file}}
+    command: [sh, -c, 'echo $$KEPT $$(wget -qO- db/v) $$(wget -qO- app/v)']
+    depends_on: [app]
+"
+        )
+    };
+    let run = |db, app| host.compose("app", &file(db, app), "run --rm -e KEPT test");
+    host.compose("app", &file("1", "1"), "up -d --wait app other")
+        .succeeds();
+    assert_eq!(
+        run("1", "1")
+            .never_says("orphan")
+            .never_says("Recreate")
+            .stdout,
+        "file 1 1\n"
+    );
+    assert_eq!(run("1", "2").stdout, "file 1 2\n");
+    assert_eq!(run("2", "2").stdout, "file 2 2\n");
+    run("2", "bad")
+        .fails_with(1)
+        .says("update failed")
+        .never_says("file 2");
+    run("bad", "2")
+        .fails_with(1)
+        .says("update failed")
+        .never_says("file 2");
+    assert_eq!(run("3", "3").stdout, "file 3 3\n");
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}

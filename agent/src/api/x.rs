@@ -313,6 +313,8 @@ pub struct RunCreated {
     pub id: String,
     pub name: String,
     pub revision: u64,
+    /// About the deployment of its dependencies.
+    pub warnings: Vec<String>,
 }
 
 /// A row of `ls`.

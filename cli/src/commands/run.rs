@@ -182,6 +182,9 @@ impl Args {
             .send_json(Method::POST, &path, &request)
             .await
             .map_err(exec_error)?;
+        for warning in &created.warnings {
+            output::note(format!("warning: {warning}"));
+        }
         let prepare = self.prepare(context, &client, &created, &before, &conditions);
         let prepared = tokio::select! {
             prepared = prepare => prepared,
@@ -208,7 +211,6 @@ impl Args {
     async fn preview(&self, context: &Context, conditions: &DependencyConditions) -> CommandResult {
         if !conditions.is_empty() {
             let dependencies = up::Args {
-                no_recreate: true,
                 build: self.build,
                 pull: self.pull,
                 remove_orphans: self.remove_orphans,
@@ -251,7 +253,10 @@ impl Args {
         let lookup = |name: &str| project.environment.get(name).cloned();
         for text in &self.env {
             let (name, value) = variable::resolve(text, &lookup)?;
-            container.environment.insert(name, value);
+            // A name without a value passes on the variable of the shell, if it is set there.
+            if value.is_some() || !container.environment.contains_key(&name) {
+                container.environment.insert(name, value);
+            }
         }
         let labels = self.label.iter().map(|label| variable::parse_label(label));
         container.labels.extend(labels);
@@ -405,13 +410,18 @@ fn readiness(
     let has_failed = |service: &ServiceStatus, dependency: &Dependency| {
         condition_failure(service, dependency.condition).is_some()
     };
-    let failed: Vec<String> = status
-        .services
-        .iter()
-        .filter(|service| {
-            conditions
-                .get(&service.name)
-                .is_some_and(|dependency| dependency.required && has_failed(service, dependency))
+    let dependencies = all_dependencies(status, conditions);
+    // The containers that an update is about to replace say nothing about the new version.
+    if dependencies.iter().any(|service| is_updating(service)) {
+        return Convergence::Pending;
+    }
+    let failed: Vec<String> = (dependencies.into_iter())
+        .filter(|service| match conditions.get(&service.name) {
+            Some(dependency) => {
+                dependency.required
+                    && (has_failed(service, dependency) || has_failed_update(service))
+            }
+            None => has_failed_update(service),
         })
         .map(|service| service.name.clone())
         .collect();
@@ -436,6 +446,36 @@ fn readiness(
     } else {
         Convergence::Pending
     }
+}
+
+/// The direct and indirect dependencies.
+fn all_dependencies<'a>(
+    status: &'a StackStatus,
+    conditions: &DependencyConditions,
+) -> Vec<&'a ServiceStatus> {
+    let mut found: Vec<&ServiceStatus> = Vec::new();
+    let mut names: Vec<&String> = conditions.keys().collect();
+    while let Some(name) = names.pop() {
+        let service = status.services.iter().find(|service| service.name == *name);
+        if let Some(service) = service.filter(|_| found.iter().all(|known| known.name != *name)) {
+            names.extend(&service.depends_on);
+            found.push(service);
+        }
+    }
+    found
+}
+
+fn is_updating(service: &ServiceStatus) -> bool {
+    let is_outdated = |container: &ContainerStatus| !container.one_off && !container.current;
+    matches!(
+        service.phase,
+        ServicePhase::Progressing | ServicePhase::Waiting
+    ) && (service.pending_restarts > 0 || service.containers.iter().any(is_outdated))
+}
+
+/// True if the service does not run the version in the file, although its previous one may meet all conditions.
+fn has_failed_update(service: &ServiceStatus) -> bool {
+    service.phase == ServicePhase::Failed && service.rollout.is_some()
 }
 
 /// The reason why a service will not meet a condition without an intervention of the user.

@@ -76,7 +76,7 @@ impl Prepared {
         })
     }
 
-    async fn new(
+    pub(super) async fn new(
         context: &Context,
         mut stack: Stack,
         options: DeployOptions,
@@ -175,7 +175,7 @@ impl Prepared {
         replaced
     }
 
-    async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
+    pub(super) async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
         let mut images = self.resolve_images(context).await?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
         self.file_policies

@@ -7,21 +7,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::StatusCode;
-use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Recreate, Reply};
+use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Reply};
 use scheduler::model::cluster::Secret;
 use scheduler::model::container::NetworkMode;
 use scheduler::model::data::Location;
 use scheduler::model::id::NodeId;
 use scheduler::model::network_options::bind_ports;
 use scheduler::model::service::ServiceSpec;
+use scheduler::model::stack::Stack;
 use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
-use scheduler::reconcile::data::one_off_node;
 use scheduler::reconcile::data::survey::{Survey, paths_of};
+use scheduler::reconcile::data::{devices, one_off_node};
 
-use super::deploy::check_name;
-use super::image_resolution::{Baseline, Resolution};
+use super::deploy::{Prepared, check_name, user_of};
+use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
-use super::{RunCreated, RunRequest, deploy_check, host_paths, image_resolution, login};
+use super::{Accepted, RunCreated, RunRequest, host_paths, image_resolution, login};
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
@@ -30,6 +31,7 @@ use crate::api::response::ApiResult;
 
 /// `POST /x/stacks/{name}/run`
 pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+    let by = user_of(context, &request);
     let mut body: RunRequest = request.json_exact().await?;
     check_name(&body.stack, name)?;
     let logins = login::parse(body.registry_auth.as_deref())?;
@@ -48,11 +50,12 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     if body.no_deps {
         body.spec.depends_on.clear();
     }
+    let stack = body.stack.clone();
     bind_ports(&context.state(), &mut body.stack);
     let survey = survey(context, &mut body).await?;
     // A refusal leaves nothing behind. The choice is made again, as dependencies may give new data its node.
     choose_node(context, &body, &survey)?;
-    deploy_dependencies(context, &body, logins, &survey).await?;
+    let accepted = deploy_dependencies(context, &body, stack, logins, by).await?;
     ensure_resources(context, &body).await?;
     let node = choose_node(context, &body, &survey)?;
     let container_name = body
@@ -75,6 +78,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
         id: id.to_string(),
         name,
         revision: answer.revision,
+        warnings: accepted.warnings,
     })
 }
 
@@ -104,6 +108,7 @@ fn choose_node(
 ) -> Result<NodeId, EngineError> {
     let (state, stack) = (context.state(), &body.stack.name);
     let node = one_off_node(&state, stack, &body.spec, &context.node);
+    let node = devices::one_off_node(&state, &body.stack, &body.spec, survey, node);
     let is_only_here = |mount: &BindMount| {
         let is_data = location(&state, stack, &mount.path) == Some(&Location::Node(node.clone()));
         let is_here = survey.has_files(&context.node, &mount.path);
@@ -155,37 +160,34 @@ fn set_aliases(body: &mut RunRequest) {
     }
 }
 
+/// As `up -d` with their names: those that have changed are replaced.
 async fn deploy_dependencies(
     context: &Context,
     body: &RunRequest,
+    mut stack: Stack,
     logins: BTreeMap<String, Secret>,
-    survey: &Survey,
-) -> Result<(), EngineError> {
+    by: String,
+) -> Result<Accepted, EngineError> {
     let services = dependencies(body);
     if services.is_empty() {
-        return Ok(());
+        return Ok(Accepted::default());
     }
-    let selected = Dependencies::Include.select(&body.stack, &services);
-    deploy_check::check(context, &body.stack, &selected, &BTreeMap::new()).await?;
-    let mut stack = body.stack.clone();
-    let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
-    let mut images =
-        image_resolution::resolve_all(context, &stack, &selected, &logins, Baseline::Stack).await?;
-    file_policies
-        .pull(context, &stack, &selected, &logins, &mut images.pins)
-        .await?;
+    // The request has only a part of the project: the other services are no orphans.
+    let disabled = (context.state().services.values())
+        .filter(|service| service.stack.as_ref() == Some(&stack.name))
+        .map(|service| service.spec.name.clone())
+        .filter(|name| !stack.services.contains_key(name))
+        .collect();
     let options = DeployOptions {
         services,
-        pins: images.pins,
-        host_paths: Some(survey.clone()),
-        logins,
-        // Running dependencies stay as they are, even if their definition has changed.
-        recreate: Recreate::Never,
+        disabled,
+        by,
         ..DeployOptions::default()
     };
-    let stack = body.stack.clone();
-    context.command(Command::Deploy { stack, options }).await?;
-    Ok(())
+    let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
+    let mut prepared = Prepared::new(context, stack, options, logins).await?;
+    prepared.file_policies = file_policies;
+    prepared.deploy(context).await
 }
 
 /// Creates missing networks, volumes, secrets and configs: users run migrations before the first `up`.
