@@ -665,5 +665,20 @@ fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     for name in ["a", "b", "c"] {
         has_data(&cluster, 0, name, &format!("{name}\n"));
     }
+
+    let (backup, node) = (first.path("a.tar.gz"), cluster.name(1));
+    let volume = |words: &str| first.wharfie(&format!("volume {words}"));
+    (volume(&format!("backup app_a {}", backup.display())).succeeds()).says("unpack it");
+    (volume(&format!("restore app_a {}", backup.display())).fails_with(1)).says("volume adopt");
+    volume("move app_a nowhere --dry-run").fails_with(1);
+    (volume(&format!("adopt app_a {node}")).fails_with(1)).says("has no files at");
+    let unpack = format!("tar -xf {} -C {directory}/a", backup.display());
+    cluster.host(1).shell(&unpack).succeeds();
+    compose("exec -T a sh -c echo>/data/log");
+    (volume(&format!("adopt app_a {node}")).fails_with(1)).says("stop them first");
+    compose("stop -t 0 a");
+    volume(&format!("adopt app_a {node}")).succeeds();
+    compose("up -d");
+    has_data(&cluster, 0, "a", "a\n");
     compose("down -v -t 0");
 }

@@ -9,7 +9,7 @@ use hyper::Method;
 use hyper::body::Bytes;
 use serde_json::Value;
 
-use super::{ApiError, Client, url};
+use super::{ApiError, Client, escape, url};
 use crate::docker::{Container, ContainerInspect};
 use crate::output;
 
@@ -27,8 +27,8 @@ pub(super) struct Change {
 /// The conditions under which the node would accept a request, as far as a client can check them.
 enum Precondition {
     None,
-    /// A `GET` of this path succeeds.
-    Exists(String),
+    /// A `GET` of each of these paths succeeds.
+    Exists(Vec<String>),
     /// The container at this path does not run.
     Stopped(String),
     /// The volume at this path exists, and no container uses it.
@@ -75,7 +75,12 @@ impl Precondition {
     async fn check(&self, client: &Client) -> Result<(), ApiError> {
         let conflict = match self {
             Self::None => None,
-            Self::Exists(path) => client.look_up::<Value>(path).await.map(|_| None)?,
+            Self::Exists(paths) => {
+                for path in paths {
+                    client.look_up::<Value>(path).await?;
+                }
+                None
+            }
             Self::Stopped(path) => {
                 let container: ContainerInspect = client.look_up(path).await?;
                 let name = container.name.trim_start_matches('/');
@@ -268,15 +273,22 @@ impl Request<'_> {
                 name: (*name).to_owned(),
             },
             ("DELETE", ["containers" | "images", ..]) => {
-                Precondition::Exists(format!("{path}/json"))
+                Precondition::Exists(vec![format!("{path}/json")])
             }
             ("DELETE", ["networks" | "secrets" | "configs", _]) | (_, ["x", "nodes", _]) => {
-                Precondition::Exists(path.to_owned())
+                Precondition::Exists(vec![path.to_owned()])
             }
             ("POST", ["containers", _, _] | ["images", _, .., "tag"]) => {
-                Precondition::Exists(format!("{parent}/json"))
+                Precondition::Exists(vec![format!("{parent}/json")])
             }
-            ("POST", ["networks", _, _]) => Precondition::Exists(parent.to_owned()),
+            ("POST", ["networks", _, _]) => Precondition::Exists(vec![parent.to_owned()]),
+            ("POST", ["x", "volumes", "move" | "adopt"]) => {
+                let volumes = self.field("volumes");
+                let volumes = volumes.split_whitespace();
+                let volumes = volumes.map(|name| format!("/volumes/{}", escape(name)));
+                let node = format!("/x/nodes/{}", escape(&self.field("node")));
+                Precondition::Exists(volumes.chain([node]).collect())
+            }
             _ => Precondition::None,
         }
     }
@@ -286,7 +298,7 @@ fn singular(kinds: &str) -> &str {
     kinds.strip_suffix('s').unwrap_or(kinds)
 }
 
-/// The inverse of [`escape`](super::escape).
+/// The inverse of [`escape`].
 fn unescape(text: &str) -> String {
     let mut pieces = text.split('%');
     let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();

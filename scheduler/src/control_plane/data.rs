@@ -91,7 +91,8 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
     if volume.removing || volume.copy.is_some() {
         return Err(not_adopted(name, "it is being removed or copied"));
     }
-    if !volume.found_on.contains(node) {
+    // Any node can mount the device in the driver options.
+    if !volume.found_on.contains(node) && volume.spec.driver_opts.is_empty() {
         return Err(not_adopted(name, "the node has no unused copy of it"));
     }
     let is_running = |task: &Arc<Task>| {

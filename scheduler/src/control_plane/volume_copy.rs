@@ -99,7 +99,9 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
         return Some("a job or a one-off container is using it; wait for its end, or stop it");
     }
     if !volume.spec.driver_opts.is_empty() {
-        return Some("its driver options say where it is");
+        return Some(
+            "its files belong on the device in its driver options. Copy or unpack them there, and run `wharfie volume adopt VOLUME NODE` if that is another node",
+        );
     }
     if !volume.also_on.is_empty() {
         return Some("several nodes have data of their own under this name");

@@ -303,11 +303,13 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
 async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
     let AdoptRequest { name, node: wanted } = request.json().await?;
     let node = node_id(context, &wanted)?;
-    if name.starts_with('/') {
-        let paths = BTreeSet::from([name.clone()]);
+    let state = context.state();
+    let device = (state.volumes.get(&name)).and_then(|volume| volume.spec.host_device());
+    if let Some(path) = device.or(name.starts_with('/').then_some(&name)) {
+        let paths = BTreeSet::from([path.to_owned()]);
         let found = host_paths::ask(context, &node, &paths).await?;
-        if found.get(&name) != Some(&Contents::Files) {
-            let text = format!("node {wanted} has no files at {name}: copy them there first");
+        if found.get(path) != Some(&Contents::Files) {
+            let text = format!("node {wanted} has no files at {path}: copy them there first");
             return Err(EngineError::Conflict(text));
         }
     }

@@ -7,6 +7,7 @@ use agent::api::x::volumes::{AdoptRequest, DiscardRequest, MoveRequest};
 use hyper::Method;
 use scheduler::model::data::Data;
 
+use super::Volume;
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::CommandResult;
 use crate::connect::{ApiError, escape, url};
@@ -33,7 +34,14 @@ impl BackupArgs {
         let pause = if self.pause { "1" } else { "0" };
         let path = url(&archive_path(&self.volume), &[("pause", pause)]);
         let running = RunningBefore::list(&client, std::slice::from_ref(&self.volume)).await?;
+        let volume: Volume = (client.get(&format!("/volumes/{}", escape(&self.volume)))).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
+        if volume.options.is_some_and(|options| !options.is_empty()) {
+            output::note(format!(
+                "warning: `wharfie volume restore` does not write to the device of volume {}. Restore this backup under another name, or unpack it on the device with `tar`.",
+                volume.name
+            ));
+        }
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }

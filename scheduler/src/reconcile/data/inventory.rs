@@ -88,7 +88,7 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     let name = volume.spec.name.clone();
     volume.found_on.extend(volume.node.take());
     volume.add_node(node);
-    volume.is_created = true;
+    volume.is_created = volume.spec.driver_opts.is_empty();
     draft.push(Change::SetVolume(Arc::new(volume)));
     unassign_users(draft, &name);
     volume_copies::move_users(draft, &name, node);
