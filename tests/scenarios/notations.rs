@@ -22,15 +22,12 @@ services:
     host.compose("app", text, "exec -T app env")
         .says("OWN=service")
         .never_says("MODE=");
-    for command in ["run --rm", "exec"] {
-        host.compose(
-            "app",
-            text,
-            &format!("{command} -T -e TOKEN -e OWN app env"),
-        )
-        .succeeds()
-        .says("TOKEN=abc")
-        .never_says("OWN=");
+    // `run` keeps the value in the file, as Docker Compose 5.5.1 does.
+    for (command, expected) in [("run --rm", Some("OWN=service")), ("exec", None)] {
+        let words = format!("{command} -T -e TOKEN -e OWN app env");
+        let env = host.compose("app", text, &words).succeeds().stdout;
+        assert!(env.contains("TOKEN=abc"), "{env}");
+        assert_eq!(env.lines().find(|line| line.starts_with("OWN=")), expected);
     }
     host.compose("app", text, "down").succeeds();
     host.leaves_nothing();
