@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use crate::support::Host;
 use crate::support::cluster::{Cluster, secs};
 
 const WEB: &str = "
@@ -114,4 +115,31 @@ fn half_of_the_hosts_are_shown_as_dead_and_their_containers_are_replaced() {
     let nodes = cluster.nodes_seen_by(0).unwrap();
     let statuses: Vec<&str> = nodes.iter().map(|node| node.status.as_str()).collect();
     assert_eq!(statuses, ["Ready", "Ready", "Down", "Down"]);
+}
+
+/// The restart policy never gives up, so these commands waited for ever.
+#[test]
+fn restart_and_start_end_if_the_version_before_a_failed_update_cannot_run_either() {
+    let host = Host::new();
+    let file = |user: &str| {
+        let common = format!("image: busybox:1.35, init: true, restart: always, user: '{user}'");
+        format!(
+            "services:
+  broken: {{{common}, command: [/bin/sleep, '1000']}}
+  crashing: {{{common}, command: [sh, -c, 'test ! -e /tmp/crash && sleep 1000']}}
+"
+        )
+    };
+    let compose = |words: &str| host.compose("app", &file("root"), words);
+    compose("up -d").succeeds();
+    host.compose("app", &file("nosuch"), "up -d").fails_with(1);
+    host.exec("app", "broken", "rm /bin/sleep").succeeds();
+    host.exec("app", "crashing", "touch /tmp/crash").succeeds();
+    for verb in ["restart -t 0", "start"] {
+        (compose(&format!("{verb} broken")).fails_with(1)).says("cannot start");
+        // As in Docker, a program that exits at once may count as started.
+        assert!(compose(&format!("{verb} crashing")).code <= 1);
+    }
+    compose("down -t 0").succeeds();
+    host.leaves_nothing();
 }

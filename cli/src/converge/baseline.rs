@@ -90,8 +90,49 @@ impl Baseline {
                 .is_some_and(|(name, started)| self.old_rollouts.get(&name) == Some(&started));
             if is_old {
                 service.rollout = None;
-                judge_by_containers(service);
+                self.judge_by_containers(service);
             }
+        }
+    }
+
+    /// A service whose update had failed before the command counts as failed only if containers are missing, or do not start.
+    fn judge_by_containers(&self, service: &mut ServiceStatus) {
+        if service.phase != ServicePhase::Failed || service.has_failed_restart {
+            return;
+        }
+        let live = || {
+            let own = service.containers.iter();
+            own.filter(|container| !container.one_off && !container.state.is_terminal())
+        };
+        let is_up = |container: &&ContainerStatus| {
+            container.state == TaskState::Running && container.desired == DesiredState::Running
+        };
+        let slots: BTreeSet<u32> = live()
+            .filter(is_up)
+            .map(|container| container.slot)
+            .collect();
+        let is_changing = live().any(|container| !is_up(&container));
+        let failure = live().find_map(|container| self.failure(container));
+        if let Some(reason) = failure.filter(|_| service.pending_restarts == 0) {
+            service.reason = reason;
+        } else if is_changing || service.pending_restarts > 0 {
+            service.phase = ServicePhase::Progressing;
+        } else if slots.len() >= service.wanted as usize {
+            service.phase = ServicePhase::Settled;
+            service.reason.clear();
+        }
+    }
+
+    /// The reason not to wait for a container, although its restart policy tries again.
+    fn failure(&self, container: &ContainerStatus) -> Option<String> {
+        let name = &container.name;
+        match &container.start_error {
+            Some(error) if !has_lost_namespace(container) => {
+                Some(format!("container {name} cannot start: {error}"))
+            }
+            Some(_) | None => (self.is_crash_looping(container)
+                || has_long_restart_delay(container))
+            .then(|| format!("{name} keeps restarting")),
         }
     }
 
@@ -189,31 +230,6 @@ impl Baseline {
     fn has_no_new_probe(&self, container: &ContainerStatus) -> bool {
         let before = self.unhealthy.get(&container.id);
         before.is_some() && !container.is_paused() && before == unhealthy_run(container).as_ref()
-    }
-}
-
-/// A service whose update had failed before the command counts as failed only if containers are missing.
-fn judge_by_containers(service: &mut ServiceStatus) {
-    if service.phase != ServicePhase::Failed || service.has_failed_restart {
-        return;
-    }
-    let live = || {
-        let own = service.containers.iter();
-        own.filter(|container| !container.one_off && !container.state.is_terminal())
-    };
-    let is_up = |container: &&ContainerStatus| {
-        container.state == TaskState::Running && container.desired == DesiredState::Running
-    };
-    let slots: BTreeSet<u32> = live()
-        .filter(is_up)
-        .map(|container| container.slot)
-        .collect();
-    let is_changing = live().any(|container| !is_up(&container));
-    if is_changing || service.pending_restarts > 0 {
-        service.phase = ServicePhase::Progressing;
-    } else if slots.len() >= service.wanted as usize {
-        service.phase = ServicePhase::Settled;
-        service.reason.clear();
     }
 }
 
