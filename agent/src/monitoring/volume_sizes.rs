@@ -56,9 +56,7 @@ impl VolumeSizes {
         };
         let is_counted = |name: &String| {
             let stored = all.get(name).and_then(Option::as_ref);
-            stored.is_some_and(|stored| {
-                stored.anonymous.is_none() && stored.spec.driver_opts.is_empty()
-            })
+            stored.is_some_and(|stored| stored.anonymous.is_none() && stored.spec.is_plain())
         };
         let names: Vec<&String> = all.keys().filter(|name| is_counted(name)).collect();
         self.sizes().retain(|name, _| names.contains(&name));

@@ -92,7 +92,7 @@ fn adopt_volume(draft: &mut Draft<'_>, name: &str, node: &NodeId) -> Result<(), 
         return Err(not_adopted(name, "it is being removed or copied"));
     }
     // Any node can mount the device in the driver options.
-    if !volume.found_on.contains(node) && volume.spec.driver_opts.is_empty() {
+    if !volume.found_on.contains(node) && volume.spec.is_plain() {
         return Err(not_adopted(name, "the node has no unused copy of it"));
     }
     let is_running = |task: &Arc<Task>| {

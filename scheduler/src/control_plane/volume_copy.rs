@@ -98,7 +98,7 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     {
         return Some("a job or a one-off container is using it; wait for its end, or stop it");
     }
-    if !volume.spec.driver_opts.is_empty() {
+    if !volume.spec.is_plain() {
         return Some(
             "its files belong on the device in its driver options. Copy or unpack them there, and run `wharfie volume adopt VOLUME NODE` if that is another node",
         );

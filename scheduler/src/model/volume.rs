@@ -23,6 +23,11 @@ pub struct VolumeSpec {
 }
 
 impl VolumeSpec {
+    /// True without driver options: the data is in the volume's own directory, and wharfie may copy, replace and delete it.
+    pub fn is_plain(&self) -> bool {
+        self.driver_opts.is_empty()
+    }
+
     /// The directory or block device of the host that `driver_opts` mount. `None` for plain volumes, network file systems and tmpfs.
     pub fn host_device(&self) -> Option<&str> {
         let device = self.driver_opts.get("device")?;

@@ -188,7 +188,11 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
                 "{name}: node {node} does not meet the placement constraints, so its container is removed. Containers on other nodes do not get the data of {data} from it."
             ));
         }
-        let remedy = match data {
+        let is_plain = |name| (state.volumes.get(name)).is_none_or(|volume| volume.spec.is_plain());
+        let remedy = match &data {
+            Data::Volume { name } if !is_plain(name) => {
+                "Stop the container, copy the files, and run `wharfie volume adopt`"
+            }
             Data::Volume { .. } => "Move it with `wharfie volume move`",
             Data::HostPath { .. } => {
                 "Copy the files, and run `wharfie down` and `wharfie volume adopt`"

@@ -154,7 +154,7 @@ async fn volume_rows(
 ) -> Vec<Value> {
     volumes.retain(|name, row| {
         let is_on_this_node = context.volumes.data_path(name).exists();
-        is_on_this_node && row.spec.driver_opts.is_empty()
+        is_on_this_node && row.spec.is_plain()
     });
     let sizes = volume_sizes(context, volumes.keys()).await;
     let ref_counts = volumes::count_refs(state, &volumes);

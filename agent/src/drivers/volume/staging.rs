@@ -62,7 +62,7 @@ impl StagedVolume {
         volumes
             .change(move |volumes| {
                 let stored = match volumes.read_or_restore(&name) {
-                    Ok(stored) if !stored.spec.driver_opts.is_empty() => {
+                    Ok(stored) if !stored.spec.is_plain() => {
                         return Err(VolumeError::Mounted { name });
                     }
                     Ok(stored) => stored,

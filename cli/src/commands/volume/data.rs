@@ -38,7 +38,7 @@ impl BackupArgs {
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         if volume.options.is_some_and(|options| !options.is_empty()) {
             output::note(format!(
-                "warning: `wharfie volume restore` does not write to the device of volume {}. Restore this backup under another name, or unpack it on the device with `tar`.",
+                "warning: `wharfie volume restore` does not write to the device of volume {}. Restore this backup under another name, or unpack it on the device with `tar` if it is not encrypted.",
                 volume.name
             ));
         }

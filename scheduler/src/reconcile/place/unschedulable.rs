@@ -206,7 +206,7 @@ impl fmt::Display for Unschedulable {
                     Data::Volume { .. } => {
                         write!(
                             f,
-                            "restore it with `wharfie volume restore {name} FILE`, or "
+                            "restore it with `wharfie volume restore {name} FILE`, run `wharfie volume adopt {name} NODE` if a node has its files, or "
                         )?;
                     }
                     Data::HostPath { .. } => write!(

@@ -118,7 +118,7 @@ pub(super) fn mount(state: &State, service: &ServiceSpec, mount: &Mount) -> Moun
         | MountSource::Bind { .. }
         | MountSource::Tmpfs { .. } => None,
     };
-    let volume = volume.filter(|volume| !volume.driver_opts.is_empty());
+    let volume = volume.filter(|volume| !volume.is_plain());
     if let (Some(volume), Some(options)) = (volume, &mut point.volume_options) {
         options.driver_config = Some(DriverConfig {
             name: volume.driver.clone(),
