@@ -84,6 +84,8 @@ pub struct State {
     pub data: Table<String, DataRecord>,
     /// The time of the last `cluster restore`.
     pub restored_at: Option<Timestamp>,
+    /// The other nodes in the backup that was restored then.
+    pub restored_nodes: Arc<BTreeSet<NodeId>>,
     pub secrets: Table<String, StoredContent>,
     pub configs: Table<String, StoredContent>,
     /// By [`Deployment::key`].

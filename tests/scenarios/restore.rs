@@ -10,10 +10,17 @@ const RESTART: &str = "restart: unless-stopped";
 fn cluster_with_spare_host() -> Cluster {
     let cluster = Cluster::nodes(4);
     cluster.init(0);
+    // Two imports have two ids, and a deployment may choose the image of the worker that a test then turns off.
+    let (one, other) = (cluster.host(1), cluster.host(2));
+    one.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    let archive = one.path("busybox.tar").display().to_string();
+    one.wharfie(&format!("image save -o {archive} busybox:1.35"))
+        .succeeds();
+    other
+        .wharfie(&format!("image load -i {archive}"))
+        .succeeds();
     for worker in [1, 2] {
         cluster.join(worker, 0, Role::Worker);
-        let busybox = ["--change", r#"CMD ["sh"]"#];
-        (cluster.host(worker)).import("busybox", "busybox:1.35", &busybox);
     }
     cluster.within(secs(60), "the workers are ready", || {
         let shown = cluster
@@ -121,6 +128,43 @@ fn a_bind_mount_that_was_moved_after_the_backup_stays_on_its_new_node() {
         .succeeds();
     has_data(&cluster, 3, "db", "new\n");
     restored.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
+fn a_host_that_joins_after_a_restore_does_not_move_a_service_to_its_empty_volume() {
+    let mut cluster = Cluster::nodes(4);
+    cluster.init(0);
+    cluster.join(1, 0, Role::Worker);
+    (cluster.host(1)).import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    set_availability(&cluster, "node0", "drain");
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
+    );
+    let first = cluster.host(0);
+    first.compose("app", &file, "up -d").succeeds();
+    first.exec("app", "db", "echo kept >/data/log").succeeds();
+    let backup = first.path("cluster.backup").display().to_string();
+    first
+        .wharfie(&format!("cluster backup {backup}"))
+        .succeeds();
+    cluster.power_off(0);
+
+    let address = cluster.address(3);
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    cluster.host(3).wharfie(&restore).succeeds();
+    has_data(&cluster, 3, "db", "kept\n");
+    let newcomer = cluster.host(2);
+    newcomer.import("busybox", "busybox:1.35", &[]);
+    newcomer.compose("app", &file, "up -d").succeeds();
+    newcomer.compose("app", &file, "down -t 0").succeeds();
+    cluster.join(2, 3, Role::Worker);
+    cluster.within(secs(60), "the manager knows the copy", || {
+        let why = cluster.host(3).wharfie("-p app why db").to_string();
+        let is_known = why.contains("node2 has an unused copy");
+        is_known.then_some(()).ok_or(why)
+    });
+    has_data(&cluster, 3, "db", "kept\n");
+    cluster.host(3).wharfie("-p app down -v -t 0").succeeds();
 }
 
 #[test]

@@ -88,7 +88,8 @@ fn demote_other_managers(
         } else if row.role == Role::Manager {
             row.role = Role::Worker;
             row.status = NodeStatus::Down;
-            row.status_reason = "removed from the managers by `cluster recover`".to_owned();
+            row.status_reason =
+                "removed from the managers by `cluster recover` or `cluster restore`".to_owned();
             row.status_since = now;
         }
         (row.id.clone(), Arc::new(row))

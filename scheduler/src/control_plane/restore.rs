@@ -73,6 +73,8 @@ pub fn restore(
     row.health = Default::default();
     state.nodes.insert(node.clone(), Arc::new(row));
     state.restored_at = Some(now);
+    let others = state.nodes.keys().filter(|other| *other != node);
+    state.restored_nodes = Arc::new(others.cloned().collect());
     cancel_deletions(&mut state);
     let mut ids = IdGenerator::new([0; 32]);
     let mut draft = Draft::new(&state, &mut ids, now);
@@ -137,7 +139,7 @@ fn cancel_deletions(state: &mut State) {
 /// True if driver options say where the data of a volume is: a backup never has it.
 fn is_mounted(state: &State, volume: &str) -> bool {
     let volume = state.volumes.get(volume);
-    volume.is_some_and(|volume| !volume.spec.driver_opts.is_empty())
+    volume.is_some_and(|volume| !volume.spec.is_plain())
 }
 
 /// Keeps the new host from starting containers whose data it lacks.

@@ -66,6 +66,8 @@ pub struct Restored {
     /// Volumes that stay on their workers, and the names of those.
     pub worker_volumes: BTreeMap<String, String>,
     pub has_workers: bool,
+    /// The names of the other managers in the backup, which count as lost.
+    pub other_managers: Vec<String>,
     /// Volumes of global services whose data on the lost host is not in the backup: they start empty on this one.
     pub emptied: Vec<String>,
 }
@@ -187,9 +189,10 @@ fn to_json(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
 
 /// The volumes that a backup can have: those that were used, and whose data is on their node.
 fn volumes_with_data(state: &State) -> Vec<String> {
-    let volumes = state.volumes.values().filter(|volume| {
-        volume.node.is_some() && !volume.removing && volume.spec.driver_opts.is_empty()
-    });
+    let volumes = state
+        .volumes
+        .values()
+        .filter(|volume| volume.node.is_some() && !volume.removing && volume.spec.is_plain());
     volumes.map(|volume| volume.spec.name.clone()).collect()
 }
 
@@ -245,6 +248,10 @@ fn describe(backup: &ClusterBackup) -> Restored {
             .filter(|name| !volumes.contains(name))
             .collect(),
         has_workers: state.nodes.values().any(|node| node.role == Role::Worker),
+        other_managers: (state.nodes.values())
+            .filter(|node| node.role == Role::Manager && node.id != backup.node)
+            .map(|node| node.name().to_owned())
+            .collect(),
         worker_volumes: (state.volumes.keys())
             .filter_map(|name| Some((name.clone(), worker_with(state, name)?.name().to_owned())))
             .collect(),

@@ -103,6 +103,12 @@ impl RestoreArgs {
                 "Workers remove the containers of stacks that were deployed after the backup. The next `up` finds their data.\nHosts that joined after the backup are unknown, and keep running their containers: run `wharfie leave --force` there, and join them again.",
             );
         }
+        if !restored.other_managers.is_empty() {
+            output::note(format!(
+                "warning: the other managers count as lost: {}. If one still runs, it keeps its containers, and its data is newer than the backup.\nRun `wharfie leave --force` there, join it again, and switch to its data with `wharfie volume adopt`.",
+                restored.other_managers.join(", ")
+            ));
+        }
         for volume in &restored.emptied {
             output::note(format!(
                 "warning: the backup lacks this host's data in volume {volume}: the container of its global service starts empty"

@@ -19,7 +19,7 @@ use crate::state::{Change, Draft, State};
 
 /// Applies the names that a node reports, each with the creation time of the container that had the volumes last.
 pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, found: &BTreeMap<String, Timestamp>) {
-    if !inventory::is_restoring(draft) {
+    if !inventory::is_ahead(draft, node) {
         return;
     }
     for (name, created_at) in found {

@@ -6,8 +6,8 @@
 //! | on this node, created | no | it is lost, and its containers wait |
 //! | elsewhere | yes | the copy is noted: no move overwrites it, and a user can adopt it |
 //!
-//! After `cluster restore` the nodes know better than the state: a copy that the backup does not know is newer, and adopted.
-//! So is a host path that a later container has mounted.
+//! After `cluster restore` the nodes in the backup know better than the state: a copy that the backup does not know is newer,
+//! and adopted. So is a host path that a later container has mounted. A host that joins may have a copy of any age.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +26,11 @@ use crate::task_report::FormerPath;
 /// Workers reconnect within seconds of a restore. One that returns much later may have older data than the cluster by then.
 const RESTORE_GRACE: Duration = Duration::from_secs(600);
 
-/// True while the nodes know better than a restored state.
-pub(super) fn is_restoring(draft: &Draft<'_>) -> bool {
-    (draft.state().restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE)
+/// True while the node knows better than a restored state.
+pub(super) fn is_ahead(draft: &Draft<'_>, node: &NodeId) -> bool {
+    let state = draft.state();
+    state.restored_nodes.contains(node)
+        && (state.restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE)
 }
 
 /// Applies the complete list of a node's named volumes.
@@ -37,18 +39,18 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     let Some(node) = state.nodes.get(node) else {
         return;
     };
-    let is_restoring = is_restoring(draft);
+    let is_ahead = is_ahead(draft, &node.id);
     let present: BTreeMap<&str, &VolumeSpec> =
         (present.iter().map(|spec| (spec.name.as_str(), spec))).collect();
     for volume in state.volumes.values().filter(|volume| !volume.removing) {
         let is_present = present.contains_key(volume.spec.name.as_str());
         if volume.node.as_ref() == Some(&node.id) {
-            observe_home(draft, volume, node, is_present, is_restoring);
+            observe_home(draft, volume, node, is_present);
         } else if !volume.is_expected_on(&node.id) {
-            observe_other(draft, volume, &node.id, is_present, is_restoring);
+            observe_other(draft, volume, &node.id, is_present, is_ahead);
         }
     }
-    if !is_restoring {
+    if !is_ahead {
         return;
     }
     let is_unknown = |spec: &&VolumeSpec| !state.volumes.contains_key(&spec.name);
@@ -61,7 +63,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
 
 /// Follows the host paths that have moved to a node after the backup. A node cannot add a path to the state.
 pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[FormerPath]) {
-    if !is_restoring(draft) {
+    if !is_ahead(draft, node) {
         return;
     }
     let here = Location::Node(node.clone());
@@ -88,21 +90,15 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     let name = volume.spec.name.clone();
     volume.found_on.extend(volume.node.take());
     volume.add_node(node);
-    volume.is_created = volume.spec.driver_opts.is_empty();
+    volume.is_created = volume.spec.is_plain();
     draft.push(Change::SetVolume(Arc::new(volume)));
     unassign_users(draft, &name);
     volume_copies::move_users(draft, &name, node);
 }
 
-fn observe_home(
-    draft: &mut Draft<'_>,
-    volume: &Volume,
-    node: &Node,
-    is_present: bool,
-    is_restoring: bool,
-) {
+fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present: bool) {
     // With driver options the data is outside of the volume's directory, which can be created again.
-    if is_present == volume.is_created || !volume.spec.driver_opts.is_empty() {
+    if is_present == volume.is_created || !volume.spec.is_plain() {
         return;
     }
     let mut volume = volume.clone();
@@ -110,17 +106,8 @@ fn observe_home(
     if is_present || loss::is_per_node(draft.state(), &volume.spec.name) {
         return draft.push(Change::SetVolume(Arc::new(volume)));
     }
-    let is_unambiguous = is_restoring && volume.found_on.len() == 1;
-    match volume.found_on.first().filter(|_| is_unambiguous).cloned() {
-        Some(other) => {
-            volume.remove_node(&node.id);
-            adopt(draft, &volume, &other);
-        }
-        None => {
-            loss::lose_volume(draft, &volume, node);
-            unassign_users(draft, &volume.spec.name);
-        }
-    }
+    loss::lose_volume(draft, &volume, node);
+    unassign_users(draft, &volume.spec.name);
 }
 
 fn observe_other(
@@ -128,12 +115,12 @@ fn observe_other(
     volume: &Volume,
     node: &NodeId,
     is_present: bool,
-    is_restoring: bool,
+    is_ahead: bool,
 ) {
     if is_present == volume.found_on.contains(node) {
         return;
     }
-    if is_present && is_restoring && !loss::is_per_node(draft.state(), &volume.spec.name) {
+    if is_present && is_ahead && !loss::is_per_node(draft.state(), &volume.spec.name) {
         return adopt(draft, volume, node);
     }
     let mut volume = volume.clone();

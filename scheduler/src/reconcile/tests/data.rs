@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
@@ -9,7 +10,7 @@ use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::model::id::NodeId;
-use crate::model::node::{Availability, NodeStatus, Role};
+use crate::model::node::{Availability, Node, NodeStatus, Role};
 use crate::model::node_health::Handover;
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
@@ -19,7 +20,7 @@ use crate::reconcile::data::{loss, one_off_node, unmet_constraints};
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
-use crate::task_report::Report;
+use crate::task_report::{FormerPath, Report};
 use crate::{plan, why};
 
 /// Each kind of data, as words of a service's line. `anonymous` stands for what its node reports.
@@ -625,6 +626,43 @@ fn a_restored_cluster_believes_the_volumes_of_its_workers() {
         assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
         assert_eq!(fleet.state.volumes["later"].node, Some(NodeId::new("n2")));
     }
+}
+
+#[test]
+fn a_host_that_joins_a_restored_cluster_does_not_take_over_its_data() {
+    for kind in KINDS {
+        let mut fleet = with_db(kind);
+        restore_on(&mut fleet, "n3", &[]);
+        fleet.change(|_| vec![Change::SetNode(Arc::new(Node::test("n4")))]);
+        reports_volumes(&mut fleet, "n4", &["shop_data"]);
+        let later = fleet.now.plus(Duration::from_secs(1));
+        let paths = fleet.state.data.values().map(|record| FormerPath {
+            stack: "shop".to_owned(),
+            path: record.data.name().to_owned(),
+            used_since: later,
+        });
+        let report = Report {
+            former_paths: paths.collect(),
+            abandoned_volumes: [("shop-db-1".to_owned(), later)].into(),
+            ..Report::default()
+        };
+        fleet.report("n4", &report);
+        fleet.settle();
+        assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3: | n4:", "{kind}");
+    }
+}
+
+#[test]
+fn a_restored_cluster_does_not_fall_back_to_a_copy_that_was_unused_in_the_backup() {
+    let mut fleet = with_db("volume data");
+    reports_volumes(&mut fleet, "n1", &["shop_data"]);
+    reports_volumes(&mut fleet, "n2", &["shop_data"]);
+    restore_on(&mut fleet, "n3", &[]);
+    reports_volumes(&mut fleet, "n2", &["shop_data"]);
+    reports_volumes(&mut fleet, "n1", &[]);
+    shows(&fleet, "was lost on node n1");
+    adopt(&mut fleet, "shop_data", "n2").unwrap();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
 }
 
 #[test]
