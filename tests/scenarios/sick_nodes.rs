@@ -136,7 +136,7 @@ fn restart_and_start_end_if_the_version_before_a_failed_update_cannot_run_either
     host.exec("app", "broken", "rm /bin/sleep").succeeds();
     host.exec("app", "crashing", "touch /tmp/crash").succeeds();
     for verb in ["restart -t 0", "start"] {
-        (compose(&format!("{verb} broken")).fails_with(1)).says("cannot start");
+        (compose(&format!("{verb} broken")).fails_with(1)).says("cannot be started");
         // As in Docker, a program that exits at once may count as started.
         assert!(compose(&format!("{verb} crashing")).code <= 1);
     }
