@@ -17,6 +17,7 @@ mod error;
 pub mod identity;
 pub mod info;
 mod join;
+mod key_rotation;
 mod leave;
 pub mod manager;
 pub mod peer;
@@ -360,6 +361,7 @@ impl Membership {
         Ok(Identity::new(Credentials {
             certificate,
             private_key: key.serialize_pem(),
+            next_key: None,
             trusted_cas: ca.trusted(),
             state_version,
             listen,
@@ -419,6 +421,7 @@ impl Membership {
         let identity = Identity::new(Credentials {
             certificate: issued.certificate,
             private_key: key.serialize_pem(),
+            next_key: None,
             trusted_cas: issued.trusted_cas,
             state_version: issued.state_version,
             listen,

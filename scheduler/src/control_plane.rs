@@ -902,6 +902,11 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
             worker_token,
             manager_token,
         } => cluster::rotate_ca(draft, &replaces, *ca, worker_token, manager_token),
+        Command::RotateNodeKey {
+            node,
+            replaces,
+            public_key,
+        } => cluster::rotate_node_key(draft, &node, &replaces, public_key),
         Command::UpdateCluster { update } => cluster::update_settings(draft, &update),
         Command::CreateUiToken {
             name,

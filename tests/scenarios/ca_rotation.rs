@@ -35,7 +35,7 @@ fn is_done(cluster: &Cluster, by: usize) {
 }
 
 #[test]
-fn an_ca_is_rotated_while_the_leader_dies_and_the_old_one_opens_nothing_any_more() {
+fn the_ca_is_rotated_while_the_leader_dies_and_the_old_one_opens_nothing_any_more() {
     // Host 5 is there to join, and host 4 sleeps through all of it.
     let mut cluster = Cluster::nodes(6);
     cluster.init(0);
@@ -123,4 +123,60 @@ fn an_ca_is_rotated_while_the_leader_dies_and_the_old_one_opens_nothing_any_more
         .host(asked)
         .wharfie("cluster update --dispatcher-heartbeat 2s")
         .succeeds();
+}
+
+/// Copies the data root of the second node to the last host, rotates the CA, and starts the copy beside the original.
+fn check_copy_after_rotation(role: Role) {
+    let mut cluster = Cluster::nodes(4);
+    cluster.kill(3);
+    cluster.init(0);
+    cluster.join(1, 0, role);
+    cluster.join(2, 0, Role::Worker);
+    let shows = |cluster: &Cluster, expected: &str| {
+        cluster.within(secs(120), "the nodes have their statuses", || {
+            let ls = "node ls --format {{.Hostname}}:{{.Status}}";
+            let shown = cluster.host(0).wharfie(ls).stdout;
+            (shown == expected).then_some(()).ok_or(shown)
+        });
+    };
+    shows(&cluster, "node0:Ready\nnode1:Ready\nnode2:Ready\n");
+    cluster.kill(2);
+    shows(&cluster, "node0:Ready\nnode1:Ready\nnode2:Down\n");
+    let [original, copy] = [1, 3].map(|host| cluster.host(host).path("data"));
+    let (original, copy) = (original.display(), copy.display());
+    cluster.freeze(1);
+    let clone = format!("rm -rf {copy}/* && cp -a {original}/. {copy}");
+    cluster.host(3).shell(&clone).succeeds();
+    cluster.thaw(1);
+
+    (cluster.host(0).wharfie("cluster ca --rotate").succeeds())
+        .says("2 of 2 nodes")
+        .says("node node2 is down: its old key stays valid");
+    cluster.start(3);
+    cluster.within(secs(60), "the copy is refused", || {
+        let log = cluster.host(3).agent_log();
+        let is_refused = log.contains("the cluster knows no node with this key");
+        is_refused.then_some(()).ok_or(log)
+    });
+    let log = cluster.host(3).agent_log();
+    assert!(!log.contains("renewed the node's certificate"), "{log}");
+
+    // The new keys are on disk, and the node that was down gets one.
+    cluster.kill(1);
+    cluster.start(1);
+    cluster.start(2);
+    shows(&cluster, "node0:Ready\nnode1:Ready\nnode2:Ready\n");
+    (cluster.host(0).wharfie("cluster ca --rotate").succeeds())
+        .says("3 of 3 nodes")
+        .never_says("is down");
+}
+
+#[test]
+fn a_copy_of_a_manager_gets_no_certificate_after_a_rotation() {
+    check_copy_after_rotation(Role::Manager);
+}
+
+#[test]
+fn a_copy_of_a_worker_gets_no_certificate_after_a_rotation() {
+    check_copy_after_rotation(Role::Worker);
 }

@@ -1,6 +1,6 @@
 //! Replaces the cluster's certificate authority: a manager starts the rotation, the replicated state continues it.
 //!
-//!     new or imported ─► cross-signed by the old one ─► [`Command::RotateCa`] ─► each node gets a new certificate
+//!     new or imported ─► cross-signed by the old one ─► [`Command::RotateCa`] ─► each node gets a new key and certificate
 //!     ([`certificate_renewal`](crate::cluster::certificate_renewal)) ─► the leader removes the old CA
 
 use std::time::SystemTime;
@@ -38,6 +38,8 @@ pub struct CaView {
     /// The number of nodes that are not down, and of those among them that have a certificate of this CA.
     pub nodes: usize,
     pub renewed: usize,
+    /// The names of the nodes that are down and still have their old key.
+    pub skipped: Vec<String>,
 }
 
 /// Starts a rotation, also if the last one has not ended.
@@ -81,7 +83,11 @@ pub fn view(state: &State) -> Option<CaView> {
     let digest = digest_of_pem(&ca.certificate);
     let up = (state.nodes.values()).filter(|node| node.status != NodeStatus::Down);
     let renewed = (up.clone()).filter(|node| node.description.ca == digest);
+    let skipped = (state.nodes.values())
+        .filter(|node| node.status == NodeStatus::Down && node.description.ca != digest)
+        .map(|node| node.name().to_owned());
     Some(CaView {
+        skipped: skipped.collect(),
         certificate: ca.certificate.clone(),
         rotating: !ca.retiring.is_empty(),
         nodes: up.count(),

@@ -5,7 +5,7 @@
 //! | the certificate is past half of its life | renew it |
 //! | the assignment gives the node another role | renew it with that role, and restart the node |
 //! | the cluster trusts other CAs than the node | trust them as well |
-//! | another CA signs certificates now | renew the certificate |
+//! | another CA signs certificates now | [replace the key](super::key_rotation), and get a certificate for the new one |
 //! | it has expired, or other nodes refuse it | get a new one with the node's key, which the cluster knows |
 
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use rcgen::KeyPair;
 use scheduler::assignment::Assignment;
 use scheduler::model::node::{Availability, Role};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use super::advertise::AddressOptions;
 use super::transition::Transition;
-use super::{ClusterError, Membership};
+use super::{ClusterError, Membership, key_rotation};
 use crate::cluster::identity::{Credentials, Identity};
 use crate::cluster::join;
 use crate::cluster::join::{IssuedCertificate, JoiningNode};
@@ -53,6 +53,7 @@ pub async fn keep_certificate_valid(
     let mut identities = membership.identities();
     let mut was_refused = false;
     let mut ignore_refusals_until = Instant::now();
+    let mut renewed_at: Option<Instant> = None;
     loop {
         let identity = identities.borrow_and_update().clone();
         let assignment = assignment_rx.borrow_and_update().clone();
@@ -66,6 +67,13 @@ pub async fn keep_certificate_valid(
                 .unwrap_or_default()
                 .clamp(RETRY_INTERVAL, CHECK_INTERVAL);
             let step = next_step(&identity, &assignment, std::mem::take(&mut was_refused));
+            if matches!(step, RenewalStep::Renew(..)) {
+                // An outdated assignment asks for a role that the node does not get.
+                if let Some(last) = renewed_at {
+                    sleep_until(last + RETRY_INTERVAL).await;
+                }
+                renewed_at = Some(Instant::now());
+            }
             let executed = membership.execute(step, &identity, manager.as_ref());
             match executed.await {
                 Ok(()) if step != RenewalStep::Wait => continue,
@@ -91,23 +99,32 @@ pub async fn keep_certificate_valid(
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
+#[cfg_attr(test, derive(Debug))]
 enum RenewalStep<'a> {
     Wait,
     /// Trust the CAs of this assignment.
     TrustAuthorities(&'a Assignment),
     Renew(Role, ProvenBy),
-    /// Renew the certificate after a random delay, since all other nodes do the same.
-    RenewWithDelay(Role),
+    /// Create and store the key for the new CA.
+    CreateKey,
+    /// Have the cluster accept this key, in PEM.
+    RotateKey(&'a str),
 }
 
 fn next_step<'a>(
-    identity: &Identity,
+    identity: &'a Identity,
     assignment: &'a Assignment,
     was_refused: bool,
 ) -> RenewalStep<'a> {
     if has_new_authorities(identity, assignment) {
         return RenewalStep::TrustAuthorities(assignment);
+    }
+    if let Some(key) = &identity.credentials.next_key {
+        return RenewalStep::RotateKey(key);
+    }
+    if identity.is_outdated() {
+        return RenewalStep::CreateKey;
     }
     let now = SystemTime::now();
     let role = assignment.role.unwrap_or(identity.role());
@@ -115,8 +132,6 @@ fn next_step<'a>(
         RenewalStep::Renew(role, ProvenBy::Key)
     } else if role != identity.role() || identity.renew_at <= now {
         RenewalStep::Renew(role, ProvenBy::Certificate)
-    } else if identity.is_outdated() {
-        RenewalStep::RenewWithDelay(role)
     } else {
         RenewalStep::Wait
     }
@@ -141,17 +156,28 @@ impl Membership {
         match step {
             RenewalStep::Wait => Ok(()),
             RenewalStep::TrustAuthorities(assignment) => {
-                self.trust_authorities(identity, assignment)
+                self.trust_authorities(identity, &assignment.trusted_cas, assignment.number())
             }
             RenewalStep::Renew(role, proven_by) => {
-                self.renew(identity, role, proven_by, manager).await
+                let renewed = self.renew(identity, role, proven_by, manager).await?;
+                if renewed.ca == identity.ca {
+                    return self.use_renewed(identity, renewed).await;
+                }
+                // The node has missed the start of a rotation. Its old key must not get a certificate of the new CA.
+                let credentials = &renewed.credentials;
+                self.trust_authorities(
+                    identity,
+                    &credentials.trusted_cas,
+                    credentials.state_version,
+                )
             }
-            RenewalStep::RenewWithDelay(role) => {
+            RenewalStep::CreateKey => self.use_credentials(key_rotation::with_next_key(identity)?),
+            RenewalStep::RotateKey(key) => {
                 if identity.role() == Role::Worker {
                     sleep(MAX_ROTATION_DELAY.mul_f64(rand::random())).await;
                 }
-                self.renew(identity, role, ProvenBy::Certificate, manager)
-                    .await
+                let renewed = self.rotate_key(identity, key, manager).await?;
+                self.use_renewed(identity, renewed).await
             }
         }
     }
@@ -159,50 +185,60 @@ impl Membership {
     fn trust_authorities(
         &self,
         identity: &Identity,
-        assignment: &Assignment,
+        trusted_cas: &[String],
+        state_version: (u64, u64),
     ) -> Result<(), ClusterError> {
-        let identity = Identity::new(Credentials {
-            trusted_cas: assignment.trusted_cas.clone(),
-            state_version: assignment.number(),
+        self.use_credentials(Credentials {
+            trusted_cas: trusted_cas.to_vec(),
+            state_version,
             ..identity.credentials.clone()
         })?;
+        info!(count = trusted_cas.len(), "trusting the cluster's new CAs");
+        Ok(())
+    }
+
+    fn use_credentials(&self, credentials: Credentials) -> Result<(), ClusterError> {
+        let identity = Identity::new(credentials)?;
         self.store.save(&identity.credentials)?;
-        let count = identity.credentials.trusted_cas.len();
-        info!(count, "trusting the cluster's new CAs");
         self.identity_tx.send_replace(Some(Arc::new(identity)));
         Ok(())
     }
 
+    /// Returns the identity with another certificate for the same key.
     async fn renew(
         &self,
         identity: &Identity,
         role: Role,
         proven_by: ProvenBy,
         manager: Option<&ManagerHandle>,
-    ) -> Result<(), ClusterError> {
+    ) -> Result<Identity, ClusterError> {
         let key = identity.key()?;
-        let renewed = match self.sign_locally(identity, &key, role, proven_by, manager)? {
-            Some(renewed) => renewed,
-            None => {
-                let issued = self.request_certificate(identity, &key, proven_by).await?;
-                Identity::new(Credentials {
-                    certificate: issued.certificate,
-                    trusted_cas: issued.trusted_cas,
-                    state_version: issued.state_version,
-                    ..identity.credentials.clone()
-                })?
-            }
-        };
+        if let Some(renewed) = self.sign_locally(identity, &key, role, proven_by, manager)? {
+            return Ok(renewed);
+        }
+        let issued = self.request_certificate(identity, &key, proven_by).await?;
+        Ok(Identity::new(Credentials {
+            certificate: issued.certificate,
+            trusted_cas: issued.trusted_cas,
+            state_version: issued.state_version,
+            ..identity.credentials.clone()
+        })?)
+    }
+
+    async fn use_renewed(
+        &self,
+        identity: &Identity,
+        renewed: Identity,
+    ) -> Result<(), ClusterError> {
         if *renewed.node() != self.node {
             return Err(ClusterError::WrongCertificate);
         }
-        if renewed.role() == identity.role() {
-            self.store.save(&renewed.credentials)?;
-            info!(ca = renewed.ca, "renewed the node's certificate");
-            self.identity_tx.send_replace(Some(Arc::new(renewed)));
-            return Ok(());
+        if renewed.role() != identity.role() {
+            return self.restart_with_role(renewed).await;
         }
-        self.restart_with_role(renewed).await
+        self.use_credentials(renewed.credentials)?;
+        info!(ca = renewed.ca, "renewed the node's certificate");
+        Ok(())
     }
 
     /// Returns only with an error: else the process restarts.
@@ -303,7 +339,12 @@ mod tests {
         node.credentials.trusted_cas = begun.trusted_cas.clone();
         node.credentials.state_version = begun.number();
         let step = next_step(&node, &begun, false);
-        assert_eq!(step, RenewalStep::RenewWithDelay(Role::Worker));
+        assert_eq!(step, RenewalStep::CreateKey);
+        node.credentials.next_key = Some("key".to_owned());
+        for was_refused in [false, true] {
+            let step = next_step(&node, &begun, was_refused);
+            assert_eq!(step, RenewalStep::RotateKey("key"));
+        }
 
         let mut renewed = identity(&new, "n1", Role::Worker);
         renewed.credentials.trusted_cas = begun.trusted_cas.clone();

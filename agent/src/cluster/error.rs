@@ -119,6 +119,9 @@ fn peer_hint(error: &PeerError) -> Option<String> {
         PeerError::NotYetValid { .. } | PeerError::Expired { .. } => {
             "Set the clocks of both hosts right."
         }
+        PeerError::CertificateRefused { .. } => {
+            "If the cluster has removed this node, run `wharfie leave --force`."
+        }
         PeerError::NotManager { .. } => {
             "Give the address of a manager: workers do not accept nodes."
         }

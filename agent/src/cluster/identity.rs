@@ -27,7 +27,10 @@ use scheduler::model::node::Role;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::ca::{Request, new_ca, new_cluster_id, new_secret, request, sign, sign_server};
+pub use self::ca::{
+    Request, handover, new_ca, new_cluster_id, new_secret, public_key_of, request, sign,
+    sign_server,
+};
 pub use self::certificate::{NodeCertificate, subject_and_key};
 pub use self::cross_signing::{cross_sign, import_ca};
 pub use self::store::{IdentityStoreError, Store};
@@ -56,6 +59,9 @@ pub struct Credentials {
     pub certificate: String,
     /// PEM (PKCS #8).
     pub private_key: String,
+    /// PEM (PKCS #8): the key that replaces it. It is stored before the cluster learns of it, since the reply may be lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_key: Option<String>,
     /// PEM: the CAs that the node trusts.
     pub trusted_cas: Vec<String>,
     /// Epoch and version of the state that the CAs are from.

@@ -4,6 +4,7 @@
 //! | path | caller | result |
 //! |---|---|---|
 //! | `/peer/join` | a node with a token, or with a key that the cluster knows | its row, and a certificate |
+//! | `/peer/key` | a node with a key that the cluster knows | [another key](super::key_rotation), and its certificate |
 //! | `/peer/renew` | any node, for itself | another certificate, with the role in its row |
 //! | `/peer/leave` | any node, for itself | its row is removed; a manager is demoted first |
 
@@ -40,6 +41,8 @@ use crate::system::body::Body;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// From a manager to the leader that it names.
 const MAX_REDIRECTS: usize = 3;
+const UNKNOWN_KEY: &str =
+    "the cluster knows no node with this key; run `wharfie leave --force`, and join with a token";
 
 #[derive(Serialize, Deserialize)]
 struct PeerJoinRequest {
@@ -52,6 +55,15 @@ struct PeerJoinRequest {
     availability: Availability,
     /// The certificate request: DER in hexadecimal.
     request: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct RotateKeyRequest {
+    node: NodeId,
+    /// The certificate request of the new key: DER in hexadecimal.
+    request: String,
+    /// The [`handover`](identity::handover) of the old key: DER in hexadecimal.
+    handover: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -145,15 +157,34 @@ pub(super) async fn request_rejoin(
     membership: &Membership,
     node: &JoiningNode<'_>,
 ) -> Result<IssuedCertificate, ClusterError> {
+    let (client, managers) = client_without_certificate(membership)?;
+    send_join(&client, None, &managers, node).await
+}
+
+/// Replaces the node's key, and gets a certificate for the new one. The old certificate may be invalid already.
+pub(super) async fn request_key_rotation(
+    membership: &Membership,
+    key: &KeyPair,
+    next_key: &KeyPair,
+) -> Result<IssuedCertificate, ClusterError> {
+    let (client, managers) = client_without_certificate(membership)?;
+    let request = RotateKeyRequest {
+        node: membership.node.clone(),
+        request: hex::encode(identity::request(next_key)?),
+        handover: hex::encode(identity::handover(key, next_key)?),
+    };
+    call_leader(&client, &managers, "/peer/key", |_| &request).await
+}
+
+/// A client for a member that proves its identity in the request, and the addresses of the managers.
+fn client_without_certificate(
+    membership: &Membership,
+) -> Result<(JoinClient, Vec<SocketAddr>), ClusterError> {
     let identity = membership.identities().borrow().clone();
     let identity = identity.ok_or(ClusterError::NotMember)?;
     let client = JoinClient::new(Pin::TrustedCas(identity.trusted_cas()?))?;
-    let managers: Vec<SocketAddr> = membership
-        .managers()
-        .into_iter()
-        .map(|manager| manager.address)
-        .collect();
-    send_join(&client, None, &managers, node).await
+    let managers = membership.managers().into_iter();
+    Ok((client, managers.map(|manager| manager.address).collect()))
 }
 
 async fn send_join(
@@ -163,21 +194,31 @@ async fn send_join(
     node: &JoiningNode<'_>,
 ) -> Result<IssuedCertificate, ClusterError> {
     let certificate_request = hex::encode(identity::request(node.key)?);
+    let request = |local: SocketAddr| PeerJoinRequest {
+        secret: secret.cloned(),
+        node: node.node.clone(),
+        description: node.description.clone(),
+        // Given addresses were checked before.
+        address: node.addresses.resolve_for_join(local.ip()).unwrap_or(local),
+        availability: node.availability,
+        request: certificate_request.clone(),
+    };
+    call_leader(client, managers, "/peer/join", request).await
+}
+
+/// Asks the managers for a certificate, and follows their redirects. `request` gets the local address of the connection.
+async fn call_leader<R: Serialize>(
+    client: &JoinClient,
+    managers: &[SocketAddr],
+    path: &str,
+    request: impl Fn(SocketAddr) -> R,
+) -> Result<IssuedCertificate, ClusterError> {
     let mut errors = Vec::new();
     // The next manager is the last one.
     let mut remaining: Vec<SocketAddr> = managers.iter().rev().copied().collect();
     let mut redirects = 0;
     while let Some(manager) = remaining.pop() {
-        let request = |local: SocketAddr| PeerJoinRequest {
-            secret: secret.cloned(),
-            node: node.node.clone(),
-            description: node.description.clone(),
-            // Given addresses were checked before.
-            address: node.addresses.resolve_for_join(local.ip()).unwrap_or(local),
-            availability: node.availability,
-            request: certificate_request.clone(),
-        };
-        match client.call(manager, "/peer/join", request).await {
+        match client.call(manager, path, &request).await {
             Ok(PeerJoinResponse::Issued(issued)) => return Ok(issued),
             Ok(PeerJoinResponse::Redirect(RedirectToLeader { leader })) => {
                 redirects += 1;
@@ -186,7 +227,9 @@ async fn send_join(
                 }
             }
             // The other managers would refuse as well.
-            Err(error @ PeerError::Refused { .. }) => return Err(error.into()),
+            Err(error @ PeerError::Refused { status, .. }) if !is_unavailable(status) => {
+                return Err(error.into());
+            }
             Err(error) => errors.push(error),
         }
     }
@@ -237,15 +280,9 @@ fn is_unavailable(status: u16) -> bool {
 /// Serves the requests of nodes about their membership.
 #[must_use]
 pub fn join_routes(router: Router, manager: &ManagerHandle) -> Router {
-    let join_handler: OpenHandler = {
-        let manager = manager.clone();
-        Arc::new(move |body| {
-            let manager = manager.clone();
-            Box::pin(async move { handle_join(&manager, &body).await })
-        })
-    };
     router
-        .open("/peer/join", join_handler)
+        .open("/peer/join", open_handler(manager, accept_node))
+        .open("/peer/key", open_handler(manager, rotate_key))
         .route(
             "/peer/renew",
             RequiredRole::Member,
@@ -299,22 +336,36 @@ impl Rejection {
     }
 }
 
-async fn handle_join(manager: &ManagerHandle, body: &[u8]) -> Response<Body> {
-    let request: PeerJoinRequest = match parse_json(body) {
-        Ok(request) => request,
-        Err(message) => return refuse(StatusCode::BAD_REQUEST, message),
-    };
-    match accept_node(manager, request).await {
-        Ok(issued) => answer(&PeerJoinResponse::Issued(issued)),
-        Err(Rejection::NotLeader(leader)) => {
-            answer(&PeerJoinResponse::Redirect(RedirectToLeader { leader }))
-        }
-        Err(rejection) => rejection.into_response(),
-    }
+/// Serves a request for a certificate from a caller that has none.
+fn open_handler<R, F>(
+    manager: &ManagerHandle,
+    issue: impl Fn(ManagerHandle, R) -> F + Send + Sync + 'static,
+) -> OpenHandler
+where
+    R: DeserializeOwned,
+    F: Future<Output = Result<IssuedCertificate, Rejection>> + Send + 'static,
+{
+    let manager = manager.clone();
+    Arc::new(move |body| {
+        let issuing = parse_json(&body).map(|request| issue(manager.clone(), request));
+        Box::pin(async move {
+            let issued = match issuing {
+                Ok(issuing) => issuing.await,
+                Err(message) => return refuse(StatusCode::BAD_REQUEST, message),
+            };
+            match issued {
+                Ok(issued) => answer(&PeerJoinResponse::Issued(issued)),
+                Err(Rejection::NotLeader(leader)) => {
+                    answer(&PeerJoinResponse::Redirect(RedirectToLeader { leader }))
+                }
+                Err(rejection) => rejection.into_response(),
+            }
+        })
+    })
 }
 
 async fn accept_node(
-    manager: &ManagerHandle,
+    manager: ManagerHandle,
     join: PeerJoinRequest,
 ) -> Result<IssuedCertificate, Rejection> {
     let state = manager.state();
@@ -341,7 +392,7 @@ async fn accept_node(
         public_key,
         availability: join.availability,
     };
-    execute(manager, command).await?;
+    execute(&manager, command).await?;
     // A manager that does not lead may not have the row yet.
     let role = manager
         .state()
@@ -355,7 +406,29 @@ async fn accept_node(
         role,
         address,
     };
-    issue_certificate(manager, (cluster, state.version), request, subject)
+    issue_certificate(&manager, (cluster, state.version), request, subject)
+}
+
+async fn rotate_key(
+    manager: ManagerHandle,
+    rotation: RotateKeyRequest,
+) -> Result<IssuedCertificate, Rejection> {
+    let request = parse_certificate_request(&rotation.request)?;
+    let handover = parse_certificate_request(&rotation.handover)?;
+    let (replaces, public_key) = (handover.public_key(), request.public_key());
+    // Strangers must not cause decisions.
+    let row = manager.state().nodes.get(&rotation.node).cloned();
+    let is_known = row.is_some_and(|row| [&replaces, &public_key].contains(&&row.public_key));
+    if !is_known || !handover.hands_over_to(&request) {
+        return Err(Rejection::new(StatusCode::FORBIDDEN, UNKNOWN_KEY));
+    }
+    let command = Command::RotateNodeKey {
+        node: rotation.node.clone(),
+        replaces,
+        public_key,
+    };
+    execute(&manager, command).await?;
+    issue_for_member(&manager, &manager.state(), &rotation.node, request)
 }
 
 /// The role that the token allows; without a token, the role of the known node.
@@ -373,10 +446,7 @@ fn role_of(
         None => {
             let row = state.nodes.get(&join.node);
             let known = row.filter(|row| row.public_key == public_key);
-            (
-                known.map(|row| row.role),
-                "the cluster does not know this node; join with a token",
-            )
+            (known.map(|row| row.role), UNKNOWN_KEY)
         }
     };
     role.ok_or_else(|| Rejection::new(StatusCode::FORBIDDEN, message))
@@ -412,22 +482,35 @@ async fn renew(
         .map_err(|message| Rejection::new(StatusCode::BAD_REQUEST, message))?;
     let request = parse_certificate_request(&renew.request)?;
     let state = manager.state();
-    let (Some(cluster), Some(row)) = (&state.cluster, state.nodes.get(&caller.node)) else {
-        let message = "this manager does not know the node yet";
-        return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, message));
-    };
-    if !row.public_key.is_empty() && row.public_key != request.public_key() {
+    if let Some(row) = state.nodes.get(&caller.node)
+        && !row.public_key.is_empty()
+        && row.public_key != request.public_key()
+    {
         let message = "the cluster knows this node with another key";
         return Err(Rejection::new(StatusCode::FORBIDDEN, message));
     }
+    issue_for_member(manager, &state, &caller.node, request)
+}
+
+/// Issues a certificate with the role in the node's row. The caller has checked the key.
+fn issue_for_member(
+    manager: &ManagerHandle,
+    state: &State,
+    node: &NodeId,
+    request: Request,
+) -> Result<IssuedCertificate, Rejection> {
+    let (Some(cluster), Some(row)) = (&state.cluster, state.nodes.get(node)) else {
+        let message = "this manager does not know the node yet";
+        return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    };
     let members = manager.raft_status().borrow().members.clone();
-    if row.role == Role::Worker && members.contains(raft_id(&caller.node)) {
+    if row.role == Role::Worker && members.contains(raft_id(node)) {
         let message = "the node was demoted, but is still a voter";
         return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, message));
     }
     let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), DEFAULT_PORT);
     let subject = CertificateSubject {
-        node: &caller.node,
+        node,
         role: row.role,
         address: row.address.unwrap_or(unspecified),
     };

@@ -56,7 +56,7 @@ pub struct Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallerRole {
     Worker,
-    /// A demoted manager that is still a voter in the raft group.
+    /// A voter in the raft group that was demoted, or whose key this manager does not know yet.
     Voter,
     Manager,
 }

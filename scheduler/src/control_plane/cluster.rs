@@ -294,6 +294,29 @@ pub(super) fn rotate_ca(
     Ok(Reply::Done)
 }
 
+/// Replaces the key of a node. Of two hosts with the same key, only the first one succeeds.
+pub(super) fn rotate_node_key(
+    draft: &mut Draft<'_>,
+    id: &NodeId,
+    replaces: &str,
+    public_key: String,
+) -> Result<Reply, CommandError> {
+    let Some(node) = draft.state().nodes.get(id) else {
+        let node = id.to_string();
+        return Err(CommandError::UnknownNode { node });
+    };
+    if node.public_key != replaces && node.public_key != public_key {
+        let node = node.name().to_owned();
+        return Err(CommandError::NodeExists { node });
+    }
+    let node = Node {
+        public_key,
+        ..Node::clone(node)
+    };
+    set(draft, node);
+    Ok(Reply::Done)
+}
+
 pub(super) fn update_settings(
     draft: &mut Draft<'_>,
     update: &ClusterUpdate,

@@ -268,6 +268,13 @@ pub enum Command {
         worker_token: Secret,
         manager_token: Secret,
     },
+    /// Sent for a node that has a new key for the new CA, and has proven that it has the old one. A repetition changes nothing.
+    RotateNodeKey {
+        node: NodeId,
+        /// The old and the new [`Node::public_key`](crate::model::node::Node::public_key).
+        replaces: String,
+        public_key: String,
+    },
     /// `cluster update`
     UpdateCluster {
         update: ClusterUpdate,

@@ -87,7 +87,7 @@ pub struct Node {
     #[serde(default)]
     pub address: Option<SocketAddr>,
     /// SHA-256 of its public key (SubjectPublicKeyInfo, DER) in hex. The holder of the private key is
-    /// this node, even after its certificate has expired. Empty on a standalone host.
+    /// this node, even after its certificate has expired. It changes with the CA. Empty on a standalone host.
     #[serde(default)]
     pub public_key: String,
     /// A claim that the leader has refused, for as long as it is repeated.
@@ -134,7 +134,7 @@ impl fmt::Display for NodeConflict {
         match self {
             Self::Clone { kept, refused } => write!(
                 f,
-                "the host at {refused} has a copy of the identity of the node at {kept}, and is refused: \
+                "the host at {refused} has a copy of the identity of the node at {kept}, and gets no tasks: \
                  run `wharfie leave` there and join it again, or stop the node at {kept} and restart the copy to replace it",
                 kept = kept.ip(),
                 refused = refused.ip()

@@ -1,8 +1,8 @@
 //! Ends a rotation of the cluster's CA.
 //!
 //! Each node reports the CA of its certificate. The old CAs are dropped when every node that is not down has
-//! a certificate of the new one: certificates of the old ones are then invalid. A node that was down is
-//! recognized by its key when it returns.
+//! a new key and a certificate of the new one: certificates of the old ones are then invalid. A node that was
+//! down is recognized by its old key when it returns, and replaces it then.
 
 use std::sync::Arc;
 

@@ -68,6 +68,24 @@ pub fn request(key: &KeyPair) -> Result<Vec<u8>, IdentityError> {
     Ok(params.serialize_request(key)?.der().to_vec())
 }
 
+/// Creates a certificate request that hands the node's identity from `key` to `successor`, in DER. Its subject names the
+/// successor, so that it cannot be replayed for another key.
+///
+/// # Errors
+///
+/// Returns [`IdentityError::Create`] if the key cannot sign.
+pub fn handover(key: &KeyPair, successor: &KeyPair) -> Result<Vec<u8>, IdentityError> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    (params.distinguished_name).push(DnType::CommonName, public_key_of(successor));
+    Ok(params.serialize_request(key)?.der().to_vec())
+}
+
+/// The digest of a key, as in the node's row.
+pub fn public_key_of(key: &KeyPair) -> String {
+    key_digest(&key.subject_public_key_info())
+}
+
 /// A certificate request. Its signature proves that the node has the private key.
 pub struct Request(CertificateSigningRequestParams);
 
@@ -88,6 +106,12 @@ impl Request {
     /// The digest of the key, as in the node's row.
     pub fn public_key(&self) -> String {
         key_digest(&self.0.public_key.subject_public_key_info())
+    }
+
+    /// True if this is a [`handover`] to the key of the other request.
+    pub fn hands_over_to(&self, successor: &Self) -> bool {
+        let name = self.0.params.distinguished_name.get(&DnType::CommonName);
+        name == Some(&successor.public_key().into())
     }
 }
 

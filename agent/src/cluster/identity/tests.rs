@@ -27,6 +27,7 @@ pub(crate) fn identity_at(
     Identity::new(Credentials {
         certificate,
         private_key: key.serialize_pem(),
+        next_key: None,
         trusted_cas: vec![ca.certificate.clone()],
         listen: nowhere,
         advertise: nowhere,
@@ -234,4 +235,15 @@ fn a_certificate_is_outdated_when_another_ca_signs() {
     assert!(!made.is_outdated());
     made.credentials.trusted_cas.insert(0, new.certificate);
     assert!(made.is_outdated());
+}
+
+#[test]
+fn a_handover_counts_only_for_the_key_that_it_names() {
+    let [old, new, other] = [(); 3].map(|()| new_key().unwrap());
+    let request_of = |key| Request::parse(&request(key).unwrap()).unwrap();
+    let handover = Request::parse(&handover(&old, &new).unwrap()).unwrap();
+    assert_eq!(handover.public_key(), public_key_of(&old));
+    assert!(handover.hands_over_to(&request_of(&new)));
+    assert!(!handover.hands_over_to(&request_of(&other)));
+    assert!(!request_of(&old).hands_over_to(&request_of(&new)));
 }

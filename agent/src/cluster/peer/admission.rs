@@ -93,6 +93,7 @@ impl Admission {
             nodes: state.nodes.clone(),
             removed: state.removed_nodes.clone(),
             raft: raft_status_rx.borrow().members.clone(),
+            is_rotating: is_rotating(&state),
         })
     }
 
@@ -119,6 +120,7 @@ struct KnownMembers {
     nodes: Table<NodeId, Node>,
     removed: Arc<BTreeSet<NodeId>>,
     raft: Members,
+    is_rotating: bool,
 }
 
 impl KnownMembers {
@@ -126,12 +128,14 @@ impl KnownMembers {
         self.nodes.is_same(&other.nodes)
             && Arc::ptr_eq(&self.removed, &other.removed)
             && self.raft == other.raft
+            && self.is_rotating == other.is_rotating
     }
 }
 
 /// Admits a node that the state does not have *yet* with the role in its certificate: this manager may be behind, and
 /// would never catch up without the other managers. A demoted manager may still send raft messages until it is no voter
-/// any more: its vote may be needed for that very change.
+/// any more: its vote may be needed for that very change. So may a manager with an unknown key, which it has got in a
+/// rotation that this manager has missed.
 fn admit_at_manager(
     state: &State,
     members: &Members,
@@ -143,15 +147,22 @@ fn admit_at_manager(
     let Some(row) = state.nodes.get(&claimed.node) else {
         return Ok(claimed.role.into());
     };
-    if !row.public_key.is_empty() && row.public_key != claimed.public_key {
-        return Err(AdmissionError::OtherKey);
+    let has_other_key =
+        !row.public_key.is_empty() && row.public_key != claimed.public_key && !is_rotating(state);
+    let is_voter = claimed.role == Role::Manager && members.contains(raft_id(&claimed.node));
+    if is_voter && (has_other_key || row.role == Role::Worker) {
+        Ok(CallerRole::Voter)
+    } else if has_other_key {
+        Err(AdmissionError::OtherKey)
+    } else {
+        Ok(claimed.role.min(row.role).into())
     }
-    match (claimed.role, row.role) {
-        (Role::Manager, Role::Worker) if members.contains(raft_id(&claimed.node)) => {
-            Ok(CallerRole::Voter)
-        }
-        (certified, current) => Ok(certified.min(current).into()),
-    }
+}
+
+/// True while the nodes replace their keys. The end of the rotation closes the connections of the old ones.
+fn is_rotating(state: &State) -> bool {
+    let cluster = state.cluster.as_ref();
+    cluster.is_some_and(|cluster| !cluster.certificate_authority.retiring.is_empty())
 }
 
 /// Without a list of managers yet, a worker admits every node with a manager's certificate.
@@ -242,6 +253,9 @@ mod tests {
             ..certificate("n1", Role::Manager)
         };
         assert_eq!(admit(&thief), Err(AdmissionError::OtherKey));
+        // This manager may have missed a rotation, and needs the raft messages to learn of it.
+        let admitted = admit_at_manager(&state, &members(&["n1"]), &thief);
+        assert_eq!(admitted, Ok(CallerRole::Voter));
         assert_eq!(
             admit(&certificate("n3", Role::Manager)),
             Ok(CallerRole::Manager)

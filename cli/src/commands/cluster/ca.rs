@@ -72,6 +72,11 @@ impl Args {
         }
         if self.rotate {
             view = wait_for_rotation(client, view, self.quiet).await?;
+            for node in &view.skipped {
+                output::note(format!(
+                    "warning: node {node} is down: its old key stays valid until it returns, or until `wharfie node rm {node}`"
+                ));
+            }
         }
         output::result(&view.certificate);
         Ok(ExitCode::SUCCESS)

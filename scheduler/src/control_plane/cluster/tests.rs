@@ -645,6 +645,24 @@ fn trusts_the_old_ca_until_all_reachable_nodes_have_new_certificates() {
 }
 
 #[test]
+fn only_the_first_holder_of_a_key_can_replace_it() {
+    let mut state = drawn("a:manager b:worker");
+    let node = NodeId::new("b");
+    let old = state.nodes[&node].public_key.clone();
+    let mut rotate = |new: &str| {
+        decide(&mut state, |draft| {
+            rotate_node_key(draft, &node, &old, new.into())
+        })
+        .is_ok()
+    };
+    assert_eq!(
+        ["first", "second", "first"].map(&mut rotate),
+        [true, false, true]
+    );
+    assert_eq!(state.nodes[&node].public_key, "first");
+}
+
+#[test]
 fn refuses_to_replace_an_outdated_ca() {
     let mut state = drawn("a:manager");
     let refused = decide(&mut state, rotates("another certificate"));
