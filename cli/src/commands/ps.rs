@@ -222,7 +222,9 @@ fn mark_version(container: &mut Container, stack: &StackStatus) {
 /// Names the containers whose node is down, since the table has no current state of them, and tells on a
 /// worker that managers know more.
 fn print_stale_containers(containers: &[Container], nodes: &KnownNodes) {
-    for container in containers {
+    // A host that has joined again has the name of its former node, which is down.
+    let is_current = |container: &&Container| container.is_running() && !container.is_stale();
+    for container in containers.iter().filter(|container| !is_current(container)) {
         if let Some(node) = nodes.down_node(&container.node) {
             let (name, since) = (container.name(), &node.status_since);
             let state = match node.status {
