@@ -148,8 +148,15 @@ impl Watcher {
                 "Syncing service \"{service}\" after {count} changes were detected"
             ));
             for container in self.containers(service).await? {
-                copy::apply_changes(&self.client, &container, &watch.rule.path, changes, target)
-                    .await?;
+                copy::apply_changes(
+                    &self.client,
+                    &container,
+                    &watch.rule.path,
+                    &watch.patterns,
+                    changes,
+                    target,
+                )
+                .await?;
             }
         }
         match watch.rule.action {

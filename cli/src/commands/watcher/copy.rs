@@ -10,6 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio_util::io::SyncIoBridge;
 
 use super::super::cp::pack::{Ownership, PackError, Symlinks, pack_all};
+use super::pattern::Patterns;
 use super::tree::Changes;
 use crate::connect::{Client, body_of, url};
 use crate::docker::{Container, ExecCreate, ExecInspect, ExecStart, IdResponse};
@@ -27,6 +28,7 @@ pub(super) async fn apply_changes(
     client: &Client,
     container: &Container,
     source: &Path,
+    patterns: &Patterns,
     changes: &Changes,
     target: &str,
 ) -> Result<(), CliError> {
@@ -37,7 +39,7 @@ pub(super) async fn apply_changes(
     if !changes.removed.is_empty() {
         let mut command = vec!["rm".to_owned(), "-rf".to_owned(), "--".to_owned()];
         let removed: BTreeSet<String> = (changes.removed.iter())
-            .map(|name| topmost_missing(source, name))
+            .map(|name| topmost_missing(source, patterns, name))
             .collect();
         command.extend(removed.iter().map(target_path));
         let hook = Hook {
@@ -68,18 +70,17 @@ pub(super) async fn apply_changes(
     .await
 }
 
-/// The removed file, or the uppermost directory above it that was removed as well, or replaced with a file.
-fn topmost_missing(source: &Path, name: &str) -> String {
+/// The removed file, or the uppermost directory above it that was removed as well, or replaced with a file. A directory
+/// that the patterns do not select stays: the container may have its own files there.
+fn topmost_missing(source: &Path, patterns: &Patterns, name: &str) -> String {
     let above = Path::new(name).ancestors().skip(1);
     let is_gone = |parent: &&Path| {
         let metadata = std::fs::symlink_metadata(source.join(parent));
         !parent.as_os_str().is_empty() && !metadata.is_ok_and(|metadata| metadata.is_dir())
     };
-    let missing = above.filter(is_gone);
-    let topmost = missing
-        .last()
-        .map(|parent| parent.to_string_lossy().into_owned());
-    topmost.unwrap_or_else(|| name.to_owned())
+    let missing = above.filter(is_gone).filter_map(Path::to_str);
+    let topmost = missing.filter(|parent| patterns.is_watched(parent)).last();
+    topmost.unwrap_or(name).to_owned()
 }
 
 /// Sends each file to its path in the container, as `(source, target)` pairs. The container's user owns the copies.
@@ -174,4 +175,24 @@ fn printable(output: &[u8]) -> String {
         .filter(|character| *character == '\n' || !character.is_control())
         .collect();
     text.trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_directory_stays_in_the_container_unless_it_is_watched() {
+        let source = tempfile::tempdir().unwrap();
+        let removed = |include: &[&str], ignore: &[&str], name: &str| {
+            topmost_missing(source.path(), &Patterns::parse(include, ignore), name)
+        };
+        assert_eq!(removed(&[], &[], "a/b/c.css"), "a");
+        assert_eq!(removed(&["**/*.css"], &[], "a/b/c.css"), "a/b/c.css");
+        assert_eq!(removed(&["a/b"], &[], "a/b/c.css"), "a/b");
+        assert_eq!(
+            removed(&[], &["data", "!data/keep"], "data/keep"),
+            "data/keep"
+        );
+    }
 }

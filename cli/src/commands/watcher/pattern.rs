@@ -101,6 +101,18 @@ fn dockerignore(context: &Path, dockerfile: &Path) -> Result<ignore::Patterns, C
 }
 
 #[cfg(test)]
+impl Patterns {
+    pub(super) fn parse(include: &[&str], ignore: &[&str]) -> Self {
+        let parse = |patterns: &[&str]| ignore::Patterns::new(patterns.iter().copied());
+        Self {
+            include: parse(include),
+            ignore: parse(ignore),
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use scheduler::compose::{ServiceBuild, WatchAction};
 
@@ -108,12 +120,7 @@ mod tests {
 
     #[track_caller]
     fn check(include: &[&str], ignore: &[&str], paths: &str, expected: &str) {
-        let parse = |patterns: &[&str]| ignore::Patterns::new(patterns.iter().copied());
-        let patterns = Patterns {
-            include: parse(include),
-            ignore: parse(ignore),
-            ..Patterns::default()
-        };
+        let patterns = Patterns::parse(include, ignore);
         let watched: Vec<_> = paths
             .split(' ')
             .filter(|path| patterns.is_watched(path))
