@@ -112,6 +112,34 @@ fn only_yes_recreates_a_volume_whose_options_have_changed() {
 }
 
 /// As Docker Compose 5.5.1 does. Otherwise tests would pass against old code.
+/// Seen with Docker Compose 5.5.1.
+#[test]
+fn run_waits_for_the_migration_of_a_dependency_that_keeps_running() {
+    let host = Host::new();
+    let file = |migration: &str| {
+        format!(
+            "services:
+  migrate: {{image: busybox:1.35, command: [sh, -c, '{migration}'], volumes: ['data:/data']}}
+  api:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+  app: {{image: busybox:1.35, profiles: [tools], volumes: ['data:/data'], depends_on: [api]}}
+volumes: {{data: }}
+"
+        )
+    };
+    let run = "run --rm -T app cat /data/schema";
+    (host.compose("app", &file("echo 1 >/data/schema"), "up -d")).succeeds();
+    let ran = host.compose("app", &file("sleep 3; echo 2 >/data/schema"), run);
+    assert_eq!(ran.succeeds().stdout, "2\n");
+    let failing = file("sleep 3; exit 1");
+    (host.compose("app", &failing, run).fails_with(1)).says("migrate");
+    host.compose("app", &failing, "down -v -t 0").succeeds();
+    host.leaves_nothing();
+}
+
 #[test]
 fn run_replaces_the_dependencies_that_have_changed_and_waits_for_them() {
     let host = Host::new();

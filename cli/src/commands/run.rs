@@ -2,7 +2,7 @@
 //!
 //!     load ─► POST run ─► start dependencies ─► attach ─► wait ─► start ─► session ─► exit code
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use scheduler::model::container::{ContainerSpec, PullPolicy};
 use scheduler::model::service::{
     Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
+use scheduler::model::stack::Stack;
 use scheduler::model::task::{HealthStatus, TaskState};
 use scheduler::notation::{port, variable};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
@@ -40,8 +41,8 @@ use crate::terminal;
 
 mod arguments;
 
-/// The conditions for the start of the container, by service.
-type DependencyConditions = BTreeMap<String, Dependency>;
+/// The `depends_on` entries of the service and of all its dependencies. A service may be in several of them.
+type DependencyConditions = Vec<(String, Dependency)>;
 
 /// Run a one-off command on a service
 #[derive(Debug, clap::Args)]
@@ -147,7 +148,7 @@ impl Args {
         let conditions = if self.no_deps {
             DependencyConditions::new()
         } else {
-            service.depends_on.clone()
+            all_conditions(&project.stack, &spec)
         };
         if context.global.dry_run {
             return self.preview(context, &conditions).await;
@@ -214,7 +215,7 @@ impl Args {
                 build: self.build,
                 pull: self.pull,
                 remove_orphans: self.remove_orphans,
-                services: conditions.keys().cloned().collect(),
+                services: names(conditions).into_iter().cloned().collect(),
                 ..up::Args::default()
             };
             plan::show(&dependencies, context).await?;
@@ -309,8 +310,8 @@ impl Args {
         before: &StackStatus,
         conditions: &DependencyConditions,
     ) -> Result<(), CliError> {
-        let scope: Vec<String> = conditions
-            .keys()
+        let scope: Vec<String> = names(conditions)
+            .into_iter()
             .chain([&self.target.name])
             .cloned()
             .collect();
@@ -341,10 +342,9 @@ impl Args {
             return Ok(());
         };
         for service in &mut status.services {
-            let condition = conditions.get(&service.name);
-            if let Some(failure) =
-                condition.and_then(|dependency| condition_failure(service, dependency.condition))
-            {
+            let failure = conditions_on(conditions, &service.name)
+                .find_map(|dependency| condition_failure(service, dependency.condition));
+            if let Some(failure) = failure {
                 service.reason = failure;
             }
         }
@@ -410,18 +410,18 @@ fn readiness(
     let has_failed = |service: &ServiceStatus, dependency: &Dependency| {
         condition_failure(service, dependency.condition).is_some()
     };
-    let dependencies = all_dependencies(status, conditions);
+    let names = names(conditions);
+    let dependencies = (status.services.iter()).filter(|service| names.contains(&service.name));
     // The containers that an update is about to replace say nothing about the new version.
-    if dependencies.iter().any(|service| is_updating(service)) {
+    if dependencies.clone().any(is_updating) {
         return Convergence::Pending;
     }
-    let failed: Vec<String> = (dependencies.into_iter())
-        .filter(|service| match conditions.get(&service.name) {
-            Some(dependency) => {
+    let failed: Vec<String> = dependencies
+        .filter(|service| {
+            conditions_on(conditions, &service.name).any(|dependency| {
                 dependency.required
                     && (has_failed(service, dependency) || has_failed_update(service))
-            }
-            None => has_failed_update(service),
+            })
         })
         .map(|service| service.name.clone())
         .collect();
@@ -434,7 +434,7 @@ fn readiness(
     if container.state.is_terminal() && container.state != TaskState::Complete {
         return Convergence::Failed(Vec::new());
     }
-    let is_met = |(name, dependency): (&String, &Dependency)| {
+    let is_met = |(name, dependency): &(String, Dependency)| {
         let service = status.services.iter().find(|service| service.name == *name);
         service.map_or(!dependency.required, |service| {
             meets(service, dependency.condition)
@@ -448,21 +448,31 @@ fn readiness(
     }
 }
 
-/// The direct and indirect dependencies.
-fn all_dependencies<'a>(
-    status: &'a StackStatus,
-    conditions: &DependencyConditions,
-) -> Vec<&'a ServiceStatus> {
-    let mut found: Vec<&ServiceStatus> = Vec::new();
-    let mut names: Vec<&String> = conditions.keys().collect();
-    while let Some(name) = names.pop() {
-        let service = status.services.iter().find(|service| service.name == *name);
-        if let Some(service) = service.filter(|_| found.iter().all(|known| known.name != *name)) {
-            names.extend(&service.depends_on);
-            found.push(service);
+/// Indirect dependencies count as well: a service that keeps running does not wait for one that is replaced.
+fn all_conditions(stack: &Stack, spec: &ServiceSpec) -> DependencyConditions {
+    let mut conditions = DependencyConditions::new();
+    let mut pending = vec![spec];
+    while let Some(spec) = pending.pop() {
+        for (name, dependency) in &spec.depends_on {
+            if conditions_on(&conditions, name).next().is_none() {
+                pending.extend(stack.services.get(name));
+            }
+            conditions.push((name.clone(), *dependency));
         }
     }
-    found
+    conditions
+}
+
+fn names(conditions: &DependencyConditions) -> BTreeSet<&String> {
+    conditions.iter().map(|(name, _)| name).collect()
+}
+
+fn conditions_on<'a>(
+    conditions: &'a DependencyConditions,
+    service: &'a str,
+) -> impl Iterator<Item = &'a Dependency> {
+    let entries = conditions.iter().filter(move |(name, _)| name == service);
+    entries.map(|(_, dependency)| dependency)
 }
 
 fn is_updating(service: &ServiceStatus) -> bool {
