@@ -845,7 +845,7 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         Command::CopyVolume { volume, copy, step } => {
             volume_copy::execute(draft, &volume, &copy, step)
         }
-        Command::DiscardData { name } => data::discard(draft, &name),
+        Command::DiscardData { name, survey } => data::discard(draft, &name, survey.as_ref()),
         Command::AdoptData { name, node } => data::adopt(draft, &name, &node),
         Command::CreateSecret { spec } => {
             resource::create_content(draft, ContentKind::Secret, spec)

@@ -682,3 +682,33 @@ fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     has_data(&cluster, 0, "a", "a\n");
     compose("down -v -t 0");
 }
+
+#[test]
+fn a_discarded_volume_that_binds_a_directory_goes_to_a_node_with_that_directory() {
+    let mut cluster = Cluster::of(1, 2);
+    let directory = hide_project(&cluster);
+    let lines = [
+        (
+            1,
+            format!("mkdir {directory}/db && echo old >{directory}/db/log"),
+        ),
+        (2, format!("mkdir {directory}/db")),
+    ];
+    for (index, line) in lines {
+        cluster.host(index).shell(&line).succeeds();
+    }
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['db:/data']}}}}
+volumes: {{db: {{driver_opts: {{type: none, o: bind, device: {directory}/db}}}}}}"
+    );
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    has_data(&cluster, 0, "db", "old\n");
+    cluster.power_off(1);
+    let first = cluster.host(0);
+    first.wharfie("node rm --force node1").succeeds();
+    first.wharfie("volume discard app_db").succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    first.exec("app", "db", "echo new >/data/log").succeeds();
+    let log = cluster.host(2).shell(&format!("cat {directory}/db/log"));
+    assert_eq!(log.stdout, "new\n");
+}

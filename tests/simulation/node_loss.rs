@@ -136,7 +136,7 @@ pub(crate) fn remove_lost_nodes(world: &mut World) {
     if let Some(data) = loss::lost(control_plane.state()).first() {
         let name = data.name().to_owned();
         assert!(!world.removed.is_empty(), "{data} is lost, but no node is");
-        return world.send_command(Command::DiscardData { name }.into());
+        return world.send_command(Command::DiscardData { name, survey: None }.into());
     }
     let nodes = &control_plane.state().nodes;
     let mut removed = world.removed.iter().copied();

@@ -183,6 +183,8 @@ pub enum Command {
     DiscardData {
         /// As in [`Data::name`].
         name: String,
+        /// For a volume with a host device: the nodes that have it.
+        survey: Option<Survey>,
     },
     /// `volume adopt`: the files that a node has become the data of a volume or of a host path.
     AdoptData {

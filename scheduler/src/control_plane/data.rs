@@ -11,12 +11,17 @@ use crate::model::id::NodeId;
 use crate::model::node::NodeStatus;
 use crate::model::task::Task;
 use crate::model::volume::Volume;
-use crate::reconcile::data::{abandoned, host_paths, inventory, loss};
+use crate::reconcile::data::survey::Survey;
+use crate::reconcile::data::{abandoned, devices, host_paths, inventory, loss};
 use crate::reconcile::{slot, volume_copies};
 use crate::state::{Change, Draft, State};
 
 /// Gives up lost data, or forgets the node of a host path that no container mounts: containers start without it.
-pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, CommandError> {
+pub(super) fn discard(
+    draft: &mut Draft<'_>,
+    name: &str,
+    survey: Option<&Survey>,
+) -> Result<Reply, CommandError> {
     let mut lost = loss::lost(draft.state());
     let known: Vec<String> = lost.iter().map(|data| data.name().to_owned()).collect();
     lost.retain(|data| data.name() == name);
@@ -41,6 +46,11 @@ pub(super) fn discard(draft: &mut Draft<'_>, name: &str) -> Result<Reply, Comman
             Some(volume) if matches!(data, Data::Volume { .. }) => {
                 let mut volume = Volume::clone(volume);
                 volume.lost_on = None;
+                if let Some(survey) = survey {
+                    let state = draft.state();
+                    let services = state.services.values().map(|service| &*service.spec);
+                    volume.candidates = devices::candidates(state, services, &volume.spec, survey);
+                }
                 draft.push(Change::SetVolume(Arc::new(volume)));
             }
             Some(_) | None => host_paths::set(draft, data, None),

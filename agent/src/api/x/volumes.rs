@@ -320,7 +320,14 @@ async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
 /// `POST /x/volumes/discard`
 async fn discard(context: &Context, mut request: ApiRequest) -> ApiResult {
     let DiscardRequest { name } = request.json().await?;
-    context.command(Command::DiscardData { name }).await?;
+    let volume = context.state().volumes.get(&name).cloned();
+    let survey = match volume.as_ref().and_then(|volume| volume.spec.host_device()) {
+        Some(device) => Some(host_paths::survey_of(context, [device.to_owned()].into()).await),
+        None => None,
+    };
+    context
+        .command(Command::DiscardData { name, survey })
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
 }
 

@@ -1,8 +1,8 @@
 //! Volumes that mount a directory or a disk of the host (`driver_opts: {o: bind, device: /srv/db}`): their data may be older
 //! than they are.
 //!
-//! Such a volume gets its node with its first container, as any other does. Until then, each deployment limits it to the first of
-//! these groups that has a node within the placement constraints.
+//! Such a volume gets its node with its first container, as any other does. Until then, each deployment and
+//! `volume discard` limit it to the first of these groups that has a node within the placement constraints.
 //!
 //! 1. the nodes with files at the device's path, or only the deploying node if it is one of them;
 //! 2. the nodes with an empty directory there;
@@ -29,7 +29,7 @@ pub(super) fn record(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
     let state = draft.state();
     let changed = unplaced(state, stack).filter_map(|spec| {
         let known = state.volumes.get(&spec.name)?;
-        let candidates = candidates(state, stack, spec, survey);
+        let candidates = candidates(state, stack.services.values(), spec, survey);
         (known.candidates != candidates).then(|| Volume {
             candidates,
             ..Volume::clone(known)
@@ -50,7 +50,7 @@ pub fn one_off_node(
 ) -> NodeId {
     let mut nodes = unplaced(state, stack)
         .filter(|volume| mounts(spec, volume))
-        .map(|volume| candidates(state, stack, volume, survey));
+        .map(|volume| candidates(state, stack.services.values(), volume, survey));
     let other = nodes.find(|nodes| !nodes.is_empty() && !nodes.contains(&preferred));
     other
         .and_then(|mut nodes| nodes.pop_first())
@@ -67,24 +67,29 @@ fn unplaced<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a 
     })
 }
 
-fn candidates(
+/// The nodes for a volume that some of these services mount. Empty for any node.
+pub(crate) fn candidates<'a>(
     state: &State,
-    stack: &Stack,
+    services: impl Iterator<Item = &'a ServiceSpec>,
     volume: &VolumeSpec,
     survey: &Survey,
 ) -> BTreeSet<NodeId> {
     let Some(path) = volume.host_device() else {
         return BTreeSet::new();
     };
-    let users = || stack.services.values().filter(|spec| mounts(spec, volume));
+    let users: Vec<_> = services.filter(|spec| mounts(spec, volume)).collect();
     // A drained node keeps its claim to files, but gets no new data.
     let may_keep = |node: &NodeId| {
         let node = state.nodes.get(node);
-        node.is_some_and(|node| !users().any(|spec| place::violates_constraints(spec, node)))
+        node.is_some_and(|node| {
+            !users
+                .iter()
+                .any(|spec| place::violates_constraints(spec, node))
+        })
     };
     let may_get = |node: &NodeId| {
         let node = state.nodes.get(node);
-        node.is_some_and(|node| users().all(|spec| place::suits(spec, node)))
+        node.is_some_and(|node| users.iter().all(|spec| place::suits(spec, node)))
     };
     let with_path = (survey.found.iter()).filter(|(_, listing)| listing.contains_key(path));
     let groups: [BTreeSet<NodeId>; 3] = [

@@ -77,7 +77,13 @@ fn with_files_on_a_worker() -> Fleet {
 }
 
 fn discard(fleet: &mut Fleet, name: &str) -> Result<(), CommandError> {
-    run(fleet, Command::DiscardData { name: name.into() })
+    run(
+        fleet,
+        Command::DiscardData {
+            name: name.into(),
+            survey: None,
+        },
+    )
 }
 
 /// A database on `n1` of three nodes.
@@ -555,7 +561,10 @@ fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded(
         .zip(["shop_data", "/shop/data", "shop-db-1"])
     {
         let mut fleet = with_db(kind);
-        let discard = || Command::DiscardData { name: name.into() };
+        let discard = || Command::DiscardData {
+            name: name.into(),
+            survey: None,
+        };
         assert!(run(&mut fleet, discard()).is_err(), "it is not lost");
         fleet.down("n1");
         let refusal = remove_node(&mut fleet, "n1", Force::No).unwrap_err();
