@@ -51,13 +51,14 @@ pub struct Caller {
     pub role: CallerRole,
 }
 
-/// A caller's role: the lower one of its certificate and the cluster's state. A higher role may do all that a lower one
-/// may.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A caller's role: the lower one of its certificate and the cluster's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerRole {
     Worker,
-    /// A voter in the raft group that was demoted, or whose key this manager does not know yet.
-    Voter,
+    /// A worker that was demoted, and is still a voter in the raft group.
+    DemotedVoter,
+    /// A voter whose key this manager does not know yet. It may only send raft messages.
+    UnconfirmedVoter,
     Manager,
 }
 

@@ -150,12 +150,11 @@ fn admit_at_manager(
     let has_other_key =
         !row.public_key.is_empty() && row.public_key != claimed.public_key && !is_rotating(state);
     let is_voter = claimed.role == Role::Manager && members.contains(raft_id(&claimed.node));
-    if is_voter && (has_other_key || row.role == Role::Worker) {
-        Ok(CallerRole::Voter)
-    } else if has_other_key {
-        Err(AdmissionError::OtherKey)
-    } else {
-        Ok(claimed.role.min(row.role).into())
+    match (has_other_key, is_voter) {
+        (true, true) => Ok(CallerRole::UnconfirmedVoter),
+        (true, false) => Err(AdmissionError::OtherKey),
+        (false, true) if row.role == Role::Worker => Ok(CallerRole::DemotedVoter),
+        (false, _) => Ok(claimed.role.min(row.role).into()),
     }
 }
 
@@ -234,7 +233,7 @@ mod tests {
         check("worker", Manager, &["n2"], CallerRole::Worker);
         check("worker", Worker, &["n2"], CallerRole::Worker);
         // Demoted, but still a voter.
-        check("worker", Manager, &["n1", "n2"], CallerRole::Voter);
+        check("worker", Manager, &["n1", "n2"], CallerRole::DemotedVoter);
         check("worker", Worker, &["n1", "n2"], CallerRole::Worker);
     }
 
@@ -255,7 +254,7 @@ mod tests {
         assert_eq!(admit(&thief), Err(AdmissionError::OtherKey));
         // This manager may have missed a rotation, and needs the raft messages to learn of it.
         let admitted = admit_at_manager(&state, &members(&["n1"]), &thief);
-        assert_eq!(admitted, Ok(CallerRole::Voter));
+        assert_eq!(admitted, Ok(CallerRole::UnconfirmedVoter));
         assert_eq!(
             admit(&certificate("n3", Role::Manager)),
             Ok(CallerRole::Manager)

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 
 use super::exchange::{read_unauthenticated, refuse_caller_program};
-use super::{Caller, CallerRole, refuse};
+use super::{AdmissionError, Caller, CallerRole, refuse};
 use crate::system::body::Body;
 
 /// The role that a caller needs for a path.
@@ -16,17 +16,18 @@ use crate::system::body::Body;
 pub enum RequiredRole {
     /// Any node of the cluster.
     Member,
-    /// A manager, or a demoted one that is still a voter.
+    /// Any voter in the raft group.
     Voter,
     Manager,
 }
 
 impl RequiredRole {
-    fn minimum(self) -> CallerRole {
-        match self {
-            Self::Member => CallerRole::Worker,
-            Self::Voter => CallerRole::Voter,
-            Self::Manager => CallerRole::Manager,
+    fn is_met_by(self, caller: CallerRole) -> bool {
+        match caller {
+            CallerRole::Worker => self == Self::Member,
+            CallerRole::DemotedVoter => self != Self::Manager,
+            CallerRole::UnconfirmedVoter => self == Self::Voter,
+            CallerRole::Manager => true,
         }
     }
 }
@@ -100,8 +101,17 @@ impl Router {
         let Some(route) = self.find(path) else {
             return refuse(StatusCode::NOT_FOUND, "unknown path");
         };
-        if caller.role < route.required.minimum() {
-            return refuse(StatusCode::FORBIDDEN, "this path is for managers only");
+        if !route.required.is_met_by(caller.role) {
+            return match caller.role {
+                // A manager that is up to date may accept the request.
+                CallerRole::UnconfirmedVoter => refuse(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    AdmissionError::OtherKey.to_string(),
+                ),
+                CallerRole::Worker | CallerRole::DemotedVoter | CallerRole::Manager => {
+                    refuse(StatusCode::FORBIDDEN, "this path is for managers only")
+                }
+            };
         }
         (route.handler)(caller, request).await
     }
