@@ -899,9 +899,11 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
         Command::RotateCa {
             replaces,
             ca,
+            update,
             worker_token,
             manager_token,
-        } => cluster::rotate_ca(draft, &replaces, *ca, worker_token, manager_token),
+        } => cluster::rotate_ca(draft, &replaces, *ca, worker_token, manager_token)
+            .and_then(|_| cluster::update_settings(draft, &update)),
         Command::RotateNodeKey {
             node,
             replaces,

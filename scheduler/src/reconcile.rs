@@ -20,7 +20,7 @@ pub mod rolling_restart;
 pub mod rollout;
 pub mod slot;
 
-mod ca_rotation;
+pub mod ca_rotation;
 mod handover;
 mod nodes;
 pub(crate) mod reap;

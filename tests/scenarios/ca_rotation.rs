@@ -151,7 +151,7 @@ fn check_copy_after_rotation(role: Role) {
 
     (cluster.host(0).wharfie("cluster ca --rotate").succeeds())
         .says("2 of 2 nodes")
-        .says("node node2 is down: its old key stays valid");
+        .says("worker node2 is down: its old key stays valid");
     cluster.start(3);
     cluster.within(secs(60), "the copy is refused", || {
         let log = cluster.host(3).agent_log();
@@ -179,4 +179,34 @@ fn a_copy_of_a_manager_gets_no_certificate_after_a_rotation() {
 #[test]
 fn a_copy_of_a_worker_gets_no_certificate_after_a_rotation() {
     check_copy_after_rotation(Role::Worker);
+}
+
+#[test]
+fn a_manager_that_misses_a_rotation_can_still_help_to_elect_a_leader() {
+    let mut cluster = Cluster::of(3, 0);
+    let rotate = |cluster: &Cluster| cluster.host(1).wharfie("cluster ca --rotate");
+    let is_ready = |cluster: &Cluster, index: usize| {
+        cluster.within(secs(120), "the node is ready", || {
+            let node = cluster.nodes_seen_by(1)?.swap_remove(index);
+            (node.status == "Ready").then_some(()).ok_or(node.status)
+        });
+    };
+    cluster.freeze(2);
+    (rotate(&cluster).fails_with(1)).says("`wharfie node demote node2`");
+    (rotate(&cluster).fails_with(1)).says("while manager `node2` is down");
+    cluster.kill(2);
+    cluster.kill(0);
+    cluster.start(2);
+    is_ready(&cluster, 2);
+    cluster.start(0);
+    is_done(&cluster, 1);
+
+    // The way out for a manager that stays down.
+    is_ready(&cluster, 0);
+    cluster.kill(2);
+    cluster.host(1).wharfie("node demote node2").succeeds();
+    rotate(&cluster).succeeds().says("worker node2 is down");
+    cluster.start(2);
+    is_ready(&cluster, 2);
+    rotate(&cluster).succeeds().says("3 of 3 nodes");
 }

@@ -234,6 +234,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::NoRollout { .. }
         | CommandError::PlanOutdated { .. }
         | CommandError::CaChanged
+        | CommandError::RotationNeedsManager { .. }
         | CommandError::Stale => StatusCode::CONFLICT,
         // As in Docker, where the error has no kind.
         CommandError::ServiceChanged { .. } => StatusCode::INTERNAL_SERVER_ERROR,

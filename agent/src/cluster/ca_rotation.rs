@@ -3,10 +3,12 @@
 //!     new or imported ─► cross-signed by the old one ─► [`Command::RotateCa`] ─► each node gets a new key and certificate
 //!     ([`certificate_renewal`](crate::cluster::certificate_renewal)) ─► the leader removes the old CA
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use scheduler::control_plane::command::{ClusterUpdate, Command};
-use scheduler::model::node::NodeStatus;
+use scheduler::model::node::{Node, NodeStatus};
+use scheduler::reconcile::ca_rotation::{is_skipped, pending};
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -35,10 +37,14 @@ pub struct CaView {
     pub digest: String,
     /// The nodes still trust the old CAs.
     pub rotating: bool,
-    /// The number of nodes that are not down, and of those among them that have a certificate of this CA.
+    /// The number of nodes that are not skipped, and how many of them have a certificate of this CA.
     pub nodes: usize,
     pub renewed: usize,
-    /// The names of the nodes that are down and still have their old key.
+    /// The names of the nodes that the rotation waits for.
+    pub pending: Vec<String>,
+    /// The managers among them that are down: the rotation cannot end until they return or are demoted.
+    pub blocked_by: Vec<String>,
+    /// The names of the workers that are down and still have their old key.
     pub skipped: Vec<String>,
 }
 
@@ -56,22 +62,21 @@ pub async fn rotate(manager: &ManagerHandle, request: &RotateRequest) -> Result<
         (None, None) => new_ca(&cluster.id, now)?,
         (Some(_), None) | (None, Some(_)) => return Err(ClusterError::IncompleteCa),
     };
-    if request.certificate_hours.is_some() {
-        let update = ClusterUpdate {
-            certificate_hours: request.certificate_hours,
-            ..ClusterUpdate::default()
-        };
-        manager.command(Command::UpdateCluster { update }).await?;
-    }
+    let update = ClusterUpdate {
+        certificate_hours: request.certificate_hours,
+        ..ClusterUpdate::default()
+    };
     let old = &cluster.certificate_authority;
-    if new.certificate == old.certificate {
-        return Ok(());
-    }
-    let command = Command::RotateCa {
-        replaces: old.certificate.clone(),
-        ca: Box::new(cross_sign(old, new)?),
-        worker_token: new_secret(),
-        manager_token: new_secret(),
+    let command = if new.certificate == old.certificate {
+        Command::UpdateCluster { update }
+    } else {
+        Command::RotateCa {
+            replaces: old.certificate.clone(),
+            ca: Box::new(cross_sign(old, new)?),
+            update,
+            worker_token: new_secret(),
+            manager_token: new_secret(),
+        }
     };
     manager.command(command).await?;
     Ok(())
@@ -81,17 +86,19 @@ pub async fn rotate(manager: &ManagerHandle, request: &RotateRequest) -> Result<
 pub fn view(state: &State) -> Option<CaView> {
     let ca = &state.cluster.as_ref()?.certificate_authority;
     let digest = digest_of_pem(&ca.certificate);
-    let up = (state.nodes.values()).filter(|node| node.status != NodeStatus::Down);
-    let renewed = (up.clone()).filter(|node| node.description.ca == digest);
-    let skipped = (state.nodes.values())
-        .filter(|node| node.status == NodeStatus::Down && node.description.ca != digest)
-        .map(|node| node.name().to_owned());
+    let name = |node: &Arc<Node>| node.name().to_owned();
+    let is_down = |node: &&Arc<Node>| node.status == NodeStatus::Down;
+    let (skipped, included): (Vec<_>, Vec<_>) =
+        state.nodes.values().partition(|node| is_skipped(node));
+    let has_old_key = |node: &&Arc<Node>| node.description.ca != digest;
     Some(CaView {
-        skipped: skipped.collect(),
+        pending: pending(state, ca).map(name).collect(),
+        blocked_by: pending(state, ca).filter(is_down).map(name).collect(),
+        skipped: skipped.into_iter().filter(has_old_key).map(name).collect(),
         certificate: ca.certificate.clone(),
         rotating: !ca.retiring.is_empty(),
-        nodes: up.count(),
-        renewed: renewed.count(),
+        nodes: included.len(),
+        renewed: included.len() - pending(state, ca).count(),
         digest,
     })
 }

@@ -21,6 +21,7 @@ use crate::model::node::{
 };
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
+use crate::reconcile::ca_rotation;
 use crate::reconcile::data::loss;
 use crate::state::draft::Voters;
 use crate::state::{Change, Draft, State};
@@ -283,6 +284,11 @@ pub(super) fn rotate_ca(
     let old = &cluster.certificate_authority;
     if old.certificate != replaces {
         return Err(CommandError::CaChanged);
+    }
+    let is_down = |node: &&Arc<Node>| node.status == NodeStatus::Down;
+    if let Some(manager) = ca_rotation::pending(draft.state(), &ca).find(is_down) {
+        let node = manager.name().to_owned();
+        return Err(CommandError::RotationNeedsManager { node });
     }
     ca.retiring = old.trusted();
     ca.retiring

@@ -266,6 +266,8 @@ pub enum Command {
         /// PEM of the current CA: of two concurrent rotations only one succeeds.
         replaces: String,
         ca: Box<CertificateAuthority>,
+        /// Settings that change with it, such as the validity of the new certificates.
+        update: ClusterUpdate,
         /// New secrets for workers and managers: join tokens pin the CA, so the old ones are invalid.
         worker_token: Secret,
         manager_token: Secret,

@@ -291,6 +291,8 @@ pub enum CommandError {
     },
     #[error("the cluster's CA was replaced by another command")]
     CaChanged,
+    #[error("cannot rotate the CA while manager `{node}` is down")]
+    RotationNeedsManager { node: String },
     #[error("the cluster has no quorum: nothing was changed")]
     NoQuorum,
     #[error("the managers did not confirm the command in time: it may still take effect")]
@@ -329,6 +331,9 @@ impl CommandError {
                 let object = if commands.len() == 1 { "it" } else { "them" };
                 Some(format!("Create {object} with {}.", join(&commands)))
             }
+            Self::RotationNeedsManager { node } => Some(format!(
+                "Start it, or run `wharfie node demote {node}` first."
+            )),
             Self::FixedNameReplicas { .. } => {
                 Some("Remove `container_name`, or use one replica.".into())
             }

@@ -1,13 +1,15 @@
 //! Ends a rotation of the cluster's CA.
 //!
-//! Each node reports the CA of its certificate. The old CAs are dropped when every node that is not down has
-//! a new key and a certificate of the new one: certificates of the old ones are then invalid. A node that was
-//! down is recognized by its old key when it returns, and replaces it then.
+//! Each node reports the CA of its certificate. The old CAs are dropped when every node has a new key and a
+//! certificate of the new one: certificates of the old ones are then invalid.
+//!
+//! A worker that is down is skipped: the leader recognizes it by its old key when it returns. A manager is never
+//! skipped, because without a valid certificate it could not help to elect that leader.
 
 use std::sync::Arc;
 
 use crate::model::cluster::CertificateAuthority;
-use crate::model::node::{Node, NodeStatus};
+use crate::model::node::{Node, NodeStatus, Role};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -15,7 +17,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
         return;
     };
     let ca = &cluster.certificate_authority;
-    if ca.retiring.is_empty() || !all_follow(draft.state(), ca) {
+    if ca.retiring.is_empty() || pending(draft.state(), ca).next().is_some() {
         return;
     }
     let mut cluster = (**cluster).clone();
@@ -23,8 +25,15 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     draft.push(Change::SetCluster(Arc::new(cluster)));
 }
 
-fn all_follow(state: &State, ca: &CertificateAuthority) -> bool {
-    let follows =
-        |node: &Arc<Node>| node.status == NodeStatus::Down || node.description.ca == ca.id;
-    state.nodes.values().all(follows)
+/// True if a rotation ends without this node.
+pub fn is_skipped(node: &Node) -> bool {
+    node.status == NodeStatus::Down && node.role == Role::Worker
+}
+
+/// The nodes that the rotation to this CA waits for.
+pub fn pending<'a>(
+    state: &'a State,
+    ca: &'a CertificateAuthority,
+) -> impl Iterator<Item = &'a Arc<Node>> {
+    (state.nodes.values()).filter(|node| !is_skipped(node) && node.description.ca != ca.id)
 }

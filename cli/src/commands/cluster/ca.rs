@@ -16,6 +16,8 @@ use crate::output;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The manager that answers may die, and another one needs time to become the leader.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(60);
+/// A progress line names the remaining nodes when they are this few.
+const MAX_NAMED_NODES: usize = 5;
 
 /// Display and rotate the root CA
 #[derive(Debug, clap::Args)]
@@ -74,16 +76,22 @@ impl Args {
             view = wait_for_rotation(client, view, self.quiet).await?;
             for node in &view.skipped {
                 output::note(format!(
-                    "warning: node {node} is down: its old key stays valid until it returns, or until `wharfie node rm {node}`"
+                    "warning: worker {node} is down: its old key stays valid until it returns, or until `wharfie node rm {node}`"
                 ));
             }
+        }
+        if view.rotating && !self.quiet {
+            output::note(format!(
+                "warning: a rotation is in progress, and the old CA is still trusted: waiting for {}",
+                view.pending.join(", ")
+            ));
         }
         output::result(&view.certificate);
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Waits until every node that is not down has a certificate of the new CA.
+/// Waits until every node, except for workers that are down, has a certificate of the new CA.
 async fn wait_for_rotation(
     client: &Client,
     mut view: CaView,
@@ -102,14 +110,19 @@ async fn wait_for_rotation(
         }
         let progress = (view.renewed, view.nodes);
         if !quiet && last_progress != Some(progress) {
-            output::note(format!(
-                "rotated certificates: {} of {} nodes",
-                view.renewed, view.nodes
-            ));
+            output::note(progress_line(&view));
             last_progress = Some(progress);
         }
         if !view.rotating {
             return Ok(view);
+        }
+        if let Some(manager) = view.blocked_by.first() {
+            return Err(CliError::new(format!(
+                "manager {manager} went down during the rotation: the old CA is still trusted"
+            ))
+            .hint(format!(
+                "The rotation ends when you start it, or run `wharfie node demote {manager}`."
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         match client.get("/x/cluster/ca").await {
@@ -123,6 +136,16 @@ async fn wait_for_rotation(
                     .hint("The rotation continues without this command: `wharfie cluster ca` on a manager prints the root."));
             }
         }
+    }
+}
+
+fn progress_line(view: &CaView) -> String {
+    let (renewed, nodes) = (view.renewed, view.nodes);
+    let line = format!("rotated certificates: {renewed} of {nodes} nodes");
+    if (1..=MAX_NAMED_NODES).contains(&view.pending.len()) {
+        format!("{line}, waiting for {}", view.pending.join(", "))
+    } else {
+        line
     }
 }
 

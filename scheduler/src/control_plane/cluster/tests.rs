@@ -645,6 +645,28 @@ fn trusts_the_old_ca_until_all_reachable_nodes_have_new_certificates() {
 }
 
 #[test]
+fn a_rotation_never_skips_a_manager() {
+    let mut state = drawn("a:manager b:manager:down");
+    let refusal = decide(&mut state, rotates("certificate")).unwrap_err();
+    let node = "host-b".to_owned();
+    assert_eq!(refusal, CommandError::RotationNeedsManager { node });
+
+    let mut state = drawn("a:manager b:manager");
+    decide(&mut state, rotates("certificate")).unwrap();
+    decide(&mut state, |draft| {
+        let node = Node {
+            status: NodeStatus::Down,
+            ..Node::clone(&draft.state().nodes[&NodeId::new("b")])
+        };
+        set(draft, node);
+        Ok(Reply::Done)
+    })
+    .unwrap();
+    assert_eq!(trusted_after_report(&mut state, "a", "new").len(), 2);
+    assert_eq!(trusted_after_report(&mut state, "b", "new").len(), 1);
+}
+
+#[test]
 fn only_the_first_holder_of_a_key_can_replace_it() {
     let mut state = drawn("a:manager b:worker");
     let node = NodeId::new("b");
