@@ -1,6 +1,7 @@
 //! Waits until the status of a stack reaches the goal of a command, and shows the progress.
 
 mod baseline;
+pub(crate) mod overtaken;
 mod versions;
 mod wait;
 

@@ -11,12 +11,12 @@ use hyper::Method;
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::plan::Plan;
-use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
+use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use serde::Serialize;
 
 use crate::connect::{ApiError, Client};
 use crate::converge;
-use crate::converge::{Convergence, Wait, stack_path};
+use crate::converge::{Convergence, Wait, overtaken, stack_path};
 use crate::error::{CliError, CommandResult, INTERRUPTED};
 use crate::log::{LogQuery, LogReader};
 use crate::output;
@@ -119,7 +119,8 @@ impl ServiceAction {
         if context.global.dry_run {
             return self.preview(&client, &before).await;
         }
-        if !matches!(self.intent, Intent::Stop | Intent::Kill) {
+        let only_stops = matches!(self.intent, Intent::Stop | Intent::Kill);
+        if !only_stops {
             let paths = before
                 .services
                 .iter()
@@ -148,13 +149,17 @@ impl ServiceAction {
         };
         let converging = wait.run(&mut status_diff, &mut progress, |stack| {
             match goal(stack, &services) {
-                Convergence::Reached if !matches!(self.intent, Intent::Stop | Intent::Kill) => {
-                    converge::dependents_started(&before, stack, &services)
+                convergence if only_stops => {
+                    overtaken::fail_if_started(convergence, stack, &services)
                 }
+                Convergence::Reached => converge::dependents_started(&before, stack, &services),
                 convergence => convergence,
             }
         });
         let (convergence, status) = interruptible(converging).await?;
+        if only_stops {
+            overtaken::check(&convergence, &status, &services)?;
+        }
         finish(&client, &convergence, &status).await
     }
 
@@ -216,16 +221,22 @@ impl ServiceAction {
     }
 }
 
-/// The services that the command changes: those with containers that `run` has not created, and those with a schedule,
-/// which has no container before its first run. `kill` ends only runs, and leaves the schedule alone.
+/// The services that the command changes: those with containers that `run` has not created, or that a stop has prevented,
+/// and those with a schedule, which has no container before its first run. `kill` ends only runs, and leaves the schedule alone.
 fn targets(intent: Intent, stack: &StackStatus) -> BTreeSet<&str> {
     let is_target = |service: &&ServiceStatus| {
         let changes_schedule = service.job.is_some() && intent != Intent::Kill;
+        let stays = |container: &ContainerStatus| {
+            service.phase != ServicePhase::Removing && container.desired != DesiredState::Remove
+        };
+        // A container that is being removed can be stopped sooner, but not started.
+        let is_affected = |container: &ContainerStatus| {
+            !container.one_off
+                && (matches!(intent, Intent::Stop | Intent::Kill) || stays(container))
+        };
         changes_schedule
-            || service
-                .containers
-                .iter()
-                .any(|container| !container.one_off)
+            || service.has_withdrawn_containers
+            || service.containers.iter().any(is_affected)
     };
     let services = stack.services.iter().filter(is_target);
     services.map(|service| service.name.as_str()).collect()

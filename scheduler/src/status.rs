@@ -69,6 +69,9 @@ pub struct ServiceStatus {
     /// Containers that a restart has not reached yet.
     #[serde(default)]
     pub pending_restarts: u32,
+    /// It was stopped before some of its containers were created: `start` creates them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_withdrawn_containers: bool,
     /// They wait for a restarted container, or a dependency, that has failed.
     #[serde(default)]
     pub has_failed_restart: bool,

@@ -1,6 +1,7 @@
 //! `up` and its kin always end, and say why: once, by the container that caused it.
 
 use std::fs;
+use std::process::Stdio;
 
 use crate::support::{Host, binary, eventually};
 
@@ -410,4 +411,84 @@ fn a_dependent_comes_back_from_a_restart_although_another_dependency_is_gone() {
     host.wharfie("-p app rm -f migrate").succeeds();
     host.wharfie("-p app restart db").succeeds();
     assert_eq!(host.inspect("app-web-1")["State"]["Status"], "running");
+}
+
+#[test]
+fn a_container_that_is_still_stopping_is_started_again() {
+    let host = Host::new();
+    let gate = host.path("gate");
+    fs::create_dir(&gate).unwrap();
+    let file = format!(
+        "services:
+  db:
+    image: busybox:1.35
+    volumes: ['{}:/gate']
+    stop_grace_period: 5m
+    command: |
+      sh -c 'trap \"touch /gate/stopping; until rm /gate/open; do sleep 0.1; done; exit\" TERM
+        touch /gate/ready; while :; do sleep 0.1; done'
+",
+        gate.display()
+    );
+    let take = |name: &str| {
+        eventually(name, || {
+            fs::remove_file(gate.join(name)).map_err(|error| error.to_string())
+        });
+    };
+    let begin = |words: &str| {
+        let mut command = host.command(binary());
+        command.arg("-f").arg(host.project("app", &file));
+        command.args(words.split(' ')).stderr(Stdio::piped());
+        command.spawn().unwrap()
+    };
+    host.compose("app", &file, "up -d").succeeds();
+    take("ready");
+    for words in [
+        ["stop", "up -d"],
+        ["stop", "start"],
+        ["down", "up -d --wait"],
+    ] {
+        let first = begin(words[0]);
+        take("stopping");
+        let mut second = begin(words[1]);
+        let overtaken = first.wait_with_output().unwrap();
+        let said = String::from_utf8_lossy(&overtaken.stderr);
+        assert!(
+            said.contains("has started service db again"),
+            "{words:?}: {said}"
+        );
+        assert_eq!(overtaken.status.code(), Some(1));
+        assert_eq!(second.try_wait().unwrap(), None, "{words:?}");
+        fs::write(gate.join("open"), "").unwrap();
+        let started = second.wait_with_output().unwrap();
+        assert!(started.status.success(), "{words:?}: {started:?}");
+        take("ready");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn start_finds_a_container_that_was_stopped_while_it_waited_for_a_dependency() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db:
+{SLEEP}    healthcheck: {{test: test -e /ready, interval: 100ms, retries: 10000}}
+  web:
+{SLEEP}    depends_on: {{db: {{condition: service_healthy}}}}
+"
+    );
+    let mut up = host.command(binary());
+    let up = up.arg("-f").arg(host.project("app", &file));
+    let mut up = up.args(["up", "-d"]).stderr(Stdio::null()).spawn().unwrap();
+    eventually("db runs", || {
+        let ran = host.exec("app", "db", "true");
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    host.wharfie("-p app stop").succeeds();
+    up.wait().unwrap();
+    host.wharfie("-p app start db").succeeds();
+    host.exec("app", "db", "touch /ready").succeeds();
+    host.wharfie("-p app start").succeeds();
+    host.exec("app", "web", "true").succeeds();
 }

@@ -19,7 +19,7 @@ use scheduler::status::{ResourceStatus, ServiceStatus, StackStatus};
 use super::CommandResult;
 use crate::connect::{Client, escape};
 use crate::converge;
-use crate::converge::{Convergence, stack_path};
+use crate::converge::{Convergence, overtaken, stack_path};
 use crate::deploy;
 use crate::docker::{self, Container, ContainerInspect};
 use crate::error::CliError;
@@ -157,7 +157,7 @@ impl Args {
             if is_empty(stack, &self, keeps_volumes) && !removes_networks(stack) {
                 Convergence::Reached
             } else {
-                Convergence::Pending
+                overtaken::fail_if_started(Convergence::Pending, stack, &self.services)
             }
         };
         let converging = converge::converge(
@@ -173,13 +173,14 @@ impl Args {
             .unwrap_or(REMOVAL_TIMEOUT);
         let bounded = async {
             tokio::select! {
-                done = converging => done.map(|(_, stack)| stack).map_err(CliError::from),
+                done = converging => done.map_err(CliError::from),
                 waited = self.sleep_until_overdue(&client, &before, timeout) => {
                     Err(timeout_error(&client, &project, waited).await)
                 }
             }
         };
-        let after = deploy::interruptible(bounded).await?;
+        let (convergence, after) = deploy::interruptible(bounded).await?;
+        overtaken::check(&convergence, &after, &self.services)?;
         warn_of_kept_networks(&after);
         remove_resources(&client, Kind::Network, &own_networks, &mut progress).await;
         if let Some(volumes) = &own_volumes {

@@ -57,6 +57,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         containers: vec![self::container(name, container)],
         copied_paths: Vec::new(),
         pending_restarts: 0,
+        has_withdrawn_containers: false,
         has_failed_restart: false,
         can_roll_back: false,
         rollout: None,

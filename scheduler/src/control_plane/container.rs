@@ -73,6 +73,7 @@ pub(super) fn create(
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::from([SLOT]),
+        withdrawn_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
@@ -309,7 +310,7 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
     }
     attach_networks(draft, &task)?;
     services::clear_stopped(draft, &task);
-    if task.status.state.is_terminal() || task.desired == DesiredState::Shutdown {
+    if slot::has_ended_or_is_stopping(&task) {
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(
             draft,

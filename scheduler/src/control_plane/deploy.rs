@@ -485,7 +485,7 @@ fn set_service(
             }
         }
         service.stop = stop_request(options);
-        service.stopped_slots.clear();
+        service.clear_stopped_slots();
         if let Some(job) = service.job_mut() {
             job.resume();
         }
@@ -628,6 +628,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::new(),
+        withdrawn_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

@@ -6,7 +6,7 @@ use super::command::Reply;
 use super::deploy;
 use super::error::CommandError;
 use super::history::{self, HistoryEntry};
-use super::services;
+use super::services::{self, RerunScope};
 use crate::model::deployment::DeploymentCause;
 use crate::model::service::{Service, ServiceMode};
 use crate::model::task::StopRequest;
@@ -32,12 +32,13 @@ pub(super) fn scale(
         deploy::check_scale(draft.state(), &scaled)?;
         scaled.versions.insert(scaled.version, scaled.spec.clone());
         scaled.keep_scale();
-        scaled.stopped_slots.clear();
+        scaled.clear_stopped_slots();
         if scaled != *service {
             scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
-            draft.push(Change::SetService(Arc::new(scaled)));
+            draft.push(Change::SetService(Arc::new(scaled.clone())));
         }
+        services::rerun_ended(draft, &scaled, RerunScope::Failed);
     }
     let entry = HistoryEntry {
         by,

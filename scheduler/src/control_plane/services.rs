@@ -244,6 +244,7 @@ pub(super) fn start(
             .collect();
         await_dependencies(draft, &service);
         update(draft, &service, |service| {
+            service.resume_withdrawn_slots();
             // A global service loses its container on a node that is drained.
             let keeps_removed = !service.is_on_each_node();
             (service.stopped_slots).retain(|slot| keeps_removed && !existing.contains(slot));
@@ -283,7 +284,7 @@ pub(super) enum RerunScope {
     Ended,
 }
 
-/// Runs the ended containers of a service's current version again.
+/// Runs the ended containers of a service's current version again. One that is still stopping runs again afterwards.
 pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: RerunScope) {
     if service.is_scheduled() {
         // Its former runs are over.
@@ -292,7 +293,7 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
     let has_ended = service.rollout.has_ended();
     let ended: Vec<Arc<Task>> = current_containers(draft.state(), service)
         .iter()
-        .filter(|task| task.status.state.is_terminal() && task.desired != DesiredState::Remove)
+        .filter(|task| slot::has_ended_or_is_stopping(task))
         .filter(|task| task.version == service.version || has_ended)
         .filter(|task| {
             let runs_completed = scope == RerunScope::Ended && service.spec.pre_start_of.is_none();
@@ -376,6 +377,7 @@ fn restart_service(
         drain: Some(service.drain_timeout()),
         ..request.clone()
     };
+    update(draft, service, Service::resume_withdrawn_slots);
     let mut tasks = current_containers(draft.state(), service);
     if service.is_scheduled() {
         // The current run only, if there is one.
@@ -526,6 +528,7 @@ pub(super) fn remove_stopped(
                 remove_task(draft, &task, running, volumes);
             }
         }
+        update(draft, &service, |service| service.withdrawn_slots.clear());
     }
     Ok(Reply::Done)
 }

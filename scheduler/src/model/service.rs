@@ -297,6 +297,9 @@ pub struct Service {
     pub versions: BTreeMap<u64, Arc<ServiceSpec>>,
     /// Slots that a user stopped: they stay empty until a user starts them.
     pub stopped_slots: BTreeSet<u32>,
+    /// The stopped slots whose container was never created, for example because it waited for a dependency.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub withdrawn_slots: BTreeSet<u32>,
     /// Signal and grace period for the stopped slots.
     pub stop: StopRequest,
     /// Set by a removal; the row is removed with the last container.
@@ -340,6 +343,18 @@ pub struct RollingRestart {
 }
 
 impl Service {
+    /// Lets all slots have a running container again.
+    pub fn clear_stopped_slots(&mut self) {
+        self.stopped_slots.clear();
+        self.withdrawn_slots.clear();
+    }
+
+    /// Lets the slots have the containers that a stop has prevented.
+    pub fn resume_withdrawn_slots(&mut self) {
+        let withdrawn = std::mem::take(&mut self.withdrawn_slots);
+        self.stopped_slots.retain(|slot| !withdrawn.contains(slot));
+    }
+
     /// Records a change of the spec.
     pub fn mark_updated(&mut self, now: Timestamp) {
         self.updated_at = now;

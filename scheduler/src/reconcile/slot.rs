@@ -284,6 +284,15 @@ pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason
     );
 }
 
+/// True if a container that is not being removed needs another run to start: a run that is stopping cannot be resumed.
+pub fn has_ended_or_is_stopping(task: &Task) -> bool {
+    match task.desired {
+        DesiredState::Ready | DesiredState::Running => task.status.state.is_terminal(),
+        DesiredState::Shutdown => true,
+        DesiredState::Remove => false,
+    }
+}
+
 /// Stops the current run of a container, if there is one, and adds the next.
 pub fn restart(draft: &mut Draft<'_>, task: &Task, request: &StopRequest, waits_for: WaitsFor) {
     let has_not_started = !task.status.state.is_terminal()

@@ -48,11 +48,29 @@ fn end(draft: &mut Draft<'_>, service: &Service, task: &Task) {
     if !is_on_node(task) {
         // The task never reached its node, which therefore will not report its end.
         draft.push(Change::RemoveTask(task.id.clone()));
-        return;
+        return record_withdrawal(draft, service, task.slot);
     }
     match &service.removal {
         Some(request) => draft.desire(task, DesiredState::Remove, Some(request)),
         None => draft.desire(task, DesiredState::Shutdown, Some(&service.stop)),
+    }
+}
+
+/// Remembers a slot that a stop has left without a container, so that `start` fills it.
+fn record_withdrawal(draft: &mut Draft<'_>, service: &Service, slot: u32) {
+    let state = draft.state();
+    let is_empty =
+        slot::last(state, service, slot).is_none_or(|last| last.desired == DesiredState::Remove);
+    let is_refilled =
+        service.removal.is_none() && !service.is_standalone() && !service.is_scheduled();
+    // The row may have changed since `service` was read.
+    if let Some(row) = state
+        .service(&service.id)
+        .filter(|_| is_empty && is_refilled)
+    {
+        let mut row = Service::clone(row);
+        row.withdrawn_slots.insert(slot);
+        draft.push(Change::SetService(Arc::new(row)));
     }
 }
 

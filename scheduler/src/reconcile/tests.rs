@@ -3,6 +3,7 @@
 mod data;
 mod failed_updates;
 mod fleet;
+mod overlapping_commands;
 mod restarts;
 mod rollouts;
 mod schedules;

@@ -175,6 +175,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         copied_paths: spec.container.bind_copies.keys().cloned().collect(),
         has_failed_restart: false,
         pending_restarts: 0,
+        has_withdrawn_containers: !service.withdrawn_slots.is_empty(),
         can_roll_back: false,
         rollout: None,
         job: service.job.clone().filter(|_| service.is_scheduled()),

@@ -53,6 +53,7 @@ fn service(name: &str) -> Service {
         version: 1,
         versions: BTreeMap::new(),
         stopped_slots: BTreeSet::new(),
+        withdrawn_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

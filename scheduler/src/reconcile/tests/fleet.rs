@@ -165,6 +165,16 @@ impl Fleet {
 
     /// Makes one decision and one step of each container. Returns false if nothing changed.
     pub(super) fn turn(&mut self) -> bool {
+        let decided = self.decide();
+        let done = self.run_tasks();
+        let executed = !done.is_empty();
+        self.change(|_| done);
+        self.count();
+        decided || executed
+    }
+
+    /// Makes one decision, which the nodes do not execute yet. Returns false if nothing changed.
+    pub(super) fn decide(&mut self) -> bool {
         if self.leader == Leader::Changes {
             let written = serde_json::to_string(&self.state).unwrap();
             let state: State = serde_json::from_str(&written).unwrap();
@@ -176,11 +186,7 @@ impl Fleet {
         let decided = !changes.is_empty();
         self.change(|_| changes);
         self.count();
-        let done = self.run_tasks();
-        let executed = !done.is_empty();
-        self.change(|_| done);
-        self.count();
-        decided || executed
+        decided
     }
 
     /// Lets time pass, with a decision at each timer and at the end.

@@ -80,6 +80,7 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
         version: 1,
         versions: BTreeMap::new(),
         stopped_slots: BTreeSet::new(),
+        withdrawn_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

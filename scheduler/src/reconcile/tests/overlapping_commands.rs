@@ -1,0 +1,150 @@
+//! A command arrives while the nodes still execute the one before it: the last command wins.
+
+use super::fleet::Fleet;
+use crate::control_plane::command::{
+    Command, Dependents, DeployOptions, RunningContainers, Volumes,
+};
+use crate::control_plane::tests::world::stack;
+use crate::model::task::TaskState;
+
+/// Most have no restart policy, which would start a forgotten container.
+const FILES: [&str; 6] = [
+    "web v1 x2",
+    "web v1 x2 restart always",
+    "web v1 x2 start-first one-by-one",
+    "web v1 global",
+    "web v1 x2 volume data",
+    "db d1 volume db\nweb v1 x2 needs db:started+restart",
+];
+/// The steps that the nodes take before the first command, and before the second.
+const STEPS: [[usize; 2]; 9] = [
+    [0, 0],
+    [1, 0],
+    [2, 0],
+    [3, 0],
+    [9, 0],
+    [0, 3],
+    [9, 1],
+    [9, 2],
+    [9, 3],
+];
+const STARTS: [&str; 5] = ["up", "update", "start", "restart", "scale"];
+const STOPS: [&str; 4] = ["stop", "kill", "rm", "down"];
+
+fn command(name: &str, file: &str) -> Command {
+    let deploy = |file: &str| Command::Deploy {
+        stack: stack("shop", file),
+        options: DeployOptions::default(),
+    };
+    let (stack, services, grace_seconds) = ("shop".to_owned(), Vec::new(), None);
+    match name {
+        "up" => deploy(file),
+        "update" => deploy(&file.replace("v1", "v2")),
+        "start" => Command::StartServices { stack, services },
+        "restart" => Command::RestartServices {
+            stack,
+            services,
+            grace_seconds,
+            dependents: Dependents::Restart,
+        },
+        "scale" => Command::ScaleServices {
+            stack,
+            services: vec!["web".into()],
+            replicas: 2,
+            by: String::new(),
+        },
+        "stop" => Command::StopServices {
+            stack,
+            services,
+            grace_seconds,
+        },
+        "kill" => Command::KillServices {
+            stack,
+            services,
+            signal: "SIGKILL".into(),
+        },
+        "rm" => Command::RemoveStopped {
+            stack,
+            services,
+            running: RunningContainers::Kill,
+            volumes: Volumes::Keep,
+        },
+        "down" => Command::RemoveStack {
+            stack,
+            services,
+            volumes: Volumes::Keep,
+            grace_seconds,
+        },
+        _ => panic!("unknown command {name}"),
+    }
+}
+
+/// Sends `up` and the commands, with few steps of the nodes between them. Compares the running containers of `web`.
+fn check(file: &str, commands: [&str; 2], running: usize) {
+    for steps in STEPS {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.command(command("up", file)).unwrap();
+        for (name, count) in commands.into_iter().zip(steps) {
+            // A leader decides in the same step as it executes a command.
+            fleet.decide();
+            for _ in 0..count {
+                fleet.turn();
+            }
+            fleet.command(command(name, file)).unwrap();
+        }
+        fleet.settle();
+        fleet.run(600);
+        let web = fleet.state.service_named("shop", "web");
+        let tasks = (web.into_iter()).flat_map(|web| fleet.state.service_tasks(&web.id));
+        assert_eq!(
+            (tasks.filter(|task| task.status.state == TaskState::Running)).count(),
+            running,
+            "{file}: {commands:?} after {steps:?} steps: {}",
+            fleet.shown()
+        );
+    }
+}
+
+/// `scale` changes neither the dependencies of a service nor a global one.
+fn applies(name: &str, file: &str) -> bool {
+    name != "scale" || !file.contains("needs") && !file.contains("global")
+}
+
+#[test]
+fn containers_that_are_still_stopping_start_again() {
+    for file in FILES {
+        for start in STARTS.into_iter().filter(|name| applies(name, file)) {
+            // Only a deployment creates containers that were removed.
+            let deploys = matches!(start, "up" | "update");
+            for stop in STOPS
+                .into_iter()
+                .filter(|stop| deploys || matches!(*stop, "stop" | "kill"))
+            {
+                check(file, [stop, start], 2);
+            }
+        }
+    }
+}
+
+#[test]
+fn containers_that_are_still_starting_stop() {
+    for file in FILES {
+        for start in STARTS.into_iter().filter(|name| applies(name, file)) {
+            for stop in STOPS {
+                check(file, [start, stop], 0);
+            }
+        }
+    }
+}
+
+#[test]
+fn commands_that_start_containers_do_not_undo_each_other() {
+    for file in FILES {
+        let starts = || STARTS.into_iter().filter(|name| applies(name, file));
+        for first in starts() {
+            for second in starts() {
+                check(file, [first, second], 2);
+            }
+        }
+    }
+}
