@@ -36,9 +36,10 @@ pub(super) fn scale(
         if scaled != *service {
             scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
-            draft.push(Change::SetService(Arc::new(scaled.clone())));
+            draft.push(Change::SetService(Arc::new(scaled)));
         }
-        services::rerun_ended(draft, &scaled, RerunScope::Failed);
+        // The former row tells which containers a user has stopped.
+        services::rerun_ended(draft, &service, RerunScope::Failed);
     }
     let entry = HistoryEntry {
         by,

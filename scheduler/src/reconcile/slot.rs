@@ -397,14 +397,15 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
     {
         return Some(last);
     }
+    let was_stopped = service.stopped_slots.contains(&slot);
     let is_left = |task: &&Arc<Task>| {
         let may_serve = match task.status.state {
-            TaskState::Running => task.desired == DesiredState::Running,
+            TaskState::Running if task.desired == DesiredState::Running => true,
             _ if was_replaced_by(service, task, last) => false,
+            TaskState::Running => has_ended && was_stopped,
             TaskState::Failed | TaskState::Complete => has_ended,
             // The update itself stops what it replaces, but not for a container that cannot be started.
             TaskState::Shutdown => {
-                let was_stopped = service.stopped_slots.contains(&slot);
                 has_ended && (was_stopped || last.status.state == TaskState::Rejected)
             }
             TaskState::New
@@ -459,7 +460,9 @@ fn was_replaced_by(service: &Service, old: &Task, new: &Task) -> bool {
     let was_retired = (old.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
     ended.is_some_and(|(start, end)| {
         let old_end = old.status.finished_at.unwrap_or(old.created_at);
-        let was_stopped = old.status.state == TaskState::Shutdown;
+        let is_stopping =
+            old.status.state == TaskState::Running && old.desired == DesiredState::Shutdown;
+        let was_stopped = is_stopping || old.status.state == TaskState::Shutdown;
         let has_outlived = !was_retired && (old_end > end || was_stopped);
         end.since(start) >= service.monitor(new) && !has_outlived
     })

@@ -1,6 +1,6 @@
 //! A command arrives while the nodes still execute the one before it: the last command wins.
 
-use super::fleet::Fleet;
+use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{
     Command, Dependents, DeployOptions, RunningContainers, Volumes,
 };
@@ -144,6 +144,34 @@ fn commands_that_start_containers_do_not_undo_each_other() {
         for first in starts() {
             for second in starts() {
                 check(file, [first, second], 2);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_version_that_a_failed_update_has_kept_starts_again() {
+    let file = "web v1 x2 start-first";
+    for fate in [Fate::Missing, Fate::Crashes, Fate::Unhealthy] {
+        for start in ["start", "restart", "scale"] {
+            for steps in 0..3 {
+                let mut fleet = Fleet::new("n1\nn2");
+                fleet.fates.insert("v2".into(), fate);
+                for name in ["up", "update"] {
+                    fleet.command(command(name, file)).unwrap();
+                    fleet.settle();
+                    fleet.run(900);
+                }
+                fleet.command(command("stop", file)).unwrap();
+                fleet.decide();
+                for _ in 0..steps {
+                    fleet.turn();
+                }
+                fleet.command(command(start, file)).unwrap();
+                fleet.settle();
+                fleet.run(900);
+                let case = format!("{fate:?}: {start} after {steps} steps");
+                assert_eq!(fleet.serving("web"), "1:v1 2:v1", "{case}");
             }
         }
     }
