@@ -789,7 +789,7 @@ fn orphans(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) -> Vec
         let mut tasks = state.service_tasks(&service.id).peekable();
         !service.is_standalone()
             && !service.is_scheduled()
-            && tasks.peek().is_some()
+            && (tasks.peek().is_some() || !service.withdrawn_slots.is_empty())
             && tasks.all(|task| slot::is_held_back(task))
     };
     let (useless, orphans): (Vec<_>, Vec<_>) =
