@@ -92,6 +92,9 @@ impl Membership {
             Data::HostPath { path, .. } => Some(path.clone()),
             Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
         });
+        let volumes = backup.state.volumes.values();
+        let devices = volumes.filter_map(|volume| Some(volume.spec.host_device()?.to_owned()));
+        let paths = paths.chain(devices);
         let mut host = NewHost {
             paths: paths.filter(|path| host_paths::has_files(path)).collect(),
             ..NewHost::default()

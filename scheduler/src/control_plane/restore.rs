@@ -31,7 +31,7 @@ pub struct NewHost {
     pub address: Option<SocketAddr>,
     /// As in [`Node::public_key`](crate::model::node::Node::public_key).
     pub public_key: String,
-    /// The recorded host paths that have files on this host.
+    /// The recorded host paths and devices of volumes that have files on this host.
     pub paths: BTreeSet<String>,
 }
 
@@ -79,7 +79,7 @@ pub fn restore(
     let mut ids = IdGenerator::new([0; 32]);
     let mut draft = Draft::new(&state, &mut ids, now);
     loss::lose_node(&mut draft, &former, |data| match data {
-        Data::Volume { name } => volumes.contains(name) || is_mounted(&state, name),
+        Data::Volume { name } => volumes.contains(name) || is_mounted(&state, name, &host.paths),
         Data::HostPath { path, .. } => host.paths.contains(path),
         Data::AnonymousVolumes { .. } => false,
     });
@@ -136,10 +136,12 @@ fn cancel_deletions(state: &mut State) {
     state.stacks = stacks.collect();
 }
 
-/// True if driver options say where the data of a volume is: a backup never has it.
-fn is_mounted(state: &State, volume: &str) -> bool {
-    let volume = state.volumes.get(volume);
-    volume.is_some_and(|volume| !volume.spec.is_plain())
+/// True if driver options say where the data of a volume is, and the new host finds it there. A backup never has it.
+fn is_mounted(state: &State, volume: &str, paths: &BTreeSet<String>) -> bool {
+    state.volumes.get(volume).is_some_and(|volume| {
+        let device = volume.spec.host_device();
+        !volume.spec.is_plain() && device.is_none_or(|device| paths.contains(device))
+    })
 }
 
 /// Keeps the new host from starting containers whose data it lacks.

@@ -319,6 +319,25 @@ fn a_constraint_that_a_container_cannot_follow_is_reported() {
 }
 
 #[test]
+fn a_restore_misses_the_device_of_a_volume_unless_the_new_host_has_its_files() {
+    for (paths, lost) in [(vec![], vec!["shop_disk"]), (vec!["/srv/disk"], vec![])] {
+        let mut fleet = Fleet::new("n1\nn2");
+        up(&mut fleet, "db v1 volume disk", "n1:/srv/disk");
+        let host = NewHost {
+            paths: paths.into_iter().map(str::to_owned).collect(),
+            ..NewHost::default()
+        };
+        let (node, volumes) = (NodeId::new("n1"), BTreeSet::new());
+        let restored = restore(fleet.state.clone(), &node, host, &volumes, fleet.now);
+        fleet.state = restored.unwrap().indexed();
+        fleet.settle();
+        let missed = loss::lost(&fleet.state);
+        assert_eq!(Vec::from_iter(missed.iter().map(|data| data.name())), lost);
+        assert_eq!(fleet.serving("db").is_empty(), !lost.is_empty());
+    }
+}
+
+#[test]
 fn a_volume_with_a_device_goes_to_the_node_with_its_files() {
     for (words, files, expected) in [
         ("", "n3:/srv/disk", "n3"),
