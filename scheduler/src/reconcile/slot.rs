@@ -258,16 +258,17 @@ pub(super) fn make_way(draft: &mut Draft<'_>, service: &Service, slot: u32) {
     }
 }
 
-/// Stops a container for a while: for a drain, or a copy of its volume. One of an older version gets its next run
-/// at once. Otherwise it would count as replaced, and be removed.
+/// Stops a container for a while: for a drain, or a copy of its volume. It gets its next run at once, because the reason
+/// may end before it has stopped. One of an older version would also count as replaced, and be removed.
 pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
     let state = draft.state();
-    let is_kept = (state.service_of(task)).is_some_and(|service| {
-        task.version != service.version && may_run_again(state, service, task)
+    let runs_again = (state.service_of(task)).is_some_and(|service| {
+        let is_stopped = service.removal.is_some() || service.stopped_slots.contains(&task.slot);
+        !is_stopped && may_run_again(state, service, task)
     });
     let is_running = task.desired == DesiredState::Running;
     draft.retire(task, DesiredState::Shutdown, None);
-    if is_kept && is_running {
+    if runs_again && is_running {
         let cause = RerunCause::User(WaitsFor::Nothing);
         rerun(draft, task, DesiredState::Running, cause, reason);
     }
