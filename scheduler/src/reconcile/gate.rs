@@ -10,12 +10,15 @@ pub(crate) mod wave;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{restart, slot};
+use super::data::{self, Access};
+use super::{restart, rollout, slot};
 use crate::dependency;
 use crate::model::id::ServiceId;
 use crate::model::node::NodeStatus;
 use crate::model::rollout::RolloutPhase;
-use crate::model::service::{Dependency, DependencyCondition, Service, ServiceMode};
+use crate::model::service::{
+    Dependency, DependencyCondition, Service, ServiceMode, ServiceSpec, UpdateOrder,
+};
 use crate::model::task::{DesiredState, Health, HealthStatus, Task, TaskState, WaitsFor};
 use crate::state::{Draft, State, is_on_node};
 
@@ -84,6 +87,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         let Some(service) = draft.state().service_of(&task).cloned() else {
             continue;
         };
+        if let Some(reason) = predecessor(draft.state(), &service, &task) {
+            draft.set_pending_reason(&task, reason);
+            continue;
+        }
         if let Some(former) = leaving.iter().find(|former| is_former(former, &service)) {
             draft.set_pending_reason(&task, format!("waiting for {former} to be removed"));
             continue;
@@ -121,23 +128,51 @@ fn previous_run(state: &State, task: &Task) -> Option<&'static str> {
     busy.then_some("waiting for the previous run to end")
 }
 
-fn has_live_container(state: &State, service: &Service) -> bool {
-    state.service_tasks(&service.id).any(|task| {
-        let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
-        slot::is_live(task) && node.is_some_and(|node| node.status == NodeStatus::Ready)
-    })
+/// The reason to wait for another container of the slot that is still stopping, as after an interrupted `down`. Two
+/// containers that an update would not run side by side never do so: a database writes its last changes while it stops.
+pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Option<String> {
+    if state.slots(&task.service).len() == state.tasks_of(&task.service).len() {
+        return None;
+    }
+    let is_in_the_way = |other: &&Arc<Task>| {
+        let is_leaving = match other.desired {
+            DesiredState::Ready | DesiredState::Running => false,
+            // An update prepares the successor meanwhile, and starts it afterwards.
+            DesiredState::Shutdown => task.desired == DesiredState::Running,
+            DesiredState::Remove => true,
+        };
+        other.slot == task.slot
+            && other.container != task.container
+            && is_leaving
+            && is_live_on_ready_node(state, other)
+    };
+    let other = state.service_tasks(&service.id).find(is_in_the_way)?;
+    let runs_alone = rollout::update_order(service) == UpdateOrder::StopFirst
+        || service.spec.shared_resource().is_some()
+        || slot::is_one_shot(state, service);
+    runs_alone.then(|| format!("waiting for the previous container {} to stop", other.name))
 }
 
-/// True if the service may be the same as the removed one under another name: two programs must not write to its volumes.
+fn has_live_container(state: &State, service: &Service) -> bool {
+    (state.service_tasks(&service.id)).any(|task| is_live_on_ready_node(state, task))
+}
+
+fn is_live_on_ready_node(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
+    slot::is_live(task) && node.is_some_and(|node| node.status == NodeStatus::Ready)
+}
+
+/// True if the service may be the same as the removed one under another name: two programs must not write to its data.
 fn is_former(removed: &Service, service: &Service) -> bool {
     let (old, new) = (&removed.spec, &service.spec);
     let has_same_name = new.container_name.is_some() && new.container_name == old.container_name;
-    let mut volumes = slot::volumes(&new.container);
+    let shares_data = |stack: &str| {
+        let written = |spec: &ServiceSpec| data::mounted(stack, &spec.container, Access::Write);
+        !written(old).is_disjoint(&written(new))
+    };
     removed.id != service.id
         && removed.stack == service.stack
-        && removed.stack.is_some()
-        && (has_same_name
-            || volumes.any(|name| slot::volumes(&old.container).any(|own| own == name)))
+        && (removed.stack.as_deref()).is_some_and(|stack| has_same_name || shares_data(stack))
 }
 
 /// Containers that are only created, not started, wait for no dependency.

@@ -474,7 +474,10 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
     }
     let worst = match task.status.state {
         TaskState::New | TaskState::Pending => {
-            let gate = gate_of_task(state, service, task);
+            let gate = match gate::predecessor(state, service, task) {
+                Some(reason) => Gate::Waiting(reason),
+                None => gate_of_task(state, service, task),
+            };
             phase_behind_gate(gate, state, service, &task.status.reason)
         }
         // Created by `--no-start`, and started since.

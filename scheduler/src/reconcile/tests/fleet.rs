@@ -8,7 +8,7 @@ use crate::assignment::build::AssignmentInputs;
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
 use crate::control_plane::tests::world::stack;
 use crate::control_plane::{CommandError, execute};
-use crate::model::id::NodeId;
+use crate::model::id::{NodeId, TaskId};
 use crate::model::node::{Availability, Node, NodeStatus};
 use crate::model::rollout::Rollout;
 use crate::model::stack::Stack;
@@ -53,6 +53,10 @@ pub(super) struct Fleet {
     /// Maximum of simultaneously running containers, serving or not, by service.
     pub(super) most_alive: BTreeMap<String, usize>,
     pub(super) now: Timestamp,
+    /// The time that a running container takes to stop.
+    pub(super) stop_time: Duration,
+    /// The time at which each of them will have stopped.
+    pub(super) stopping: BTreeMap<TaskId, Timestamp>,
     cache: ReconcileCache,
     ids: IdGenerator,
     /// Nodes that cannot prepare any container, with their error.
@@ -74,6 +78,8 @@ impl Fleet {
             wake_at: None,
             most_alive: BTreeMap::new(),
             now: Timestamp::from_nanos(1_000_000_000_000),
+            stop_time: Duration::ZERO,
+            stopping: BTreeMap::new(),
             cache: ReconcileCache::default(),
             ids: IdGenerator::new([7; 32]),
             rejecting: BTreeMap::new(),
@@ -166,6 +172,12 @@ impl Fleet {
     /// Makes one decision and one step of each container. Returns false if nothing changed.
     pub(super) fn turn(&mut self) -> bool {
         let decided = self.decide();
+        for task in self.state.tasks.values() {
+            if task.desired > DesiredState::Running && task.status.state == TaskState::Running {
+                let end = self.now.plus(self.stop_time);
+                self.stopping.entry(task.id.clone()).or_insert(end);
+            }
+        }
         let done = self.run_tasks();
         let executed = !done.is_empty();
         self.change(|_| done);
@@ -369,7 +381,8 @@ impl Fleet {
                 Some(Change::ForgetContainer(task.container.clone()))
             }
             DesiredState::Shutdown | DesiredState::Remove if !state.is_terminal() => {
-                say(TaskState::Shutdown)
+                let is_due = (self.stopping.get(&task.id)).is_none_or(|end| *end <= self.now);
+                say(TaskState::Shutdown).filter(|_| is_due)
             }
             DesiredState::Ready | DesiredState::Running if state < TaskState::Ready => {
                 say(TaskState::Ready)

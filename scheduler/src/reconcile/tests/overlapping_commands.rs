@@ -1,10 +1,13 @@
 //! A command arrives while the nodes still execute the one before it: the last command wins.
 
+use std::time::Duration;
+
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{
-    Command, Dependents, DeployOptions, RunningContainers, Volumes,
+    Command, CopyStep, Dependents, DeployOptions, RunningContainers, Volumes,
 };
 use crate::control_plane::tests::world::stack;
+use crate::model::node::Availability;
 use crate::model::task::TaskState;
 
 /// Most have no restart policy, which would start a forgotten container.
@@ -175,4 +178,65 @@ fn the_version_that_a_failed_update_has_kept_starts_again() {
             }
         }
     }
+}
+
+/// A database that is told to stop by these commands, and to run again before it has.
+fn interrupt_stop(file: &str, first: impl Fn(&mut Fleet), second: impl Fn(&mut Fleet)) {
+    let mut fleet = Fleet::new("n1");
+    fleet.up(file);
+    fleet.run(60);
+    fleet.stop_time = Duration::from_secs(5);
+    first(&mut fleet);
+    fleet.settle();
+    second(&mut fleet);
+    fleet.settle();
+    for _ in 0..4 {
+        fleet.wait(5);
+    }
+    assert_eq!(fleet.most_alive["web"], 1, "{file}");
+    assert!(
+        fleet.serving("web").starts_with("1:"),
+        "{file}: {}",
+        fleet.shown()
+    );
+}
+
+#[test]
+fn a_database_starts_only_when_its_previous_container_has_stopped() {
+    for file in [
+        "web v1 volume data",
+        "web v1 writes /shop/data",
+        "web v1 global volume data",
+    ] {
+        let send = |name| move |fleet: &mut Fleet| fleet.command(command(name, file)).unwrap();
+        for start in ["up", "update"] {
+            for stop in STOPS {
+                interrupt_stop(file, send(stop), send(start));
+            }
+            if !file.contains("global") {
+                interrupt_stop(file, |fleet| fleet.scale("web", 0), send(start));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_database_starts_again_if_a_backup_or_a_drain_ends_before_it_has_stopped() {
+    let file = "web v1 volume data";
+    let copy = |step: CopyStep| {
+        move |fleet: &mut Fleet| {
+            let (volume, copy, step) = ("shop_data".into(), "c1".into(), step.clone());
+            (fleet.command(Command::CopyVolume { volume, copy, step })).unwrap();
+        }
+    };
+    interrupt_stop(
+        file,
+        copy(CopyStep::Begin { to: None }),
+        copy(CopyStep::Abort),
+    );
+    interrupt_stop(
+        file,
+        |fleet| fleet.drain("n1"),
+        |fleet| fleet.node("n1", |node| node.availability = Availability::Active),
+    );
 }
