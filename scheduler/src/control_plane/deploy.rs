@@ -473,6 +473,11 @@ fn set_service(
             service.rollout.phase = RolloutPhase::Updating;
         }
     }
+    if is_removed(draft.state(), &old) {
+        // As after a `down` that has ended: there is no container to update, and no version to keep.
+        service.rollout = first_rollout(draft, &service);
+        service.restart = None;
+    }
     service.versions = versions(draft.state(), &service);
     if options.scale.contains_key(&service.spec.name) {
         service.keep_scale();
@@ -619,6 +624,20 @@ fn drop_unused_addresses(state: &State, service: &mut Service) {
     service.virtual_addresses_ipv6.retain(|id, _| stays(id));
 }
 
+/// True if a removal has reached all containers of the service, which may still be stopping.
+fn is_removed(state: &State, service: &Service) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    service.removal.is_some() && tasks.all(|task| task.desired == DesiredState::Remove)
+}
+
+fn first_rollout(draft: &Draft<'_>, service: &Service) -> Rollout {
+    let mut rollout = Rollout::first(draft.phase_start());
+    if service.is_job() {
+        rollout.complete_at_once(draft.phase_start());
+    }
+    rollout
+}
+
 fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: &DeployOptions) {
     let spec = Arc::new(spec.clone());
     let mut service = Service {
@@ -642,11 +661,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         updated_at: draft.now,
         revision: 0,
     };
-    if service.is_job() {
-        service.rollout.complete_at_once(draft.phase_start());
-    } else {
-        service.rollout = Rollout::first(draft.phase_start());
-    }
+    service.rollout = first_rollout(draft, &service);
     if let Some(job) = service.job_mut()
         && options.start == Start::Later
     {

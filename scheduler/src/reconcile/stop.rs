@@ -37,7 +37,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
             });
         let tasks: Vec<Arc<Task>> = draft.state().service_tasks(&service.id).cloned().collect();
         for task in tasks {
-            if must_end(&service, &task) && !(waits && is_running(&task)) {
+            if must_end(&service, &task) && !(waits && is_in_use(draft.state(), &task)) {
                 end(draft, &service, &task);
             }
         }
@@ -87,6 +87,13 @@ fn must_end(service: &Service, task: &Task) -> bool {
 /// True if the task is being stopped, or will be.
 fn is_ending(service: &Service, task: &Task) -> bool {
     service.removal.is_some() || service.stopped_slots.contains(&task.slot)
+}
+
+/// True for a running task, and for the earlier runs of its container. A deployment may yet keep the container, and cannot
+/// take back the removal of one of its runs.
+fn is_in_use(state: &State, task: &Task) -> bool {
+    let mut runs = state.container_tasks(&task.container);
+    is_running(task) || task.status.state.is_terminal() && runs.any(|run| is_running(run))
 }
 
 fn is_running(task: &Task) -> bool {
