@@ -138,8 +138,17 @@ fn restore_lost_slots(draft: &mut Draft<'_>, service: &Service) {
 pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
     let state = draft.state();
     let is_old = |task: &Arc<Task>| {
-        let runs = task.desired == DesiredState::Running && !task.status.state.is_terminal();
-        runs && task.version != service.version
+        // A stop-first update starts the successor only when this one has stopped.
+        let has_waiting_successor = || {
+            let last = slot::last(state, service, task.slot);
+            last.is_some_and(|last| last.desired == DesiredState::Ready)
+        };
+        let counts = match task.desired {
+            DesiredState::Running => true,
+            DesiredState::Shutdown => has_waiting_successor(),
+            DesiredState::Ready | DesiredState::Remove => false,
+        };
+        counts && !task.status.state.is_terminal() && task.version != service.version
     };
     if service.rollout.phase != RolloutPhase::Updating
         || !state.service_tasks(&service.id).any(is_old)
@@ -442,7 +451,15 @@ fn start_slots(
     let mut proven: Option<Timestamp> = None;
     for slot in slots {
         match slots::slot_state(draft.state(), service, slot, draft.now) {
-            SlotState::NotStarted | SlotState::Failed(_) => {}
+            // A container of an older version that moves to another node is monitored too.
+            SlotState::NotStarted => {
+                let moved = slot.new.as_ref().filter(|new| slot::is_serving(new));
+                let until =
+                    moved.map(|new| slots::proven_at(draft.state(), service, new, draft.now));
+                let until = until.filter(|until| *until > draft.now);
+                proven = [proven, until].into_iter().flatten().min();
+            }
+            SlotState::Failed(_) => {}
             SlotState::InProgress { .. } => in_progress += 1,
             SlotState::Monitored { until } => {
                 in_progress += 1;

@@ -54,7 +54,6 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
     let orphaned = orphaned(state, service);
     for (slot, node) in layout.into_iter().take(limit) {
         let lost_version = orphaned.get(&slot).copied();
-        let replaces_lost = lost_version.is_some();
         let made = slot::make(
             draft,
             service,
@@ -64,6 +63,12 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
             node.as_ref(),
         );
         let version = version_for(draft.state(), service, lost_version);
+        // Without a previous version to return to, the new one still waits for its migrations.
+        let is_early = version == service.version
+            && lost_version != Some(version)
+            && (service.rollout.is_paused()
+                || gate::of_update(draft.state(), service) != Gate::Open);
+        let replaces_lost = lost_version.is_some() && !is_early;
         if replaces_lost || version != made.version {
             draft.set_task(Task {
                 version,

@@ -13,7 +13,7 @@ use crate::model::rollout::{Rollout, RolloutPhase};
 use crate::model::service::{RollingRestart, Service};
 use crate::model::task::{DesiredState, StopRequest, Task, WaitsFor};
 use crate::reconcile::slot::{self, RerunCause};
-use crate::state::{Change, Draft};
+use crate::state::{Change, Draft, is_on_node};
 
 /// Marks the dependents of a service for a restart, because one of its containers is replaced. Those that use the namespaces or
 /// volumes of its containers restart at once: they lose them now.
@@ -101,6 +101,8 @@ fn restart_containers(
     let outdated: Vec<Arc<Task>> = (state.slots(&service.id).keys())
         .filter_map(|slot| slot::for_command(state, service, *slot))
         .filter(|task| task.desired == DesiredState::Running && !task.status.state.is_terminal())
+        // One that still waits for its dependencies must go on waiting for all of them.
+        .filter(|task| is_on_node(task) || task.waits_for != WaitsFor::Dependencies)
         .filter(|task| task.id.number() <= last_task || task.version != service.version)
         .cloned()
         .collect();

@@ -22,6 +22,8 @@ struct Settings {
     db: &'static str,
     /// `None` until a step adds a migration.
     migration: Option<&'static str>,
+    /// The seconds that a container takes to stop.
+    stop_seconds: u64,
 }
 
 /// A new image has a fate, or works.
@@ -43,6 +45,8 @@ enum Action {
     Resume,
     Stop,
     Start,
+    /// `down`, which a deployment of the same file follows at once.
+    DownAndUp,
     Restart(&'static str),
     Backup,
     /// The number selects among the running containers of `web`.
@@ -77,11 +81,13 @@ fn settings() -> impl Strategy<Value = Settings> {
     let needs = select(vec!["", "needs db:started", "needs db:started+restart"]);
     let db = select(vec!["", "monitor 6", "monitor 6 or-else rollback"]);
     let migration = select(vec![None, Some(""), Some("job 1/1")]);
-    (web, needs, db, migration).prop_map(|(web, needs, db, migration)| Settings {
+    let all = (web, needs, db, migration, select(vec![0, 5]));
+    all.prop_map(|(web, needs, db, migration, stop_seconds)| Settings {
         web,
         needs,
         db,
         migration,
+        stop_seconds,
     })
 }
 
@@ -104,6 +110,7 @@ fn action() -> impl Strategy<Value = Action> {
         Action::Resume,
         Action::Stop,
         Action::Start,
+        Action::DownAndUp,
         Action::Restart("web"),
         Action::Restart("db"),
         Action::Backup,

@@ -20,7 +20,7 @@ pub(super) struct History {
     started: BTreeSet<TaskId>,
     /// An action has stopped a container of `web`, or may have.
     was_interrupted: bool,
-    /// A user has gone on with a part of a deployment, or taken a part back.
+    /// A user has gone on with a part of a deployment, taken a part back, or begun anew.
     was_overruled: bool,
     containers: BTreeSet<ContainerId>,
     /// A version that cannot serve was deployed to a slot without a running container.
@@ -29,10 +29,14 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn record(&mut self, action: Action) {
-        self.was_overruled |= matches!(action, Action::Resume | Action::RollBackWeb);
+        self.was_overruled |= matches!(
+            action,
+            Action::Resume | Action::RollBackWeb | Action::DownAndUp
+        );
         self.was_interrupted |= matches!(
             action,
             Action::Stop
+                | Action::DownAndUp
                 | Action::Restart(_)
                 | Action::Backup
                 | Action::Crash(_)
@@ -103,7 +107,12 @@ impl Run {
                 shown.phase,
                 ServicePhase::Progressing | ServicePhase::Waiting
             );
-            let has_broken_image = self.fleet.fates.contains_key(&service.spec.container.image);
+            let is_broken = |image: &String| self.fleet.fates.contains_key(image);
+            // Until a promotion, the other replicas keep their version, also a broken one.
+            let mut tasks = self.fleet.state.service_tasks(&service.id);
+            let has_broken_image = is_broken(&service.spec.container.image)
+                || service.rollout.phase == RolloutPhase::Canary
+                    && tasks.any(|task| is_broken(&self.fleet.image(task)));
             let db_serves = self.serves_all("db");
             self.require(
                 !is_busy || has_broken_image && name != "migrate" || !db_serves,
@@ -198,7 +207,8 @@ impl Run {
     }
 
     pub(super) fn is_up(&self, name: &str) -> bool {
-        self.service(name).stopped_slots.is_empty() && self.serves_all(name)
+        let service = self.fleet.state.service_named("shop", name);
+        service.is_some_and(|service| service.stopped_slots.is_empty()) && self.serves_all(name)
     }
 
     fn serves_all(&self, name: &str) -> bool {

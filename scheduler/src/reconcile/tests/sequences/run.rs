@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::checks::History;
 use super::{Action, Pause, Settings};
-use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions};
+use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Volumes};
 use crate::control_plane::tests::world::stack;
 use crate::model::node::{Availability, NodeStatus};
 use crate::model::task::{TaskState, TaskStatus};
@@ -47,6 +47,7 @@ impl Run {
             slow_migrations: BTreeSet::new(),
             images: 0,
         };
+        run.fleet.stop_time = Duration::from_secs(run.settings.stop_seconds);
         run.deploy_good_file();
         for (action, pause) in steps {
             run.act(*action);
@@ -151,6 +152,17 @@ impl Run {
                 services,
                 grace_seconds: None,
             }),
+            Action::DownAndUp => {
+                self.command(Command::RemoveStack {
+                    stack,
+                    services,
+                    volumes: Volumes::Keep,
+                    grace_seconds: None,
+                });
+                self.fleet.decide();
+                self.history.had_nothing_to_keep = true;
+                self.deploy(last);
+            }
             Action::Start => self.command(Command::StartServices { stack, services }),
             Action::Restart(service) => self.command(Command::RestartServices {
                 stack,
@@ -192,6 +204,7 @@ impl Run {
             needs,
             db,
             migration,
+            ..
         } = self.settings;
         let mut text = format!("db {} volume db restart always {db}\n", file.db);
         let mut web = format!("web {} restart always {web} {needs}", file.web);
@@ -253,7 +266,8 @@ impl Run {
             }
             // A node starts a container at the end of its backoff, without a decision.
             let backoffs = self.fleet.state.tasks.values().map(|task| task.start_after);
-            let timers = backoffs.chain(self.fleet.wake_at);
+            let stops = self.fleet.stopping.values().copied();
+            let timers = backoffs.chain(stops).chain(self.fleet.wake_at);
             let next = timers.filter(|at| *at > self.fleet.now).min();
             self.fleet.now = next.map_or(end, |at| at.min(end));
         }
