@@ -147,7 +147,9 @@ impl ServiceAction {
             confirms: self.intent == Intent::UpAndWait,
             timeout: self.timeout,
         };
+        let wanted = overtaken::WantedServices::default();
         let converging = wait.run(&mut status_diff, &mut progress, |stack| {
+            wanted.observe(overtaken::wanted(stack, &services));
             match goal(stack, &services) {
                 convergence if only_stops => {
                     overtaken::fail_if_started(convergence, stack, &services)
@@ -159,6 +161,12 @@ impl ServiceAction {
         let (convergence, status) = interruptible(converging).await?;
         if only_stops {
             overtaken::check(&convergence, &status, &services)?;
+        } else {
+            wanted.check(
+                &convergence,
+                &overtaken::wanted(&status, &services),
+                self.verb,
+            )?;
         }
         finish(&client, &convergence, &status).await
     }

@@ -1,7 +1,8 @@
 //! `up` and its kin always end, and say why: once, by the container that caused it.
 
 use std::fs;
-use std::process::Stdio;
+use std::process::{Child, Stdio};
+use std::time::Duration;
 
 use crate::support::{Host, binary, eventually};
 
@@ -413,13 +414,18 @@ fn a_dependent_comes_back_from_a_restart_although_another_dependency_is_gone() {
     assert_eq!(host.inspect("app-web-1")["State"]["Status"], "running");
 }
 
-#[test]
-fn a_container_that_is_still_stopping_is_started_again() {
-    let host = Host::new();
-    let gate = host.path("gate");
-    fs::create_dir(&gate).unwrap();
-    let file = format!(
-        "services:
+/// A database with a volume that stops only when the test lets it.
+struct SlowDatabase {
+    host: Host,
+    file: String,
+}
+
+impl SlowDatabase {
+    fn up() -> Self {
+        let host = Host::new();
+        fs::create_dir(host.path("gate")).unwrap();
+        let file = format!(
+            "services:
   db:
     image: busybox:1.35
     volumes: ['{}:/gate']
@@ -428,43 +434,92 @@ fn a_container_that_is_still_stopping_is_started_again() {
       sh -c 'trap \"touch /gate/stopping; until rm /gate/open; do sleep 0.1; done; exit\" TERM
         touch /gate/ready; while :; do sleep 0.1; done'
 ",
-        gate.display()
-    );
-    let take = |name: &str| {
-        eventually(name, || {
-            fs::remove_file(gate.join(name)).map_err(|error| error.to_string())
-        });
-    };
-    let begin = |words: &str| {
-        let mut command = host.command(binary());
-        command.arg("-f").arg(host.project("app", &file));
-        command.args(words.split(' ')).stderr(Stdio::piped());
-        command.spawn().unwrap()
-    };
-    host.compose("app", &file, "up -d").succeeds();
-    take("ready");
-    for words in [
-        ["stop", "up -d"],
-        ["stop", "start"],
-        ["down", "up -d --wait"],
-    ] {
-        let first = begin(words[0]);
-        take("stopping");
-        let mut second = begin(words[1]);
-        let overtaken = first.wait_with_output().unwrap();
-        let said = String::from_utf8_lossy(&overtaken.stderr);
-        assert!(
-            said.contains("has started service db again"),
-            "{words:?}: {said}"
+            host.path("gate").display()
         );
-        assert_eq!(overtaken.status.code(), Some(1));
-        assert_eq!(second.try_wait().unwrap(), None, "{words:?}");
-        fs::write(gate.join("open"), "").unwrap();
-        let started = second.wait_with_output().unwrap();
-        assert!(started.status.success(), "{words:?}: {started:?}");
-        take("ready");
+        host.compose("app", &file, "up -d").succeeds();
+        let database = Self { host, file };
+        database.wait_until("ready");
+        database
     }
-    host.wharfie("-p app down -t0").succeeds();
+
+    /// Waits for the next time that it is `ready` or `stopping`.
+    fn wait_until(&self, event: &str) {
+        let path = self.host.path("gate").join(event);
+        eventually(event, || {
+            fs::remove_file(&path).map_err(|error| error.to_string())
+        });
+    }
+
+    fn let_stop(&self) {
+        fs::write(self.host.path("gate/open"), "").unwrap();
+    }
+
+    fn begin(&self, words: &str) -> Child {
+        let mut command = self.host.command(binary());
+        command.arg("-f").arg(self.host.project("app", &self.file));
+        command.args(words.split(' '));
+        let command = command.stdout(Stdio::null()).stderr(Stdio::piped());
+        command.spawn().unwrap()
+    }
+}
+
+#[track_caller]
+fn check_end(command: Child, code: i32, message: &str) {
+    let output = command.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(code) && said.contains(message),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn a_database_that_is_still_stopping_starts_again_when_it_has_stopped() {
+    let db = SlowDatabase::up();
+    for (first, second) in [
+        ("stop", "up -d"),
+        ("stop", "start"),
+        ("down", "up -d --wait"),
+    ] {
+        let stop = db.begin(first);
+        db.wait_until("stopping");
+        let mut start = db.begin(second);
+        check_end(stop, 1, "has started service db again");
+        // Longer than a command waits for a container that no node can run.
+        std::thread::sleep(Duration::from_secs(3));
+        assert_eq!(start.try_wait().unwrap(), None, "{first}, {second}");
+        assert!(!db.host.path("gate/ready").exists(), "two databases run");
+        db.let_stop();
+        check_end(start, 0, "");
+        db.wait_until("ready");
+    }
+    db.host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn commands_about_a_container_end_when_another_one_overtakes_them() {
+    let db = SlowDatabase::up();
+    let stop = db.begin("container stop app-db-1");
+    db.wait_until("stopping");
+    let start = db.begin("start");
+    eventually("the start is accepted", || {
+        let why = db.host.wharfie("-p app why db").stdout;
+        why.contains(" of 1 running").then_some(()).ok_or(why)
+    });
+    db.let_stop();
+    check_end(stop, 0, "");
+    check_end(start, 0, "");
+    db.wait_until("ready");
+
+    for restart in ["container restart app-db-1", "restart"] {
+        let restart = db.begin(restart);
+        db.wait_until("stopping");
+        db.host.wharfie("-p app kill").succeeds();
+        check_end(restart, 1, "another command has stopped");
+        db.host.wharfie("-p app start").succeeds();
+        db.wait_until("ready");
+    }
+    db.host.wharfie("-p app down -t0").succeeds();
 }
 
 #[test]

@@ -5,7 +5,6 @@
 //!
 //! `create` is `up --no-start`, and `scale` is `up --detach --no-recreate --scale`.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -211,11 +210,9 @@ struct Deployment {
 impl Deployment {
     /// The services in `scope` that are meant to have containers, except those that end by themselves.
     fn wanted_services(&self, status: &StackStatus) -> BTreeSet<String> {
-        let wanted = status.services.iter().filter(|service| {
-            let ends = service.job.is_some() || self.to_complete.contains(&service.name);
-            service.wanted > 0 && !ends && self.scope.contains(&service.name)
-        });
-        wanted.map(|service| service.name.clone()).collect()
+        let mut wanted = converge::overtaken::wanted(status, &self.scope);
+        wanted.retain(|name| self.scope.contains(name) && !self.to_complete.contains(name));
+        wanted
     }
 }
 
@@ -478,11 +475,11 @@ impl Args {
         let exited: BTreeSet<_> = deploy::exited_one_offs(&deployment.before)
             .map(|container| &container.task)
             .collect();
-        let begun = RefCell::new(BTreeSet::new());
+        let wanted = converge::overtaken::WantedServices::default();
         let versions = converge::DeployedVersions::of(&deployment.scope);
         let has_reached = |stack: &StackStatus| {
             versions.observe(stack);
-            begun.borrow_mut().extend(deployment.wanted_services(stack));
+            wanted.observe(deployment.wanted_services(stack));
             let convergence = converge::reached(stack, &deployment.scope, goal);
             let has_orphans = converge::has_leaving_services(stack)
                 || deploy::exited_one_offs(stack).any(|container| exited.contains(&container.task));
@@ -509,11 +506,7 @@ impl Args {
         let (convergence, status): (Convergence, StackStatus) =
             deploy::interruptible(limited).await?;
         deploy::print_new_warnings(&deployment.before, &status);
-        let (begun, left) = (begun.take(), deployment.wanted_services(&status));
-        if let (Convergence::Reached, Some(name)) = (&convergence, begun.difference(&left).next()) {
-            let error = CliError::new(format!("another command has stopped service {name}"));
-            return Err(error.hint("Run `wharfie up` again to start it."));
-        }
+        wanted.check(&convergence, &deployment.wanted_services(&status), "up")?;
         versions.check(&convergence, &status)?;
         deploy::finish(&deployment.client, &convergence, &status).await
     }

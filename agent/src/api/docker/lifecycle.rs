@@ -11,7 +11,7 @@ use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::service::ServiceMode;
-use scheduler::model::task::{StopRequest, Task, TaskState};
+use scheduler::model::task::{DesiredState, StopRequest, Task, TaskState};
 use scheduler::reconcile::place::unschedulable;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
@@ -272,9 +272,10 @@ async fn stop_and_wait(
     };
     let revision = context.command(command).await?.revision;
     wait_for_state(context, |state| {
-        let has_ended = state
-            .container(id)
-            .is_none_or(|task| task.status.state.is_terminal());
+        // Another client may have added a run since.
+        let mut runs = state.container_tasks(id);
+        let has_ended =
+            !runs.any(|run| run.desired >= DesiredState::Shutdown && slot::is_live(run));
         (state.version >= revision && has_ended).then_some(())
     })
     .await
@@ -336,12 +337,21 @@ async fn wait_until_started(
         if state.version < revision {
             return None;
         }
-        if state.container(id).is_none() {
+        let Some(last) = state.container(id) else {
             // It has run, ended, and was removed.
             return Some(Ok(()));
-        }
+        };
         // The restart policy may have begun another run already.
         let is_new = |task: &&Arc<Task>| previous_run.as_ref().is_none_or(|last| task.id > *last);
+        if !is_new(&last) {
+            // The command has added a run, unless the container was running.
+            return Some(match last.desired {
+                DesiredState::Ready | DesiredState::Running => Ok(()),
+                DesiredState::Shutdown | DesiredState::Remove => Err(EngineError::Conflict(
+                    format!("another command has stopped container {}", last.name),
+                )),
+            });
+        }
         let mut runs = state.container_tasks(id).filter(is_new);
         runs.find_map(|task| start_result(task).or_else(|| refusal(state, task).map(Err)))
     })
