@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use scheduler::model::task::TaskState;
 use scheduler::status::{ServiceStatus, StackStatus};
 
 use super::baseline::has_long_restart_delay;
@@ -129,7 +130,7 @@ fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -
         })
 }
 
-/// True if containers were started that no health check watches.
+/// True if containers were started or restarted that no health check watches.
 fn has_new_unchecked_containers(
     scope: &[String],
     before: &StackStatus,
@@ -138,6 +139,9 @@ fn has_new_unchecked_containers(
     let before = before.services.iter();
     let known: BTreeSet<_> = before
         .flat_map(|service| &service.containers)
+        // In a crash loop the task exists before it starts, and may be seen running for a moment.
+        .filter(|container| container.state >= TaskState::Running)
+        .filter(|container| container.restarted_after.is_none())
         .map(|container| &container.task)
         .collect();
     status
@@ -146,4 +150,22 @@ fn has_new_unchecked_containers(
         .filter(|service| !service.has_healthcheck && is_in(scope, service))
         .flat_map(|service| &service.containers)
         .any(|container| !known.contains(&container.task))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::progress::tests::parse_stack;
+
+    #[test]
+    fn a_container_in_a_crash_loop_gets_a_second_look() {
+        let running = parse_stack("web:running");
+        let mut restarted = running.clone();
+        restarted.services[0].containers[0].restarted_after = Some("exit code 1".to_owned());
+        let looks_again = |before| has_new_unchecked_containers(&[], before, &running);
+        let in_backoff = parse_stack("web:assigned");
+        assert!(looks_again(&in_backoff));
+        assert!(looks_again(&restarted));
+        assert!(!looks_again(&running));
+    }
 }
