@@ -450,6 +450,14 @@ impl SlowDatabase {
         });
     }
 
+    /// Waits until the node has accepted a command that starts it again.
+    fn wait_until_wanted(&self) {
+        eventually("the start is accepted", || {
+            let why = self.host.wharfie("-p app why db").stdout;
+            why.contains(" of 1 running").then_some(()).ok_or(why)
+        });
+    }
+
     fn let_stop(&self) {
         fs::write(self.host.path("gate/open"), "").unwrap();
     }
@@ -497,15 +505,32 @@ fn a_database_that_is_still_stopping_starts_again_when_it_has_stopped() {
 }
 
 #[test]
+fn a_scale_or_a_removal_that_another_command_undoes_fails() {
+    let db = SlowDatabase::up();
+    for (first, second) in [
+        ("scale db=0", "scale db=1"),
+        ("up -d --scale db=0", "up -d"),
+        ("rm -sf", "up -d"),
+    ] {
+        let down = db.begin(first);
+        db.wait_until("stopping");
+        let up = db.begin(second);
+        db.wait_until_wanted();
+        db.let_stop();
+        check_end(down, 1, "another command has started service db again");
+        check_end(up, 0, "");
+        db.wait_until("ready");
+    }
+    db.host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn commands_about_a_container_end_when_another_one_overtakes_them() {
     let db = SlowDatabase::up();
     let stop = db.begin("container stop app-db-1");
     db.wait_until("stopping");
     let start = db.begin("start");
-    eventually("the start is accepted", || {
-        let why = db.host.wharfie("-p app why db").stdout;
-        why.contains(" of 1 running").then_some(()).ok_or(why)
-    });
+    db.wait_until_wanted();
     db.let_stop();
     check_end(stop, 0, "");
     check_end(start, 0, "");

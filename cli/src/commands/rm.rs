@@ -11,7 +11,7 @@ use scheduler::status::{ContainerStatus, StackStatus};
 use super::CommandResult;
 use crate::connect::Client;
 use crate::converge;
-use crate::converge::{Convergence, stack_path};
+use crate::converge::{Convergence, overtaken, stack_path};
 use crate::deploy;
 use crate::output;
 use crate::progress::{Intent, StatusDiff};
@@ -99,7 +99,13 @@ impl Args {
         let accepted = deploy::send_request(client, Method::POST, &path, &request).await?;
         let mut status_diff = StatusDiff::new(before, Intent::Stop);
         let mut progress = context.progress("Removing");
+        let stopped = before.services.iter().filter(|service| {
+            let is_removed = |container: &ContainerStatus| ids.contains(&container.id);
+            self.stop && service.job.is_none() && service.containers.iter().any(is_removed)
+        });
+        let scales = overtaken::Scales::of(stopped.map(|it| it.name.as_str()).collect());
         let goal = |stack: &StackStatus| {
+            scales.observe(stack);
             let exists = stack
                 .services
                 .iter()
@@ -119,7 +125,8 @@ impl Args {
             &mut progress,
             goal,
         );
-        deploy::interruptible(converging).await?;
+        let (convergence, status) = deploy::interruptible(converging).await?;
+        scales.check(&convergence, &status)?;
         Ok(ExitCode::SUCCESS)
     }
 

@@ -214,6 +214,16 @@ impl Deployment {
         wanted.retain(|name| self.scope.contains(name) && !self.to_complete.contains(name));
         wanted
     }
+
+    /// The services in `scope` whose number of containers the deployment sets.
+    fn replicated_services(&self) -> BTreeSet<&str> {
+        let services = (self.scope.iter()).filter_map(|name| self.stack.services.get(name));
+        services
+            .filter(|service| matches!(service.mode, ServiceMode::Replicated { .. }))
+            .filter(|service| service.schedule.is_none())
+            .map(|service| service.name.as_str())
+            .collect()
+    }
 }
 
 impl Args {
@@ -477,8 +487,10 @@ impl Args {
             .collect();
         let wanted = converge::overtaken::WantedServices::default();
         let versions = converge::DeployedVersions::of(&deployment.scope);
+        let scales = converge::overtaken::Scales::of(deployment.replicated_services());
         let has_reached = |stack: &StackStatus| {
             versions.observe(stack);
+            scales.observe(stack);
             wanted.observe(deployment.wanted_services(stack));
             let convergence = converge::reached(stack, &deployment.scope, goal);
             let has_orphans = converge::has_leaving_services(stack)
@@ -508,6 +520,7 @@ impl Args {
         deploy::print_new_warnings(&deployment.before, &status);
         wanted.check(&convergence, &deployment.wanted_services(&status), "up")?;
         versions.check(&convergence, &status)?;
+        scales.check(&convergence, &status)?;
         deploy::finish(&deployment.client, &convergence, &status).await
     }
 }

@@ -1,7 +1,9 @@
-//! Notices that a later command has undone this one: it has started what this one stops, or stopped what this one starts.
+//! Notices that a later command has undone this one: it has started what this one stops, stopped what this one starts,
+//! or chosen another scale.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use scheduler::status::{ServicePhase, ServiceStatus, StackStatus};
 
@@ -29,11 +31,7 @@ pub(crate) fn check(
     scope: &[String],
 ) -> Result<(), CliError> {
     match (convergence, started(stack, scope)) {
-        (Convergence::Failed(_), Some(service)) => {
-            let name = &service.name;
-            let message = format!("another command has started service {name} again");
-            Err(CliError::new(message).hint("Run `wharfie ps` to see what is running."))
-        }
+        (Convergence::Failed(_), Some(service)) => Err(started_again(&service.name)),
         _ => Ok(()),
     }
 }
@@ -74,6 +72,56 @@ impl WantedServices {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// The number of containers that some services are meant to have, in the first status that contains the request.
+pub(crate) struct Scales<'a> {
+    services: BTreeSet<&'a str>,
+    first: OnceCell<BTreeMap<String, u32>>,
+}
+
+impl<'a> Scales<'a> {
+    pub(crate) fn of(services: BTreeSet<&'a str>) -> Self {
+        let first = OnceCell::new();
+        Self { services, first }
+    }
+
+    pub(crate) fn observe(&self, stack: &StackStatus) {
+        self.first.get_or_init(|| {
+            (stack.services.iter())
+                .filter(|service| self.services.contains(service.name.as_str()))
+                .map(|service| (service.name.clone(), service.wanted))
+                .collect()
+        });
+    }
+
+    /// Fails if the goal was reached, but one of the numbers has changed since.
+    pub(crate) fn check(
+        &self,
+        convergence: &Convergence,
+        stack: &StackStatus,
+    ) -> Result<(), CliError> {
+        let (Convergence::Reached, Some(first)) = (convergence, self.first.get()) else {
+            return Ok(());
+        };
+        for ServiceStatus { name, wanted, .. } in &stack.services {
+            match first.get(name).filter(|first| *first != wanted) {
+                None => {}
+                Some(0) => return Err(started_again(name)),
+                Some(_) => return Err(undone(format!("scaled service {name} to {wanted}"))),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn started_again(service: &str) -> CliError {
+    undone(format!("started service {service} again"))
+}
+
+fn undone(action: impl Display) -> CliError {
+    CliError::new(format!("another command has {action}"))
+        .hint("Run `wharfie ps` to see what is running.")
 }
 
 /// The services in `scope`, or all, that are meant to run and have no schedule.
