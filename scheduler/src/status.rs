@@ -15,7 +15,7 @@ use crate::model::id::{ContainerId, TaskId};
 use crate::model::schedule::JobState;
 use crate::model::task::{DesiredState, Fault, Health, TaskState};
 use crate::model::time::Timestamp;
-use crate::reconcile::place::unschedulable::is_refusal;
+use crate::reconcile::place::unschedulable::{is_refusal, is_waiting_for_copy};
 
 pub use build::{all, of};
 pub use rollout::RolloutStatus;
@@ -151,7 +151,9 @@ pub struct ContainerStatus {
 impl ContainerStatus {
     /// True if it waits for a node, or if the node that its data ties it to refuses it.
     pub fn is_unplaced(&self) -> bool {
-        self.state == TaskState::Pending && (self.node.is_none() || is_refusal(&self.reason))
+        self.state == TaskState::Pending
+            && (self.node.is_none() || is_refusal(&self.reason))
+            && !is_waiting_for_copy(&self.reason)
     }
 }
 

@@ -12,10 +12,16 @@ use crate::reconcile::data::LostData;
 pub const NO_NODE: &str = "no node can run it";
 /// The beginning of the message when a container waits for lost data.
 const DATA_LOST: &str = "the data of ";
+const COPIED: &str = "has been copied";
 
 /// True if the reason of a pending task is one that time alone does not resolve.
 pub fn is_refusal(reason: &str) -> bool {
     reason.starts_with(NO_NODE) || reason.starts_with(DATA_LOST)
+}
+
+/// True if a pending task waits only for a backup, restore or move of its volume.
+pub fn is_waiting_for_copy(reason: &str) -> bool {
+    reason.ends_with(COPIED)
 }
 
 /// Reason why a container has no node.
@@ -197,7 +203,7 @@ impl fmt::Display for Unschedulable {
                 write!(f, "waiting until volume {volume} has been deleted")
             }
             Self::VolumeBeingCopied { volume } => {
-                write!(f, "waiting until volume {volume} has been copied")
+                write!(f, "waiting until volume {volume} {COPIED}")
             }
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();
