@@ -251,6 +251,7 @@ pub(crate) fn with_dependencies(stack: &StackStatus, services: &[String]) -> Vec
 
 /// The goal of `rollback`: the services, or all without a name, are settled, at whatever version.
 pub(crate) fn settled(stack: &StackStatus, services: &[String]) -> Convergence {
+    let is_settled = |service: &ServiceStatus| has_reached(service, Goal::Started);
     let scope = || {
         stack
             .services
@@ -263,7 +264,7 @@ pub(crate) fn settled(stack: &StackStatus, services: &[String]) -> Convergence {
         .collect();
     if !failed.is_empty() {
         Convergence::Failed(failed)
-    } else if scope().all(|service| service.phase == ServicePhase::Settled) {
+    } else if scope().all(is_settled) {
         Convergence::Reached
     } else {
         Convergence::Pending
@@ -402,12 +403,14 @@ fn is_partly_updated(service: &ServiceStatus) -> bool {
 /// however soon a program exits with an error. A rollout in progress is different: it judges its containers
 /// itself.
 fn has_run(service: &ServiceStatus) -> bool {
-    let is_rollout_completed = service
-        .rollout
-        .as_ref()
-        .is_none_or(|rollout| rollout.phase == RolloutPhase::Completed);
+    let is_rollout_completed = service.rollout.as_ref().is_none_or(|rollout| {
+        matches!(
+            rollout.phase,
+            RolloutPhase::Completed | RolloutPhase::Canary | RolloutPhase::RolledBack
+        )
+    });
     let containers: Vec<_> = wanted_containers(service)
-        .filter(|container| container.current)
+        .filter(|container| stays(service, container))
         .collect();
     let was_started = |container: &&ContainerStatus| match container.state {
         TaskState::Running | TaskState::Complete | TaskState::Shutdown => true,
@@ -430,10 +433,24 @@ fn has_run(service: &ServiceStatus) -> bool {
 /// True if the service changes only because its policy restarts containers. A program that exits at once is
 /// hardly ever seen running: a command that waited for that would not end.
 fn is_restarting(service: &ServiceStatus) -> bool {
-    let is_replaced = |container: &ContainerStatus| {
-        !container.one_off && (!container.current || container.desired == DesiredState::Remove)
-    };
+    let is_replaced =
+        |container: &ContainerStatus| !container.one_off && !stays(service, container);
     has_run(service) && !service.containers.iter().any(is_replaced)
+}
+
+/// True if nothing replaces the container: it has the current version, or a canary or a partial update has kept it.
+fn stays(service: &ServiceStatus, container: &ContainerStatus) -> bool {
+    if container.current {
+        return container.desired != DesiredState::Remove;
+    }
+    (awaits_promotion(service) || is_partly_updated(service))
+        && container.desired <= DesiredState::Running
+}
+
+/// True if the canaries serve, and the other containers keep the previous version.
+pub(crate) fn awaits_promotion(service: &ServiceStatus) -> bool {
+    let rollout = service.rollout.as_ref();
+    rollout.is_some_and(|rollout| rollout.phase == RolloutPhase::Canary)
 }
 
 fn health(container: &ContainerStatus) -> Option<HealthStatus> {

@@ -1,4 +1,5 @@
 use scheduler::model::time::Timestamp;
+use scheduler::reconcile::place::unschedulable::Unschedulable;
 use scheduler::status::RolloutStatus;
 
 use super::*;
@@ -55,6 +56,19 @@ fn a_failed_service_ends_the_wait_for_all() {
     );
 }
 
+fn rollout(phase: RolloutPhase) -> RolloutStatus {
+    RolloutStatus {
+        phase,
+        reason: String::new(),
+        started_at: Timestamp::EPOCH,
+        ended_at: None,
+        updated: 0,
+        total: 1,
+        promoted_in: None,
+        text: String::new(),
+    }
+}
+
 /// Checks a failed `job` by the fault of its container and the phase of its rollout.
 #[track_caller]
 fn check_fault(goal: Goal, fault: Option<Fault>, phase: Option<RolloutPhase>, expected: &str) {
@@ -65,16 +79,7 @@ fn check_fault(goal: Goal, fault: Option<Fault>, phase: Option<RolloutPhase>, ex
         .find(|service| service.name == "job")
         .unwrap();
     job.wanted = 1;
-    job.rollout = phase.map(|phase| RolloutStatus {
-        phase,
-        reason: String::new(),
-        started_at: Timestamp::EPOCH,
-        ended_at: None,
-        updated: 0,
-        total: 1,
-        promoted_in: None,
-        text: String::new(),
-    });
+    job.rollout = phase.map(rollout);
     job.containers[0].fault = fault;
     let convergence = match reached(&stack, &[], goal) {
         Convergence::Pending => "pending",
@@ -192,4 +197,33 @@ fn an_update_that_another_command_stops_has_not_reached_its_goal() {
     assert_eq!(judge("web:running/progressing"), Convergence::Pending);
     let failed = Convergence::Failed(vec!["web".to_owned()]);
     assert_eq!(judge("web:shutdown"), failed);
+}
+
+#[test]
+fn no_command_waits_for_a_kept_container_that_keeps_restarting() {
+    let judge = |phase| {
+        let mut stack = parse_stack("web:running/progressing");
+        let mut old = parse_stack("web:assigned.2").services[0].containers[0].clone();
+        old.current = false;
+        old.restarted_after = Some("it exited with code 1".to_owned());
+        let web = &mut stack.services[0];
+        web.wanted = 2;
+        web.containers.push(old);
+        web.rollout = Some(rollout(phase));
+        let convergence = reached(&stack, &[], Goal::Started);
+        assert_eq!(settled(&stack, &[]), convergence);
+        convergence
+    };
+    assert_eq!(judge(RolloutPhase::Canary), Convergence::Reached);
+    assert_eq!(judge(RolloutPhase::Completed), Convergence::Reached);
+    assert_eq!(judge(RolloutPhase::Updating), Convergence::Pending);
+}
+
+#[test]
+fn up_waits_for_the_copy_of_a_volume() {
+    let mut stack = parse_stack("db:pending/progressing");
+    let volume = "shop_data".to_owned();
+    stack.services[0].containers[0].reason =
+        Unschedulable::VolumeBeingCopied { volume }.to_string();
+    assert_eq!(unplaced_services(&stack, &[]), [""; 0]);
 }

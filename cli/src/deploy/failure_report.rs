@@ -13,7 +13,7 @@ use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 
-use crate::converge::{has_lost_namespace, was_stopped_in_update};
+use crate::converge::{awaits_promotion, has_lost_namespace, was_stopped_in_update};
 
 /// The services that failed themselves among `failed` and their dependencies.
 pub(super) fn root_causes<'a>(
@@ -153,6 +153,12 @@ fn waiting_services(service: &ServiceStatus, status: &StackStatus) -> String {
 
 /// The way back if there is one, and the command that tells more.
 pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
+    if let Some(service) = causes.iter().find(|it| only_old_containers_failed(it)) {
+        let name = &service.name;
+        return format!(
+            "Only containers of the previous version have failed. `wharfie rollout promote {name}` updates them."
+        );
+    }
     // The updates that wait for a cause go back with it: they would go on without it otherwise.
     let is_affected = |service: &&ServiceStatus| {
         matches!(service.phase, ServicePhase::Failed | ServicePhase::Waiting)
@@ -174,6 +180,14 @@ pub(super) fn hint(causes: &[&ServiceStatus], status: &StackStatus) -> String {
         return way_back;
     }
     format!("{} {way_back}", details_hint(causes, status))
+}
+
+/// True if the canaries are fine, so that a rollback would be the wrong remedy.
+fn only_old_containers_failed(service: &ServiceStatus) -> bool {
+    let mut failed = failed_containers(service).peekable();
+    awaits_promotion(service)
+        && failed.peek().is_some()
+        && failed.all(|container| !container.current)
 }
 
 /// The command that tells more about the first cause.
