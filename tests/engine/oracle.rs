@@ -36,7 +36,8 @@ const FACTS: &[(&str, &str)] = &[
     ),
     (
         "process",
-        "pwd; hostname; ls /proc/$$/fd; ls /proc/$$/task | wc -l",
+        // The shell itself has the pipe of this section open for a moment. `ls` inherits every other descriptor.
+        "pwd; hostname; ls /proc/self/fd; ls /proc/$$/task | wc -l",
     ),
     (
         "keyring",
