@@ -5,7 +5,9 @@
 
 use std::io;
 use std::process::ExitCode;
+use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::future::select_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,6 +24,8 @@ pub(crate) use agent::api::detach::DetachKeys;
 pub(crate) use container::{AfterExit, AttachedOutputs, ContainerSession, SignalTarget};
 
 use agent::api::detach::{DetachScanner, ScannedInput};
+
+const INPUT_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The TTY of the process, and the terminal of the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +83,7 @@ pub(crate) async fn run(
         None
     };
     let (mut reader, writer) = tokio::io::split(connection);
-    let (detach_tx, detach_rx) = oneshot::channel();
+    let (end_tx, end_rx) = oneshot::channel();
     match stdin {
         StdinMode::Forwarded(keys) => {
             // Without a terminal the input may be a file, which may contain the key sequence.
@@ -88,11 +92,11 @@ pub(crate) async fn run(
             } else {
                 DetachKeys::default()
             };
-            drop(tokio::spawn(forward_input(writer, keys, detach_tx)));
+            drop(tokio::spawn(forward_input(writer, keys, end_tx)));
         }
         // Dropping the writer would send the end of input to the process.
         StdinMode::Closed => drop(tokio::spawn(async move {
-            let _open = (writer, detach_tx);
+            let _open = (writer, end_tx);
             std::future::pending::<()>().await;
         })),
     }
@@ -102,17 +106,21 @@ pub(crate) async fn run(
     }
     let mut demultiplexer = Demultiplexer::default();
     let mut buffer = vec![0; 32 * 1024];
-    let detached = async {
-        // The sender is dropped at the end of input: the session goes on until the process ends.
-        if detach_rx.await.is_err() {
-            std::future::pending::<()>().await;
+    let ended_by_input = async {
+        match end_rx.await {
+            Ok(end) => end,
+            // The sender is dropped at the end of input: the session goes on until the process ends.
+            Err(_) => std::future::pending().await,
         }
     };
-    tokio::pin!(detached);
+    tokio::pin!(ended_by_input);
     let end = loop {
         tokio::select! {
-            () = &mut detached => break SessionEnd::Detached,
+            end = &mut ended_by_input => break end.context("cannot read standard input")?,
             count = reader.read(&mut buffer) => match count {
+                Ok(0) | Err(_) if demultiplexer.is_within_frame() => {
+                    return Err(CliError::new("the connection to the node was lost: the output is incomplete"));
+                }
                 // The node may reset the connection after the exit; all output has arrived by then.
                 Ok(0) | Err(_) => break SessionEnd::Closed,
                 Ok(count) => {
@@ -132,28 +140,41 @@ pub(crate) async fn run(
 }
 
 /// Forwards standard input until its end, which also ends the input of the process, or until the detach keys.
+/// Those, and an error, end the session.
 async fn forward_input(
     mut writer: WriteHalf<Hijacked>,
     keys: DetachKeys,
-    detach_tx: oneshot::Sender<()>,
+    end_tx: oneshot::Sender<io::Result<SessionEnd>>,
 ) {
     let mut stdin = tokio::io::stdin();
     let mut scanner = DetachScanner::new(keys);
     let mut buffer = vec![0; 32 * 1024];
-    while let Ok(count @ 1..) = stdin.read(&mut buffer).await {
+    let end = loop {
+        let count = match stdin.read(&mut buffer).await {
+            Ok(0) => break None,
+            Ok(count) => count,
+            // Another program has made the shared descriptor non-blocking.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                tokio::time::sleep(INPUT_RETRY_DELAY).await;
+                continue;
+            }
+            Err(error) => break Some(Err(error)),
+        };
         let scanned = scanner.scan(buffer.get(..count).unwrap_or_default());
         let (ScannedInput::Forward(bytes) | ScannedInput::Detach(bytes)) = &scanned;
         // A process may stop reading its input and keep running.
         if writer.write_all(bytes).await.is_err() || writer.flush().await.is_err() {
-            break;
+            break None;
         }
         if matches!(scanned, ScannedInput::Detach(_)) {
-            // The receiver is gone only if the session has ended already.
-            let _ = detach_tx.send(());
-            return;
+            break Some(Ok(SessionEnd::Detached));
         }
+    };
+    // Either fails only if the session has ended already.
+    match end {
+        Some(end) => drop(end_tx.send(end)),
+        None => drop(writer.shutdown().await),
     }
-    let _ = writer.shutdown().await;
 }
 
 /// Signals of this many interruptions mean that the container ignores them, as in Docker's client.

@@ -71,10 +71,11 @@ fn main() -> ExitCode {
     let color = project::color(global.ansi, output::stderr_is_terminal());
     let outcome = run(global, command);
     terminal::restore();
-    match outcome {
-        Ok(code) => code,
-        Err(failure) => ExitCode::from(failure.report(color)),
+    let code = outcome.unwrap_or_else(|failure| ExitCode::from(failure.report(color)));
+    if code == ExitCode::SUCCESS && output::has_lost_results() {
+        return ExitCode::FAILURE;
     }
+    code
 }
 
 fn run(global: args::Global, command: Command) -> CommandResult {

@@ -1,10 +1,16 @@
 //! Writes everything that a command prints: text, tables, colors.
 //!
 //! Results go to standard output, progress and messages to standard error. If the reader closes the pipe
-//! (`wharfie logs | head`), the program ends quietly, as other Unix programs do.
+//! (`wharfie logs | head`), the program ends quietly with code 141, as if by `SIGPIPE`. After any other error on
+//! standard output it finishes its work, because `prune` must work on a full disk, and then fails.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::Signal;
 use scheduler::compose::Color;
 
 use crate::terminal;
@@ -13,6 +19,13 @@ pub(crate) mod template;
 mod units;
 
 pub(crate) use units::{age, binary_size, decimal_size, decimal_sum, duration, timestamp};
+
+static HAS_LOST_RESULTS: AtomicBool = AtomicBool::new(false);
+
+/// True if a write to standard output has failed.
+pub(crate) fn has_lost_results() -> bool {
+    HAS_LOST_RESULTS.load(Ordering::Relaxed)
+}
 
 /// Writes a result to standard output.
 pub(crate) fn result(text: impl AsRef<str>) {
@@ -36,21 +49,44 @@ pub(crate) fn note(text: impl AsRef<str>) {
 
 /// Writes bytes to standard output, such as the output of a container.
 pub(crate) fn raw_stdout(bytes: &[u8]) {
-    let mut out = io::stdout().lock();
-    exit_if_closed(out.write_all(bytes).and_then(|()| out.flush()));
+    let written = write_all(io::stdout().lock().as_fd(), bytes);
+    if let Err(errno) = written
+        && !HAS_LOST_RESULTS.swap(true, Ordering::Relaxed)
+    {
+        let cause = errno.desc();
+        note(format!("error: cannot write to standard output: {cause}"));
+    }
 }
 
 /// Writes bytes to standard error, such as the output of a container.
 pub(crate) fn raw_stderr(bytes: &[u8]) {
-    let mut out = io::stderr().lock();
-    exit_if_closed(out.write_all(bytes).and_then(|()| out.flush()));
+    // Without standard error there is no way to report it.
+    let _ = write_all(io::stderr().lock().as_fd(), bytes);
 }
 
-fn exit_if_closed(result: io::Result<()>) {
-    if result.is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
-        terminal::restore();
-        std::process::exit(0);
+/// Ends the program if the reader has closed the pipe.
+fn write_all(out: BorrowedFd<'_>, mut bytes: &[u8]) -> nix::Result<()> {
+    while !bytes.is_empty() {
+        let written = match nix::unistd::write(out, bytes) {
+            // Another program has made the shared descriptor non-blocking.
+            Err(Errno::EAGAIN) => poll(
+                &mut [PollFd::new(out, PollFlags::POLLOUT)],
+                PollTimeout::NONE,
+            )
+            .map(|_| 0),
+            written => written,
+        };
+        match written {
+            Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
+            Err(Errno::EINTR) => {}
+            Err(Errno::EPIPE) => {
+                terminal::restore();
+                std::process::exit(128 + Signal::SIGPIPE as i32);
+            }
+            Err(errno) => return Err(errno),
+        }
     }
+    Ok(())
 }
 
 /// Wraps the text in an SGR sequence such as `32`, unless it is to be plain.

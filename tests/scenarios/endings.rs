@@ -572,3 +572,28 @@ fn start_finds_a_container_that_was_stopped_while_it_waited_for_a_dependency() {
     host.wharfie("-p app start").succeeds();
     host.exec("app", "web", "true").succeeds();
 }
+
+#[test]
+fn a_command_that_loses_output_or_input_fails() {
+    let host = Host::new();
+    let file = "services: {db: {image: busybox:1.35, init: true, command: sleep 1000}}";
+    host.compose("app", file, "up -d").succeeds();
+    let wharfie = format!("{} -f {}", binary(), host.project("app", file).display());
+    for command in ["exec -T db seq 9", "run --rm -T db seq 9", "config", "ps"] {
+        host.shell(&format!("{wharfie} {command} >/dev/full"))
+            .fails_with(1)
+            .says("cannot write to standard output: No space left on device");
+    }
+    host.shell(&format!("{wharfie} exec -T db cat </"))
+        .fails_with(1)
+        .says("cannot read standard input");
+    let cut = format!("({wharfie} exec -T db seq 1000000; echo code $? >&2) | head -n 1");
+    host.shell(&cut).succeeds().says("code 141");
+
+    // `dd` leaves both pipes non-blocking, as Node.js does.
+    let slow = format!(
+        "(sleep 1; seq 100000) | (dd iflag=nonblock oflag=nonblock count=0; {wharfie} exec -T db cat) | (sleep 2; wc -l)"
+    );
+    assert_eq!(host.shell(&slow).succeeds().stdout, "100000\n");
+    host.wharfie("-p app down -t0").succeeds();
+}

@@ -56,6 +56,11 @@ impl Demultiplexer {
         }
     }
 
+    /// True if a frame has begun, and is not complete.
+    pub(crate) fn is_within_frame(&self) -> bool {
+        self.current.is_some() || !self.header.is_empty()
+    }
+
     fn parse_header(&mut self) {
         let &[stream, _, _, _, a, b, c, d] = self.header.as_slice() else {
             return;
