@@ -1,5 +1,6 @@
 //! Splits a command line into words as Docker Compose does: with the quotes and backslashes of a shell, but
 //! without a shell. Nothing is expanded, `#` begins no comment, and an operator such as `&&` ends the line.
+//! Outside of single quotes, `\n` is a newline and `\t` a tab, as in Compose 5.5.1.
 
 /// A split command line.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,11 +28,34 @@ pub fn split(line: &str) -> Option<CommandLine<'_>> {
     let mut chars = line.char_indices();
     let mut ignored = "";
     while let Some((at, char)) = chars.next() {
+        match (quote, char) {
+            (Quote::None, ' ' | '\t' | '\r' | '\n') => {
+                words.extend(word.take());
+                continue;
+            }
+            (Quote::None, ';' | '&' | '|' | '<' | '>') => {
+                // The descriptor in `2>&1` belongs to the operator.
+                let is_descriptor = |word: &mut String| {
+                    char == '>'
+                        && !word.is_empty()
+                        && word.bytes().all(|it| it.is_ascii_digit())
+                        && line[..at].ends_with(word.as_str())
+                };
+                let descriptor = word.take_if(is_descriptor);
+                ignored = &line[at - descriptor.map_or(0, |digits| digits.len())..];
+                break;
+            }
+            _ => {}
+        }
         let text = word.get_or_insert_default();
         match (quote, char) {
             (Quote::Single, '\'') | (Quote::Double, '"') => quote = Quote::None,
             (Quote::Single, other) => text.push(other),
-            (_, '\\') => text.push(chars.next()?.1),
+            (_, '\\') => text.push(match chars.next()?.1 {
+                'n' => '\n',
+                't' => '\t',
+                other => other,
+            }),
             (Quote::Double, other) => text.push(other),
             (Quote::None, '\'') => quote = Quote::Single,
             (Quote::None, '"') => quote = Quote::Double,
@@ -48,22 +72,13 @@ pub fn split(line: &str) -> Option<CommandLine<'_>> {
                 quote = Quote::Substitution;
             }
             (Quote::Backtick | Quote::Substitution, other) => text.push(other),
-            (Quote::None, ';' | '&' | '|' | '<' | '>') => {
-                ignored = &line[at..];
-                break;
-            }
-            (Quote::None, other) if other.is_whitespace() => {
-                let ends_word = line[..at].ends_with(|c: char| !c.is_whitespace());
-                words.extend(word.take().filter(|_| ends_word));
-            }
             (Quote::None, other) => text.push(other),
         }
     }
     if quote != Quote::None {
         return None;
     }
-    // An operator at the beginning of a word leaves an empty word.
-    words.extend(word.filter(|word| ignored.is_empty() || !word.is_empty()));
+    words.extend(word);
     Some(CommandLine { words, ignored })
 }
 
@@ -97,12 +112,23 @@ mod tests {
         check(r#""a\"b" 'a\b'"#, r#"a"b|a\b"#);
         check("a$(id -u)b `x y`", "a$(id -u)b|`x y`");
         check("", "");
+        check(r"a\  b", "a |b");
+        check("a\u{a0}b", "a\u{a0}b");
+    }
+
+    /// Source: `config` of Docker Compose 5.5.1. Version 2.40.3 drops these backslashes like any other.
+    #[test]
+    fn a_backslash_before_n_or_t_is_a_newline_or_a_tab() {
+        check(r#"sh -c "printf 'a\nb\tc\r'""#, "sh|-c|printf 'a\nb\tcr'");
+        check(r"a\nb 'a\nb' a\\nb", "a\nb|a\\nb|a\\nb");
     }
 
     #[test]
     fn stops_at_shell_operators_and_refuses_unclosed_quotes() {
         check("echo a && b", "echo|a without && b");
         check("a; b", "a without ; b");
+        check("a 2>&1", "a without 2>&1");
+        check("a ''; b", "a| without ; b");
         check("a 'x && y'", "a|x && y");
         check("it's", "refused");
         check("a\\", "refused");
