@@ -131,7 +131,9 @@ fn watch_starts_with_the_code_on_disk_and_the_app_can_write_to_synced_files() {
     develop: {watch: [{path: ./src, action: sync, target: /tmp/app, initial_sync: true}]}
 ";
     let file = host.project("app", text);
-    fs::create_dir_all(file.with_file_name("src/new")).unwrap();
+    // Docker Compose 5.5.1 follows a watched path that is a symbolic link.
+    fs::create_dir_all(file.with_file_name("checkout/new")).unwrap();
+    std::os::unix::fs::symlink("checkout", file.with_file_name("src")).unwrap();
     fs::write(file.with_file_name("src/new/file"), "").unwrap();
     fs::write(file.with_file_name("version"), "old").unwrap();
     host.compose("app", text, "build").succeeds();

@@ -147,7 +147,13 @@ impl Watcher {
             self.print(&format!(
                 "Syncing service \"{service}\" after {count} changes were detected"
             ));
-            for container in self.containers(service).await? {
+            let containers = self.containers(service).await?;
+            if containers.is_empty() {
+                output::note(format!(
+                    "warning: service \"{service}\" has no running container: the changes were not synced"
+                ));
+            }
+            for container in containers {
                 copy::apply_changes(
                     &self.client,
                     &container,
@@ -256,8 +262,12 @@ impl Watcher {
 }
 
 impl PathWatch {
-    fn new(service: String, rule: WatchTrigger) -> Result<Self, CliError> {
+    fn new(service: String, mut rule: WatchTrigger) -> Result<Self, CliError> {
         let patterns = Patterns::of(&rule)?;
+        // A scan follows no symbolic link. A path that does not exist yet may be created later.
+        if let Ok(resolved) = rule.path.canonicalize() {
+            rule.path = resolved;
+        }
         let tree = FileTree::scan(&rule.path, &patterns);
         Ok(Self {
             needs_initial_sync: rule.initial_sync && rule.action.syncs_files(),
