@@ -243,18 +243,21 @@ impl TaskStatus {
 
     /// True if the task has failed to start because its host lacks a resource or is broken.
     ///
-    /// Such errors come from several processes and programs, and have only the text of their `errno` in common.
+    /// Such errors come from several processes and programs, and have only the text of their `errno` in common, in upper or lower case.
     pub fn is_host_failure(&self) -> bool {
         const HOST_ERRORS: [&str; 7] = [
-            "No space left on device",
+            "no space left on device",
             "quota exceeded",
-            "Input/output error",
-            "Structure needs cleaning",
-            "Cannot allocate memory",
-            "Too many open files",
+            "input/output error",
+            "structure needs cleaning",
+            "cannot allocate memory",
+            "too many open files",
             "already in use on the host",
         ];
-        self.has_failed_to_start() && HOST_ERRORS.iter().any(|text| self.reason.contains(text))
+        self.has_failed_to_start() && {
+            let reason = self.reason.to_ascii_lowercase();
+            HOST_ERRORS.iter().any(|text| reason.contains(text))
+        }
     }
 
     /// The next status of the same container, or the first one of its successor. Only a node that has prepared the container

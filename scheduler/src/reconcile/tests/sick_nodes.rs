@@ -171,6 +171,15 @@ fn the_replacement_of_a_lost_container_finds_the_node_with_room_at_once() {
 }
 
 #[test]
+fn a_single_replica_leaves_a_node_on_which_its_image_does_not_fit() {
+    let mut fleet = Fleet::new("n1\nn2");
+    let reason = "no space left on device while unpacking layer";
+    fleet.rejecting.insert("n1", reason);
+    fleet.up("web v1");
+    assert_eq!(fleet.shown(), "n1: | n2: web.1");
+}
+
+#[test]
 fn a_container_without_another_node_starts_when_there_is_room_again() {
     let mut fleet = Fleet::new("n1\nn2");
     fleet.rejecting.insert("n2", FULL);
