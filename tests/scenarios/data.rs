@@ -215,6 +215,44 @@ fn a_failed_renewal_of_anonymous_volumes_does_not_affect_the_next_update() {
 }
 
 #[test]
+fn a_failed_renewal_of_anonymous_volumes_does_not_go_on_by_itself() {
+    let host = Host::new();
+    let flags = host.path("flags");
+    fs::create_dir(&flags).unwrap();
+    let file = format!(
+        "services:
+  db:
+    {{image: busybox:1.35, {SLEEP}, volumes: [/data, '{}:/flags:ro'],
+     healthcheck: {{test: 'test -e /data/log -o ! -e /flags/slow', interval: 200ms, retries: 2}}}}
+",
+        flags.display()
+    );
+    host.compose("app", &file, "up -d --wait").succeeds();
+    host.exec("app", "db", "echo kept >/data/log").succeeds();
+    for next in ["up -d --wait", "rollout resume db", "rollback db", "start"] {
+        fs::write(flags.join("slow"), "").unwrap();
+        host.compose("app", &file, "up -d -V").fails_with(1);
+        fs::remove_file(flags.join("slow")).unwrap();
+        eventually("only the old container is left", || {
+            let containers = host.wharfie("container ls -aq").stdout;
+            (containers.lines().count() == 1)
+                .then_some(())
+                .ok_or(containers)
+        });
+        host.compose("app", &file, next).succeeds();
+        if next.contains("resume") {
+            host.compose("app", &file, "up -d --wait").succeeds();
+        }
+        let log = host.exec("app", "db", "cat /data/log");
+        assert_eq!(log.stdout, "kept\n", "{next}");
+    }
+    host.compose("app", &file, "up -d -V").succeeds();
+    host.exec("app", "db", "test -e /data/log").fails_with(1);
+    host.wharfie("-p app down -v -t 0").succeeds();
+    assert_eq!(host.wharfie("volume ls -q").stdout, "");
+}
+
+#[test]
 fn a_rollback_finds_the_anonymous_volume_that_later_versions_did_not_mount() {
     let cluster = Cluster::of(1, 1);
     let first = cluster.host(0);

@@ -25,13 +25,12 @@ pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
 use super::allocate::reuse;
 use super::gate::{self, Gate};
-use super::nodes;
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::slot;
+use super::{data, nodes, slot};
 use crate::model::id::ContainerId;
-use crate::model::rollout::RolloutPhase;
-use crate::model::service::{Service, UpdateOrder};
-use crate::model::task::{DesiredState, Task, TaskState, WaitsFor};
+use crate::model::rollout::{PAUSED_BY_USER, RolloutPhase};
+use crate::model::service::{AnonymousVolumes, Service, UpdateOrder};
+use crate::model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use crate::model::time::Timestamp;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -429,8 +428,33 @@ fn record_replacement(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>
     }
 }
 
+/// Ends `--renew-anon-volumes` with its failed update. New containers beside old ones with data are removed: one that recovered
+/// later would take the slot, and the data would be deleted although the command had failed.
+fn cancel_renewal(draft: &mut Draft<'_>, service: &mut Service) {
+    if service.anonymous_volumes != AnonymousVolumes::Renew {
+        return;
+    }
+    service.anonymous_volumes = AnonymousVolumes::TakeOver;
+    let has_data = |task: &Arc<Task>| {
+        task.desired == DesiredState::Running && data::keeps_anonymous_volumes(service, task)
+    };
+    let slots = slots::of(draft.state(), service, RolloutMode::Active).into_iter();
+    let beside_data = slots.filter(|slot| slot.old.iter().any(has_data));
+    for new in beside_data.filter_map(|slot| slot.new) {
+        let request = StopRequest {
+            remove_volumes: new.replaces.is_none(),
+            ..StopRequest::default()
+        };
+        let request = slot::keeping_log(draft.state(), &new, &request);
+        draft.retire(&new, DesiredState::Remove, Some(&request));
+    }
+}
+
 /// Stores a service, and restarts the containers that have waited for the end of its rollout.
-fn store(draft: &mut Draft<'_>, service: Service) {
+fn store(draft: &mut Draft<'_>, mut service: Service) {
+    if service.rollout.phase == RolloutPhase::Paused && service.rollout.reason != PAUSED_BY_USER {
+        cancel_renewal(draft, &mut service);
+    }
     let id = service.id.clone();
     draft.push(Change::SetService(Arc::new(service)));
     dependents::restart_due(draft, &id);
