@@ -3,7 +3,7 @@
 //! | node | containers |
 //! |---|---|
 //! | removed | removed from the state |
-//! | down | replaced on other nodes; the node removes the old ones when it returns |
+//! | down | replaced on other nodes, also if they were stopping for a successor; the node removes the old ones when it returns |
 //! | down, service being removed | removed from the state; the node removes them when it returns |
 //! | down, bound to the node | unchanged: only that node has their data |
 //! | drained, bound to the node | stopped, and restarted when the node is active again |
@@ -88,7 +88,7 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if task.status.state.is_terminal() || is_bound(draft.state(), &service, task) {
         return;
     }
-    if task.desired > DesiredState::Running {
+    if task.desired > DesiredState::Running && !holds_up_its_slot(draft.state(), &service, task) {
         return;
     }
     make_way(draft, task);
@@ -105,13 +105,24 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
         reason => format!(": {reason}"),
     };
     let reason = format!("node {} is down{why}", node.name());
-    let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
-    draft.desire(task, DesiredState::Remove, Some(&request));
+    if task.desired != DesiredState::Remove {
+        let request = slot::keeping_log(draft.state(), task, &StopRequest::default());
+        draft.desire(task, DesiredState::Remove, Some(&request));
+    }
     let status = TaskStatus {
         finished_at: Some(draft.now),
         ..TaskStatus::new(TaskState::Orphaned, draft.now, reason)
     };
     draft.push(Change::Observe(task.id.clone(), Box::new(status)));
+}
+
+/// True if a successor, or a restart, waits for the end of this stopping container.
+fn holds_up_its_slot(state: &State, service: &Service, task: &Task) -> bool {
+    let is_successor =
+        |other: &Arc<Task>| other.slot == task.slot && other.container != task.container;
+    !service.stopped_slots.contains(&task.slot)
+        && (task.stopped_as_unhealthy.is_some()
+            || state.service_tasks(&service.id).any(is_successor))
 }
 
 /// Empties the slot of a lost container that a failed update has kept. An update that goes on may fail yet, and remembers it.

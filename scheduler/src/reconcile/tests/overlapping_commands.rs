@@ -9,6 +9,8 @@ use crate::control_plane::command::{
 use crate::control_plane::tests::world::stack;
 use crate::model::node::Availability;
 use crate::model::task::TaskState;
+use crate::reconcile::slot::is_serving;
+use crate::status::{self, ServicePhase};
 
 /// Most have no restart policy, which would start a forgotten container.
 const FILES: [&str; 6] = [
@@ -239,4 +241,60 @@ fn a_database_starts_again_if_a_backup_or_a_drain_ends_before_it_has_stopped() {
         |fleet| fleet.drain("n1"),
         |fleet| fleet.node("n1", |node| node.availability = Availability::Active),
     );
+}
+
+#[test]
+fn a_service_fails_over_if_its_node_dies_while_its_container_is_stopping() {
+    type Step = fn(&mut Fleet, &str);
+    let steps: [(&str, Step); 5] = [
+        ("update", |fleet, file| fleet.up(&file.replace("v1", "v2"))),
+        ("drain", |fleet, _| fleet.drain("n1")),
+        ("restart", |fleet, file| send(fleet, &["restart"], file)),
+        ("stop, start", |fleet, file| {
+            send(fleet, &["stop", "start"], file)
+        }),
+        ("down, up", |fleet, file| send(fleet, &["down", "up"], file)),
+    ];
+    for file in [
+        "web v1",
+        "web v1 named web",
+        "web v1 one-by-one",
+        "web v1 x3 start-first",
+    ] {
+        for (name, step) in steps {
+            let mut fleet = Fleet::new("n1\nn2");
+            fleet.down("n2");
+            fleet.up(file);
+            fleet.run(60);
+            let address = |fleet: &Fleet| {
+                let task = fleet.state.tasks.values().find(|task| is_serving(task));
+                task.unwrap().attachments.first().map(|it| it.address)
+            };
+            let before = address(&fleet);
+            fleet.back("n2");
+            fleet.stop_time = Duration::from_secs(60);
+            step(&mut fleet, file);
+            fleet.settle();
+            fleet.run(10);
+            fleet.down("n1");
+            fleet.settle();
+            fleet.run(300);
+            let web = status::of(&fleet.state, "shop").services.remove(0);
+            let case = format!("{file}, {name}: {}: {}", web.reason, fleet.shown());
+            assert_eq!(web.phase, ServicePhase::Settled, "{case}");
+            assert!(fleet.rollout("web").has_succeeded(), "{case}");
+            assert!(fleet.serving("web").starts_with("1:"), "{case}");
+            assert!(
+                !file.contains("named") || address(&fleet) == before,
+                "{case}"
+            );
+        }
+    }
+}
+
+fn send(fleet: &mut Fleet, names: &[&str], file: &str) {
+    for name in names {
+        fleet.command(command(name, file)).unwrap();
+        fleet.settle();
+    }
 }
