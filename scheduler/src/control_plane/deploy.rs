@@ -132,6 +132,12 @@ pub(super) fn deploy_because(
         }
     }
     former_content::remove_unused(draft, &stack.name);
+    // A resumed update replaces containers too.
+    let is_updating = |name: &&String| {
+        let service = draft.state().service_named(&stack.name, name);
+        service.is_some_and(|service| service.rollout.phase == RolloutPhase::Updating)
+    };
+    replaced.extend(selected.iter().filter(is_updating).cloned());
     let stop_first = stop_first(draft.state(), &stack.name, &replaced);
     let orphans = orphans(draft, &stack, options);
     if options.orphans == Orphans::Remove && cause == DeploymentCause::Up {

@@ -388,6 +388,18 @@ fn the_plan_of_a_rollback_knows_about_anonymous_volumes() {
 }
 
 #[test]
+fn the_plan_of_a_resumed_update_knows_about_anonymous_volumes() {
+    let mut fleet = with_db("anonymous");
+    fleet.fates.insert("v2".to_owned(), Fate::Missing);
+    up(&mut fleet, "db v2", "");
+    fleet.run(30);
+    let (stack, options) = (stack("shop", "db v2"), DeployOptions::default());
+    let command = Command::Deploy { stack, options };
+    let plan = plan::command(&fleet.state, "shop", command, fleet.now).unwrap();
+    assert!(plan.services[0].replacement.as_ref().unwrap().interrupts);
+}
+
+#[test]
 fn renewed_anonymous_volumes_free_a_container_from_its_node() {
     let mut fleet = with_db("anonymous");
     let options = DeployOptions {
