@@ -5,13 +5,17 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use tar::Archive;
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
+use tar::{Archive, EntryType};
 use thiserror::Error;
 
 use super::endpoint::selects_content;
 use super::pack::Ownership;
+use crate::output;
 
 #[derive(Debug, Error)]
 pub(super) enum UnpackError {
@@ -25,6 +29,12 @@ pub(super) enum UnpackError {
     NoDirectory(PathBuf),
     #[error("cannot overwrite file {0} with a directory")]
     DirectoryOverFile(PathBuf),
+    #[error(
+        "{0} is not a regular file or a directory; the destination `-` writes a tar archive to standard output"
+    )]
+    SpecialFile(PathBuf),
+    #[error("{0} is a symbolic link: name its target, or remove it first")]
+    Symlink(PathBuf),
     #[error("the archive is empty")]
     Empty,
 }
@@ -39,6 +49,9 @@ pub(super) fn unpack(
     let to = PathBuf::from(destination);
     if to.is_dir() {
         return extract(archive, &to, ownership);
+    }
+    if fs::metadata(&to).is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(UnpackError::SpecialFile(to));
     }
     if selects_content(source) && !to.exists() {
         fs::create_dir(&to).map_err(write(&to))?;
@@ -69,6 +82,9 @@ fn extract_renamed(
             Err(UnpackError::DirectoryOverFile(to.to_owned()))
         } else if wants_directory && !is_directory {
             Err(UnpackError::NoDirectory(to.to_owned()))
+        } else if to.is_symlink() && !copy.is_symlink() {
+            // It is not followed, because an earlier copy from a container may have chosen its target.
+            Err(UnpackError::Symlink(to.to_owned()))
         } else {
             fs::rename(&copy, to).map_err(write(to))
         }
@@ -86,11 +102,29 @@ fn extract(archive: impl Read, to: &Path, ownership: Ownership) -> Result<(), Un
         let mut entry = entry.map_err(UnpackError::Archive)?;
         let name = entry.path().map_err(UnpackError::Archive)?.into_owned();
         let path = to.join(&name);
-        if !entry.unpack_in(to).map_err(write(&path))? {
+        if name.has_root() || !entry.unpack_in(to).map_err(write(&path))? {
             return Err(UnpackError::OutsideDestination(name));
+        }
+        // The library has made an empty regular file for these.
+        match entry.header().entry_type() {
+            EntryType::Fifo => replace_with_fifo(&path).map_err(write(&path))?,
+            EntryType::Char | EntryType::Block => {
+                fs::remove_file(&path).map_err(write(&path))?;
+                output::note(format!("warning: device {} was not copied", name.display()));
+            }
+            _ => {}
         }
     }
     Ok(())
+}
+
+/// Keeps the owner and the permissions of the file.
+fn replace_with_fifo(path: &Path) -> io::Result<()> {
+    let file = fs::symlink_metadata(path)?;
+    fs::remove_file(path)?;
+    mkfifo(path, Mode::empty())?;
+    lchown(path, Some(file.uid()), Some(file.gid()))?;
+    fs::set_permissions(path, file.permissions())
 }
 
 fn write(path: &Path) -> impl FnOnce(io::Error) -> UnpackError + use<> {
@@ -113,6 +147,10 @@ mod tests {
         fs::write(at("from/file"), "text").unwrap();
         fs::create_dir(at("there")).unwrap();
         fs::write(at("taken"), "old").unwrap();
+        mkfifo(&at("fifo"), Mode::S_IRWXU).unwrap();
+        for (link, target) in [("link", "taken"), ("dangling", "none"), ("to-fifo", "fifo")] {
+            std::os::unix::fs::symlink(target, at(link)).unwrap();
+        }
         let name = if selects_content(source) {
             Path::new(".")
         } else {
@@ -158,6 +196,28 @@ mod tests {
         check("tree", "taken", Err("cannot overwrite file"));
         check("file", "new/", Err("not a directory"));
         check("file", "no/such", Err("cannot write"));
+        check("file", "fifo", Err("not a regular file"));
+        check("file", "to-fifo", Err("not a regular file"));
+        check("file", "link", Err("is a symbolic link"));
+        check("tree", "dangling", Err("is a symbolic link"));
+    }
+
+    #[test]
+    fn a_fifo_stays_one_and_a_device_is_left_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, kind) in [("fifo", EntryType::Fifo), ("device", EntryType::Char)] {
+            let mut header = tar::Header::new_gnu();
+            header.set_entry_type(kind);
+            header.set_size(0);
+            header.set_mode(0o640);
+            builder.append_data(&mut header, name, io::empty()).unwrap();
+        }
+        let bytes = builder.into_inner().unwrap();
+        extract(bytes.as_slice(), directory.path(), Ownership::Reset).unwrap();
+        let fifo = fs::metadata(directory.path().join("fifo")).unwrap();
+        assert_eq!(fifo.mode(), nix::libc::S_IFIFO | 0o640);
+        assert!(!directory.path().join("device").exists());
     }
 
     #[test]
