@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::running::RunningBefore;
 use crate::commands::login::{Echo, read_line};
 use crate::connect::{Body, Client};
+use crate::disk::link_target;
 use crate::error::{CliError, INTERRUPTED};
 use crate::exec_session::termination_signal;
 use crate::output;
@@ -166,7 +167,7 @@ fn store(input: impl Read, file: &Path, passphrase: Option<&str>) -> io::Result<
         let device = File::options().write(true).open(file)?;
         return agent::backup::store(input, device, passphrase);
     }
-    agent::backup::store_file(input, file, passphrase)
+    agent::backup::store_file(input, &link_target(file)?, passphrase)
 }
 
 /// Opens a backup, which may still be compressed. Asks for the passphrase of an encrypted one.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use nix::errno::Errno;
@@ -130,6 +130,15 @@ pub(crate) fn read(source: impl Read) -> io::Result<Vec<u8>> {
 pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
     let not_text = |_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8 text");
     String::from_utf8(read(source)?).map_err(not_text)
+}
+
+/// The path to replace in order to write a file: the target of a symbolic link, or else the path itself.
+pub(crate) fn link_target(path: &Path) -> io::Result<PathBuf> {
+    if path.is_symlink() {
+        path.canonicalize()
+    } else {
+        Ok(path.to_owned())
+    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,10 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use http_body_util::BodyExt as _;
 use hyper::Method;
+use hyper::body::Incoming;
 use serde_json::Value;
+use tempfile::NamedTempFile;
+use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::prune::{self, PruneTarget};
@@ -21,6 +24,7 @@ use super::resource::{inspect_all, new_repository_and_tag};
 use super::{CommandResult, image_build, pull, push};
 use crate::connect::{Client, body_of, escape, url};
 use crate::deploy;
+use crate::disk;
 use crate::docker::ProgressLine;
 use crate::error::CliError;
 use crate::output;
@@ -271,18 +275,28 @@ pub(crate) async fn download(
     path: &str,
     file: Option<&Path>,
 ) -> Result<(), CliError> {
-    let mut body = client.fetch(Method::GET, path).await?.into_body();
+    let body = client.fetch(Method::GET, path).await?.into_body();
     if let Some(file) = file.filter(|_| client.is_dry_run()) {
         return Err(CliError::dry_run(format!("write {}", file.display())));
     }
-    let mut out: Box<dyn AsyncWrite + Unpin> = match file {
-        None => Box::new(tokio::io::stdout()),
-        Some(path) => Box::new(
-            tokio::fs::File::create(path)
-                .await
-                .with_context(|| format!("cannot create {}", path.display()))?,
-        ),
+    let Some(file) = file else {
+        return write_body(body, tokio::io::stdout()).await;
     };
+    let cannot_create = || format!("cannot create {}", file.display());
+    if file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        let device = File::create(file).await.with_context(cannot_create)?;
+        return write_body(body, device).await;
+    }
+    // As in Docker, a failure leaves the previous file, and no part of the new one.
+    let target = std::path::absolute(disk::link_target(file)?)?;
+    let directory = target.parent().unwrap_or(&target);
+    let temporary = NamedTempFile::new_in(directory).with_context(cannot_create)?;
+    let (partial, path) = temporary.into_parts();
+    write_body(body, File::from_std(partial)).await?;
+    Ok(path.persist(target).with_context(cannot_create)?)
+}
+
+async fn write_body(mut body: Incoming, mut out: impl AsyncWrite + Unpin) -> Result<(), CliError> {
     while let Some(frame) = body.frame().await {
         if let Ok(bytes) = frame?.into_data() {
             out.write_all(&bytes).await?;
