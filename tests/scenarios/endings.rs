@@ -587,6 +587,9 @@ fn a_command_that_loses_output_or_input_fails() {
     host.shell(&format!("{wharfie} exec -T db cat </"))
         .fails_with(1)
         .says("cannot read standard input");
+    let unread =
+        format!("echo left | ({wharfie} exec -T --interactive=false db cat; echo is; cat)");
+    assert_eq!(host.shell(&unread).succeeds().stdout, "is\nleft\n");
     let cut = format!("({wharfie} exec -T db seq 1000000; echo code $? >&2) | head -n 1");
     host.shell(&cut).succeeds().says("code 141");
 

@@ -51,11 +51,11 @@ pub(crate) struct Args {
     /// Give extended privileges to the process
     #[arg(long)]
     privileged: bool,
-    /// Accepted for compatibility with Docker Compose: STDIN is always forwarded
-    #[arg(short, long, hide = true)]
+    /// Keep STDIN open even if not attached
+    #[arg(short, long, hide = true, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     interactive: bool,
-    /// Accepted for compatibility with Docker Compose: a TTY is the default
-    #[arg(short, long, hide = true)]
+    /// Allocate a pseudo-TTY if there is a terminal
+    #[arg(short, long, hide = true, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     tty: bool,
     #[command(flatten)]
     target: NameAndCommand<1>,
@@ -70,7 +70,7 @@ impl Args {
         let tty = if self.detach {
             TtyMode::None
         } else {
-            exec_session::tty_mode(self.no_tty)
+            exec_session::tty_mode(self.no_tty || !self.tty)
         };
         // By its name: the container may be replaced just now.
         let path = format!("/containers/{}/exec", container.name());
@@ -93,13 +93,12 @@ impl Args {
         if self.detach {
             return start_detached(&client, &created).await;
         }
-        start(
-            &client,
-            &created,
-            tty,
-            StdinMode::Forwarded(self.detach_keys),
-        )
-        .await
+        let stdin = if self.interactive {
+            StdinMode::Forwarded(self.detach_keys)
+        } else {
+            StdinMode::Closed
+        };
+        start(&client, &created, tty, stdin).await
     }
 
     /// The variables of `--env`. The project is loaded only if one of them has no value.
@@ -117,7 +116,7 @@ impl Args {
         let has_tty = tty == TtyMode::Interactive;
         let size = terminal::size(io::stdout()).filter(|_| has_tty);
         ExecCreate {
-            attach_stdin: !self.detach,
+            attach_stdin: !self.detach && self.interactive,
             attach_stdout: !self.detach,
             attach_stderr: !self.detach,
             tty: has_tty,

@@ -99,8 +99,8 @@ pub(crate) struct Args {
     /// Keep STDIN open even if not attached
     #[arg(short, long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     interactive: bool,
-    /// Accepted for compatibility with Docker Compose: a TTY is the default
-    #[arg(short, long, hide = true)]
+    /// Allocate a pseudo-TTY if there is a terminal
+    #[arg(short, long, hide = true, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     tty: bool,
     /// Add Linux capabilities; may be repeated
     #[arg(long, value_name = "NAME")]
@@ -143,7 +143,7 @@ impl Args {
                 self.target.name
             )));
         };
-        let tty = exec_session::tty_mode(self.no_tty);
+        let tty = exec_session::tty_mode(self.no_tty || !self.tty);
         let mut spec = self.spec(context, service, &project, tty)?;
         let conditions = if self.no_deps {
             DependencyConditions::new()
