@@ -208,8 +208,12 @@ impl StatusDiff {
         &'a self,
         now: &'a StackStatus,
     ) -> impl Iterator<Item = ProgressEvent> + 'a {
+        // A node also removes the bridge of a network that only other nodes still use.
+        let stays =
+            |name: &String| (now.networks.iter()).any(|it| it.name == *name && !it.removing);
         now.removing_networks
             .iter()
+            .filter(move |name| !stays(name))
             .map(|name| format!("Network {name}"))
             .filter(|id| self.initial_ids.contains(id))
             // Another node may still report the bridge after the network was reported as removed.
