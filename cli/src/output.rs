@@ -2,7 +2,7 @@
 //!
 //! Results go to standard output, progress and messages to standard error. If the reader closes the pipe
 //! (`wharfie logs | head`), the program ends quietly with code 141, as if by `SIGPIPE`. After any other error on
-//! standard output it finishes its work, because `prune` must work on a full disk, and then fails.
+//! standard output a stream ends at once. Other commands finish their work, because `prune` must work on a full disk, and then fail.
 
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -29,12 +29,17 @@ pub(crate) fn has_lost_results() -> bool {
 
 /// Writes a result to standard output.
 pub(crate) fn result(text: impl AsRef<str>) {
-    raw_stdout(text.as_ref().as_bytes());
+    write_result(text.as_ref().as_bytes());
 }
 
 /// Writes a line of a result to standard output.
 pub(crate) fn line(text: impl AsRef<str>) {
     result(format!("{}\n", text.as_ref()));
+}
+
+/// Writes a line of a stream: see [`raw_stdout`].
+pub(crate) fn stream_line(text: impl AsRef<str>) {
+    raw_stdout(format!("{}\n", text.as_ref()).as_bytes());
 }
 
 /// Prints a change that a dry run leaves out.
@@ -47,8 +52,20 @@ pub(crate) fn note(text: impl AsRef<str>) {
     raw_stderr(format!("{}\n", text.as_ref()).as_bytes());
 }
 
-/// Writes bytes to standard output, such as the output of a container.
+/// Writes a part of a stream that may be endless, such as the output of a container, to standard output. An error ends the program.
 pub(crate) fn raw_stdout(bytes: &[u8]) {
+    write_result(bytes);
+    if has_lost_results() {
+        exit(1);
+    }
+}
+
+fn exit(code: i32) -> ! {
+    terminal::restore();
+    std::process::exit(code)
+}
+
+fn write_result(bytes: &[u8]) {
     let written = write_all(io::stdout().lock().as_fd(), bytes);
     if let Err(errno) = written
         && !HAS_LOST_RESULTS.swap(true, Ordering::Relaxed)
@@ -79,10 +96,7 @@ fn write_all(out: BorrowedFd<'_>, mut bytes: &[u8]) -> nix::Result<()> {
         match written {
             Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
             Err(Errno::EINTR) => {}
-            Err(Errno::EPIPE) => {
-                terminal::restore();
-                std::process::exit(128 + Signal::SIGPIPE as i32);
-            }
+            Err(Errno::EPIPE) => exit(128 + Signal::SIGPIPE as i32),
             Err(errno) => return Err(errno),
         }
     }

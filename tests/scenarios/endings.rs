@@ -579,7 +579,13 @@ fn a_command_that_loses_output_or_input_fails() {
     let file = "services: {db: {image: busybox:1.35, init: true, command: sleep 1000}}";
     host.compose("app", file, "up -d").succeeds();
     let wharfie = format!("{} -f {}", binary(), host.project("app", file).display());
-    for command in ["exec -T db seq 9", "run --rm -T db seq 9", "config", "ps"] {
+    for command in [
+        "exec -T db yes",
+        "stats",
+        "run --rm -T db seq 9",
+        "config",
+        "ps",
+    ] {
         host.shell(&format!("{wharfie} {command} >/dev/full"))
             .fails_with(1)
             .says("cannot write to standard output: No space left on device");

@@ -113,10 +113,10 @@ impl Args {
                 "service": service, "attributes": {"image": image, "name": name},
                 "position": event.position,
             });
-            output::line(object.to_string());
+            output::stream_line(object.to_string());
         } else {
             let time = at.strftime("%Y-%m-%d %H:%M:%S%.6f");
-            output::line(format!(
+            output::stream_line(format!(
                 "{time} container {} {id} (image={image}, name={name})",
                 event.action
             ));

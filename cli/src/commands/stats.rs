@@ -101,7 +101,7 @@ impl StatsOptions {
             }
             let objects = || rows.iter().map(object).collect();
             let text = self.format.titled_text(&TITLES, objects, || table(&rows))?;
-            output::result(text);
+            output::raw_stdout(text.as_bytes());
             if self.no_stream {
                 return Ok(ExitCode::SUCCESS);
             }

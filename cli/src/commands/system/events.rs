@@ -37,7 +37,7 @@ impl Args {
         let mut events = context.client().await?.watch::<Value>(&path).await?;
         let print = async {
             while let Some(event) = events.next().await? {
-                output::line(self.line(&event)?);
+                output::stream_line(self.line(&event)?);
             }
             Ok::<_, CliError>(ExitCode::SUCCESS)
         };
