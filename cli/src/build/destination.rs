@@ -128,6 +128,10 @@ impl Destination {
         matches!(self.kind, Kind::Image { .. })
     }
 
+    pub(crate) fn is_archive_file(&self) -> bool {
+        matches!(self.kind, Kind::Archive(Some(_)))
+    }
+
     pub(crate) fn is_archive(&self) -> bool {
         matches!(self.kind, Kind::Archive(_))
     }

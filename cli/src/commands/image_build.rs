@@ -290,7 +290,7 @@ impl Args {
             })?;
         }
         // Only an image in the store or in an archive has an id.
-        if self.quiet && (!goes_elsewhere || outputs.iter().any(Destination::is_archive)) {
+        if self.quiet && (!goes_elsewhere || outputs.iter().any(Destination::is_archive_file)) {
             output::line(&built.id);
         }
         Ok(ExitCode::SUCCESS)
