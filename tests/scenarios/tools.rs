@@ -73,3 +73,41 @@ fn paused_containers_stand_still_and_go_on() {
         .says("Image busybox:1.35 Removed");
     host.leaves_nothing();
 }
+
+#[test]
+fn cp_replaces_no_mount_and_no_device_and_names_a_copy_after_its_link() {
+    let host = Host::new();
+    let file = "services:
+  db: {image: busybox:1.35, init: true, command: sleep 1000, volumes: ['./app.db:/data/app.db']}";
+    let project = host.project("app", file);
+    let directory = project.parent().unwrap().display();
+    let shell = |line: &str| {
+        let line = line.replace("wharfie", crate::support::binary());
+        host.shell(&format!("cd {directory} && {line}"))
+    };
+    shell("echo old >app.db && mkdir new out && echo new >new/app.db && wharfie up -d").succeeds();
+    for arguments in ["new/app.db db:/data/app.db", "new/. db:/data"] {
+        shell(&format!("wharfie cp {arguments}"))
+            .fails_with(1)
+            .says("mounted into the container");
+    }
+    shell("wharfie cp new/app.db db:/dev/null")
+        .fails_with(1)
+        .says("cannot overwrite device");
+    host.exec("app", "db", "echo row >>/data/app.db").succeeds();
+    assert_eq!(shell("cat app.db").stdout, "old\nrow\n");
+
+    shell("mkfifo new/pipe && wharfie cp new db:/new").succeeds();
+    let links = "test -p /new/pipe && ln -s new/app.db /file && ln -s new /tree";
+    host.exec("app", "db", links).succeeds();
+    for link in ["file", "tree", "file", "tree"] {
+        shell(&format!("wharfie cp -L db:/{link} out")).succeeds();
+    }
+    let copies = shell("find out | sort | xargs").stdout;
+    assert_eq!(
+        copies,
+        "out out/file out/tree out/tree/app.db out/tree/pipe\n"
+    );
+    shell("mkdir root && wharfie cp db:/ root && test -e root/new/app.db").succeeds();
+    shell("wharfie down -t0").succeeds();
+}

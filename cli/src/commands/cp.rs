@@ -174,13 +174,11 @@ impl CopyOptions {
         path: &str,
         to: &CopyEndpoint,
     ) -> Result<(), CliError> {
-        let mut path = path.to_owned();
-        if self.follow_link
-            && let Some(stat) = PathStat::fetch(client, &container.id, &path).await?
-            && stat.is_symlink()
-        {
-            path = stat.link_target;
-        }
+        let (path, to) = if self.follow_link {
+            follow_link(client, container, path, to).await?
+        } else {
+            (path.to_owned(), to.clone())
+        };
         let archive = url(
             &format!("/containers/{}/archive", container.id),
             &[("path", &path)],
@@ -201,7 +199,7 @@ impl CopyOptions {
         }
         let chunks = http_body_util::BodyDataStream::new(body).map_err(std::io::Error::other);
         let reader = SyncIoBridge::new(StreamReader::new(chunks));
-        let (to, ownership) = (to.clone(), self.ownership());
+        let ownership = self.ownership();
         let unpacking =
             tokio::task::spawn_blocking(move || unpack::unpack(reader, &path, &to, ownership));
         Ok(unpacking.await??)
@@ -281,6 +279,36 @@ impl CopyOptions {
         } else {
             Ownership::Reset
         }
+    }
+}
+
+/// The source and the destination of a copy of what `link` points to. The copy has the name of the link: the container must not
+/// choose a name on this host.
+async fn follow_link(
+    client: &Client,
+    container: &CopyContainer,
+    link: &str,
+    to: &CopyEndpoint,
+) -> Result<(String, CopyEndpoint), CliError> {
+    let Some(target) = PathStat::follow(client, &container.id, link).await? else {
+        let name = &container.name;
+        return Err(CliError::new(format!(
+            "Could not find the file {link} in container {name}"
+        )));
+    };
+    let copy = match (to, Path::new(link).file_name()) {
+        (CopyEndpoint::Local(to), Some(name)) if target.path != link && Path::new(to).is_dir() => {
+            Path::new(to).join(name)
+        }
+        _ => return Ok((target.path, to.clone())),
+    };
+    let to = CopyEndpoint::Local(copy.display().to_string());
+    if !copy.is_dir() {
+        Ok((target.path, to))
+    } else if target.is_directory() && !copy.is_symlink() {
+        Ok((format!("{}/.", target.path), to))
+    } else {
+        Err(CliError::new(format!("cannot overwrite {to} with {link}")))
     }
 }
 

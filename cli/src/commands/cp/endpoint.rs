@@ -63,6 +63,7 @@ const MAX_SYMLINKS: usize = 40;
 /// Bits of Go's `os.FileMode`.
 const GO_DIRECTORY: u32 = 1 << 31;
 const GO_SYMLINK: u32 = 1 << 27;
+const GO_DEVICE: u32 = 1 << 26;
 
 /// Docker's `ContainerPathStat`: the state of a path in a container.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -140,6 +141,8 @@ pub(super) enum CopyTargetError {
     DirectoryOverFile { path: String, source_path: String },
     #[error("{0} is not a directory")]
     NoDirectory(String),
+    #[error("cannot overwrite device {0}")]
+    Device(String),
 }
 
 /// True if the path selects the content of a directory instead of the directory itself.
@@ -166,6 +169,7 @@ pub(super) fn resolve_target(
             let name = name.ok_or_else(|| CopyTargetError::Nameless(source.to_owned()))?;
             Ok((stat.path.clone(), PathBuf::from(name)))
         }
+        Some(stat) if stat.mode & GO_DEVICE != 0 => Err(CopyTargetError::Device(path.to_owned())),
         Some(_) if is_directory => Err(CopyTargetError::DirectoryOverFile {
             path: path.to_owned(),
             source_path: source.to_owned(),

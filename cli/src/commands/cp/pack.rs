@@ -2,10 +2,13 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use tar::{Builder, EntryType, Header, HeaderMode};
 use thiserror::Error;
+
+use crate::output;
 
 /// The owner of the copied files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,8 +92,7 @@ fn add(
         header.set_gid(0);
     }
     let kind = metadata.file_type();
-    if kind.is_dir() {
-        header.set_entry_type(EntryType::Directory);
+    if kind.is_dir() || kind.is_fifo() {
         header.set_size(0);
         return builder
             .append_data(&mut header, name, io::empty())
@@ -114,6 +116,9 @@ fn add(
         return builder
             .append_data(&mut header, name, padded)
             .map_err(send(path));
+    }
+    if !kind.is_socket() {
+        output::note(format!("warning: device {} was not copied", path.display()));
     }
     Ok(())
 }

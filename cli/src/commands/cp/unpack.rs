@@ -53,7 +53,10 @@ pub(super) fn unpack(
     if fs::metadata(&to).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(UnpackError::SpecialFile(to));
     }
-    if selects_content(source) && !to.exists() {
+    if selects_content(source) {
+        if to.exists() {
+            return Err(UnpackError::DirectoryOverFile(to));
+        }
         fs::create_dir(&to).map_err(write(&to))?;
         return extract(archive, &to, ownership);
     }
@@ -101,12 +104,13 @@ fn extract(archive: impl Read, to: &Path, ownership: Ownership) -> Result<(), Un
     for entry in archive.entries().map_err(UnpackError::Archive)? {
         let mut entry = entry.map_err(UnpackError::Archive)?;
         let name = entry.path().map_err(UnpackError::Archive)?.into_owned();
-        let path = to.join(&name);
-        if name.has_root() || !entry.unpack_in(to).map_err(write(&path))? {
+        let path = to.join(name.strip_prefix("/").unwrap_or(&name));
+        if !entry.unpack_in(to).map_err(write(&path))? {
             return Err(UnpackError::OutsideDestination(name));
         }
         // The library has made an empty regular file for these.
         match entry.header().entry_type() {
+            _ if name.file_name().is_none() => {}
             EntryType::Fifo => replace_with_fifo(&path).map_err(write(&path))?,
             EntryType::Char | EntryType::Block => {
                 fs::remove_file(&path).map_err(write(&path))?;
@@ -194,6 +198,7 @@ mod tests {
     #[test]
     fn refuses_a_destination_that_does_not_fit() {
         check("tree", "taken", Err("cannot overwrite file"));
+        check("tree/.", "taken", Err("cannot overwrite file"));
         check("file", "new/", Err("not a directory"));
         check("file", "no/such", Err("cannot write"));
         check("file", "fifo", Err("not a regular file"));

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, openat};
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2};
 use nix::sys::stat::{
     FchmodatFlags, Mode, SFlag, UtimensatFlags, fchmod, fchmodat, fstatat, futimens, makedev,
     mkdirat, mknodat, utimensat,
@@ -416,12 +416,23 @@ fn remove_existing(
         (_, TarKind::Directory) if !options.replaces_files => {
             refuse("cannot overwrite a non-directory with a directory")
         }
+        _ if is_mount_point(parent, name) => {
+            refuse("cannot replace a file that is mounted into the container: change its source")
+        }
         _ => {
             unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)
                 .map_err(|error| write_error(entry, error))?;
             Ok(Existing::Nothing)
         }
     }
+}
+
+/// Outside of the container's mount namespace, unlink(2) would not fail for a mount point, but detach the mount.
+fn is_mount_point(parent: BorrowedFd, name: &OsStr) -> bool {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_XDEV);
+    matches!(openat2(parent, name, how), Err(Errno::EXDEV))
 }
 
 /// Creates a regular file. Most are new, so it looks for an existing one only afterwards.
