@@ -110,6 +110,8 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
         draft.desire(task, DesiredState::Remove, Some(&request));
     }
     let status = TaskStatus {
+        // The replacement takes the address of the container that has run, not of a successor that was only prepared.
+        started_at: task.status.started_at,
         finished_at: Some(draft.now),
         ..TaskStatus::new(TaskState::Orphaned, draft.now, reason)
     };

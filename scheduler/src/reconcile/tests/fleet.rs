@@ -312,7 +312,7 @@ impl Fleet {
         let say = |state| {
             let status = TaskStatus {
                 started_at: match state {
-                    TaskState::Rejected => None,
+                    TaskState::Rejected | TaskState::Ready => None,
                     _ if state.is_terminal() => task.status.started_at,
                     _ => Some(self.now),
                 },

@@ -298,3 +298,23 @@ fn send(fleet: &mut Fleet, names: &[&str], file: &str) {
         fleet.settle();
     }
 }
+
+#[test]
+fn a_container_keeps_its_address_if_its_prepared_successor_is_lost_with_it() {
+    let address = |fleet: &Fleet| {
+        let task = fleet.state.tasks.values().find(|task| is_serving(task));
+        task.unwrap().attachments[0].address
+    };
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.down("n2");
+    fleet.up("web v1 named web");
+    fleet.run(60);
+    let before = address(&fleet);
+    fleet.stop_time = Duration::from_secs(60);
+    fleet.up("web v2 named web");
+    fleet.back("n2");
+    fleet.down("n1");
+    fleet.settle();
+    assert_eq!(fleet.serving("web"), "1:v2");
+    assert_eq!(address(&fleet), before);
+}
