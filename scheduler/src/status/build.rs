@@ -56,6 +56,12 @@ fn services<'a>(state: &'a State, stack: &'a str) -> BTreeMap<&'a str, ServiceSt
                 containers: containers(state, service),
                 ..empty_status(service)
             }
+        } else if service.removal.is_some() {
+            // A deployment that takes it over has a scale of its own.
+            ServiceStatus {
+                wanted: 0,
+                ..service_status(state, service)
+            }
         } else {
             service_status(state, service)
         };
