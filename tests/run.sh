@@ -69,12 +69,15 @@ run_tests() {
         sh -c 'cargo test --workspace --no-fail-fast -- "$@"; exit $?' sh "$@"
 }
 
-# What the log says of each test program that failed, and which tests had no end.
+# What the log says of each test program that failed, and which tests had no end. Backtraces would push the messages
+# out of a shortened CI log: they are further up.
 failures() {
     awk '
         /^     Running |^   Doc-tests / { program = $0; said = 0 }
         /^failures:$/ { showing = 1; if (!said++) print "\n" program }
-        showing { print }
+        /^stack backtrace:$/ { tracing = 1 }
+        /^(note: |---- |failures:$)/ { tracing = 0 }
+        showing && !tracing { print }
         /^test result:/ { showing = 0; split("", slow) }
         /^test .* has been running for over/ { slow[$2] = program }
         /^test .* \.\.\. / { delete slow[$2] }
