@@ -460,6 +460,7 @@ impl ControlPlane {
         let waiting = std::mem::take(&mut self.commands);
         let suspects = self.liveness.suspects(&self.state, &self.node);
         let voters = self.voters();
+        let stall_changes = self.stall_changes();
         let mut draft = Draft::new(&self.state, &mut self.ids, now)
             .with_suspects(suspects)
             .with_voters(voters);
@@ -471,6 +472,9 @@ impl ControlPlane {
         }
         for change in self.status_changes.drain(..) {
             apply_status_change(&mut draft, change);
+        }
+        for (node, is_stalled) in stall_changes {
+            set_stalled(&mut draft, &node, is_stalled);
         }
         for (node, report) in self.reports.drain(..) {
             reconcile::observe(&mut draft, &node, &report);
@@ -741,6 +745,14 @@ fn apply_status_change(draft: &mut Draft<'_>, change: NodeStatusChange) {
     node.status_reason = change.reason;
     node.status_since = draft.now;
     draft.push(Change::SetNode(Arc::new(node)));
+}
+
+fn set_stalled(draft: &mut Draft<'_>, node: &NodeId, is_stalled: bool) {
+    if let Some(node) = draft.state().nodes.get(node) {
+        let mut node = (**node).clone();
+        node.health.is_stalled = is_stalled;
+        draft.push(Change::SetNode(Arc::new(node)));
+    }
 }
 
 fn read_state(bytes: &[u8]) -> Option<State> {

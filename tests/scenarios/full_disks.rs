@@ -55,11 +55,17 @@ fn managers_with_full_disks_make_way_and_are_back_when_there_is_room() {
     let is_gone = || manager(&cluster, leader, follower) == Ok("Unreachable".to_owned());
     let written = write_until(&cluster, third, 0..60, "the follower falls behind", is_gone);
     eprintln!("{written} writes until the follower's disk was full");
+    let is_shown_as = |status: &str| {
+        for observer in [leader, third] {
+            cluster.within(secs(60), status, || {
+                let seen = manager(&cluster, observer, follower)?;
+                (seen == status).then_some(()).ok_or(seen)
+            });
+        }
+    };
+    is_shown_as("Unreachable");
     cluster.free_disk(follower);
-    cluster.within(secs(60), "the follower is back", || {
-        let seen = manager(&cluster, leader, follower)?;
-        (seen == "Reachable").then_some(()).ok_or(seen)
-    });
+    is_shown_as("Reachable");
 
     cluster.fill_disk(leader);
     // On a busy machine, another one may be elected before the disk is full.

@@ -280,7 +280,7 @@ fn manager_status(raft_status: &RaftStatus, own: &NodeId, row: &Node) -> Option<
     }
     let is_follower = !raft_status.is_leader && raft_status.leader.is_some();
     let is_reachable = if is_follower {
-        row.state() == NodeState::Ready
+        row.state() == NodeState::Ready && !row.health.is_stalled
     } else {
         row.id == *own || raft_status.reachable.contains(&id)
     };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControlPlane, Output};
 use crate::model::id::NodeId;
-use crate::model::node::Role;
+use crate::model::node::{NodeState, Role};
 use crate::raft::membership::{MemberProgress, MembershipStep, next_step};
 use crate::raft::{self, Members};
 use crate::state::draft::Voters;
@@ -18,6 +18,8 @@ const REACHABLE_TICKS: u64 = 14;
 /// The same without a leader: members then only send messages for an election, every one or two
 /// seconds.
 const REACHABLE_WITHOUT_LEADER_TICKS: u64 = 100;
+/// A manager whose node is ready is stalled after this time without a message: five seconds.
+const STALLED_TICKS: u64 = 100;
 /// A member is steady after having been reachable for this long without a gap: two seconds.
 const STEADY_TICKS: u64 = 40;
 /// A lost read request is repeated after this time.
@@ -211,6 +213,7 @@ impl ControlPlane {
         if self.is_leader() && tick.is_multiple_of(CHECK_INTERVAL_TICKS) {
             self.status_changes = self.liveness.status_changes(&self.state, &self.node);
             self.check_returned_nodes();
+            self.needs_reconcile |= !self.stall_changes().is_empty();
             self.change_members(tick);
             self.transfer_if_shutting_down(tick);
         }
@@ -255,6 +258,20 @@ impl ControlPlane {
         if let Some(transferee) = transferee {
             self.raft.transfer_leadership(transferee);
         }
+    }
+
+    /// The nodes whose `is_stalled` is outdated, with its new value. Followers do not hear each other, and rely on it.
+    pub(super) fn stall_changes(&self) -> Vec<(NodeId, bool)> {
+        let heard = (self.group_state).heard_within(self.liveness.ticks(), STALLED_TICKS);
+        let heard: BTreeSet<u64> = heard.map(|(id, _)| id).chain([self.raft.id()]).collect();
+        let changes = self.state.nodes.values().filter_map(|node| {
+            let id = raft::raft_id(&node.id);
+            let is_stalled = node.state() == NodeState::Ready
+                && self.raft.members().contains(id)
+                && !heard.contains(&id);
+            (is_stalled != node.health.is_stalled).then(|| (node.id.clone(), is_stalled))
+        });
+        changes.collect()
     }
 
     /// Requests a decision if a suspect node has returned: pending tasks may fit there.

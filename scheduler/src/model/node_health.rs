@@ -19,6 +19,8 @@ pub struct NodeHealth {
     pub clock_offset_seconds: i64,
     /// Its heartbeats have timed out together with those of many other nodes, so it is not marked as down yet.
     pub is_unresponsive: bool,
+    /// It is a manager that sends heartbeats, but no raft messages: its disk is full, for example.
+    pub is_stalled: bool,
     /// Set from the beginning of the host's shutdown until the node's next start.
     pub handover: Option<Handover>,
 }
