@@ -252,6 +252,8 @@ fn a_container_on_a_node_that_is_down_is_said_to_be_there_and_out_of_reach() {
         "-p app logs db",
         "-p app cp db:/etc/hosts /tmp",
         "-p app top db",
+        "container start app-db-1",
+        "container restart app-db-1",
     ] {
         let ran = cluster.host(0).wharfie(words);
         assert_ne!(ran.code, 0, "{ran}");
@@ -265,6 +267,9 @@ fn a_container_on_a_node_that_is_down_is_said_to_be_there_and_out_of_reach() {
         .says("Unknown (node is not responding)")
         .says("app-db-1: node node1 is down since");
     cluster.host(0).wharfie("ls").succeeds().says("unknown(");
+    let state = &cluster.host(0).inspect("app-db-1")["State"];
+    assert_eq!(state["Status"], "dead");
+    assert_eq!(state["Running"], false);
     cluster
         .host(0)
         .wharfie("-p app why db")

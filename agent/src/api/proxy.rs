@@ -36,7 +36,7 @@ use crate::system::tasks;
 pub use server::ProxyServer;
 pub(super) use subscription::{NodeSubscription, SubscriptionEvent, reachable_targets, subscribe};
 pub(super) use target::{
-    Target, container_target, exec_target, node_target, target_of, volume_target,
+    Target, container_target, exec_target, node_down, node_target, target_of, volume_target,
 };
 
 /// A node serves its own API to managers below this path.

@@ -490,6 +490,11 @@ impl StatusDiff {
                 .get(&format!("Container {}", now.name))
                 .is_some_and(|event| matches!(event.text, "Waiting" | "Healthy" | "Unhealthy"));
         match &now.health {
+            _ if now.is_stale => {
+                let node = now.node.as_deref().unwrap_or_default();
+                let details = format!("node {node} is not responding");
+                ("Unknown", EventStatus::Warning, details)
+            }
             Some(_) if now.is_paused() => ("Paused", EventStatus::Warning, String::new()),
             Some(health) if is_awaited => match health.status {
                 // A container in a crash loop is not reported as waiting after each start.

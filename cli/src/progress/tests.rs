@@ -331,6 +331,18 @@ fn a_stopped_container_is_started() {
 }
 
 #[test]
+fn a_container_on_a_down_node_is_not_reported_as_running() {
+    let status = with_containers("web:running", |container| {
+        container.node = Some("b".to_owned());
+        container.is_stale = true;
+    });
+    assert_eq!(
+        printed("web:running", Intent::UpAndWait, &[status], ""),
+        [" Container shop-web-1 Unknown node b is not responding"]
+    );
+}
+
+#[test]
 fn a_container_is_reported_with_the_event_that_it_waits_for() {
     let with_event = |shorthand: &str| {
         with_containers(shorthand, |container| {

@@ -12,6 +12,7 @@ use scheduler::model::container::{
 };
 use scheduler::model::node::Node;
 use scheduler::model::service::inherited_labels;
+use scheduler::model::task::HealthStatus;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -223,6 +224,18 @@ fn state(view: &View<'_>) -> Value {
             "FailingStreak": health.failing_streak,
             "Log": log,
         });
+    }
+    // Clients wait for `running` and `healthy`.
+    if view.phase.listed(view.state, task) == Phase::STALE {
+        state["Status"] = Phase::STALE.into();
+        state["Dead"] = true.into();
+        state["Error"] = "node is not responding".into();
+        for claim in ["Running", "Paused", "Restarting"] {
+            state[claim] = false.into();
+        }
+        if let Some(health) = state.get_mut("Health") {
+            health["Status"] = health_name(HealthStatus::Unhealthy).into();
+        }
     }
     state
 }

@@ -10,6 +10,7 @@ use http::StatusCode;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::node::NodeState;
 use scheduler::model::service::ServiceMode;
 use scheduler::model::task::{DesiredState, StopRequest, Task, TaskState};
 use scheduler::reconcile::place::unschedulable;
@@ -33,6 +34,7 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(300);
 pub(in crate::api) async fn start(context: &Context, id: &str) -> ApiResult {
     let state = context.state();
     let container = lookup::container(&state, id)?;
+    check_node(context, &state, &container.id)?;
     if phase(context, &state, &container).await.has_processes() {
         return Err(EngineError::NotModified);
     }
@@ -108,6 +110,7 @@ pub(in crate::api) async fn restart(
 ) -> ApiResult {
     let stop = stop_request(request)?;
     let container = lookup::container(&context.state(), id)?;
+    check_node(context, &context.state(), &container.id)?;
     let command = Command::RestartContainer {
         container: container.id.clone(),
         request: stop,
@@ -241,12 +244,29 @@ pub(super) async fn remove(
         running,
         volumes,
     };
-    match context.command(command).await {
+    let revision = match context.command(command).await {
         // Another client has removed it at the same time.
         Err(EngineError::Refused(CommandError::UnknownContainer { .. })) => return Ok(()),
-        other => other?,
+        other => other?.revision,
     };
-    wait_for_state(context, |state| state.container(id).is_none().then_some(())).await
+    let is_gone = |state: &State| match state.container(id) {
+        None => Some(Ok(())),
+        Some(_) if state.version < revision => None,
+        Some(_) => node_error(context, state, id).map(Err),
+    };
+    wait_for_state(context, is_gone).await?
+}
+
+/// Fails if the container is on another node that does not respond: its state is not known, and cannot change.
+fn check_node(context: &Context, state: &State, id: &ContainerId) -> Result<(), EngineError> {
+    node_error(context, state, id).map_or(Ok(()), Err)
+}
+
+fn node_error(context: &Context, state: &State, id: &ContainerId) -> Option<EngineError> {
+    let task = state.container(id)?;
+    let node = state.nodes.get(task.node.as_ref()?)?;
+    (node.id != context.node && node.state() != NodeState::Ready)
+        .then(|| proxy::node_down(node, &task.name).into())
 }
 
 fn stop_request(request: &ApiRequest) -> Result<StopRequest, EngineError> {
@@ -276,9 +296,15 @@ async fn stop_and_wait(
         let mut runs = state.container_tasks(id);
         let has_ended =
             !runs.any(|run| run.desired >= DesiredState::Shutdown && slot::is_live(run));
-        (state.version >= revision && has_ended).then_some(())
+        if state.version < revision {
+            None
+        } else if has_ended {
+            Some(Ok(()))
+        } else {
+            node_error(context, state, id).map(Err)
+        }
     })
-    .await
+    .await?
 }
 
 /// Waits until a new container has its files, and can be started.
@@ -354,6 +380,7 @@ async fn wait_until_started(
         }
         let mut runs = state.container_tasks(id).filter(is_new);
         runs.find_map(|task| start_result(task).or_else(|| refusal(state, task).map(Err)))
+            .or_else(|| node_error(context, state, id).map(Err))
     })
     .await?;
     let state = context.state();

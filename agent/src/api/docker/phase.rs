@@ -30,7 +30,7 @@ pub(crate) enum FreezerState {
 }
 
 impl Phase {
-    /// The state in lists while the container's node does not respond. Typed clients accept only Docker's names.
+    /// The state while the container's node does not respond. Typed clients accept only Docker's names.
     pub(crate) const STALE: &str = "dead";
 
     /// All of Docker's names.

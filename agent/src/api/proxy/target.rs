@@ -169,7 +169,7 @@ fn target(node: &Arc<Node>, container: &str) -> Result<Target, ProxyError> {
     })
 }
 
-pub(super) fn node_down(node: &Node, container: &str) -> ProxyError {
+pub(in crate::api) fn node_down(node: &Node, container: &str) -> ProxyError {
     ProxyError::NodeDown {
         node: node.description.hostname.clone(),
         since: time_format::rfc3339_seconds(node.status_since),
