@@ -132,10 +132,6 @@ impl Destination {
         matches!(self.kind, Kind::Archive(Some(_)))
     }
 
-    pub(crate) fn is_archive(&self) -> bool {
-        matches!(self.kind, Kind::Archive(_))
-    }
-
     fn is_pushed(&self) -> bool {
         self.kind == Kind::Image { is_pushed: true }
     }
