@@ -15,7 +15,7 @@ use petgraph::graph::{DiGraph, NodeIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::model::container::{NamespaceMode, NetworkMode, Sibling};
-use crate::model::service::ServiceSpec;
+use crate::model::service::{DEPENDS_ON_LABEL, ServiceSpec};
 use crate::model::stack::Stack;
 
 /// The services of one stack, with an edge from each to every service that it depends on.
@@ -146,6 +146,16 @@ pub fn dependencies_of(spec: &ServiceSpec) -> BTreeSet<&str> {
     let shared = shared_with(spec).into_iter().map(|(_, service)| service);
     let declared = spec.depends_on.keys().map(String::as_str);
     declared.chain(shared).collect()
+}
+
+/// The names of the services that stop after this one. A container of Docker Compose has them only in a label.
+pub fn stopped_after(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let label = spec.container.labels.get(DEPENDS_ON_LABEL);
+    let entries = label.into_iter().flat_map(|label| label.split(','));
+    let labelled = entries.filter_map(|entry| Some(entry.split_once(':')?.0));
+    let mut names = dependencies_of(spec);
+    names.extend(labelled.filter(|name| *name != spec.name));
+    names
 }
 
 /// The namespaces and volumes that a service shares with other services: kind and service.

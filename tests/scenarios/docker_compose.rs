@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use crate::host_shutdown::stop_unit;
 use crate::registry::Registry;
 use crate::support::{Host, Ran, eventually, root};
 
@@ -56,6 +57,39 @@ fn docker_compose_takes_over_a_stack_and_removes_it() {
     }
     host.wharfie("-p app down -v").succeeds();
     host.leaves_nothing();
+}
+
+#[test]
+fn containers_of_docker_compose_stop_before_their_dependencies() {
+    let mut host = Host::new();
+    let text = "services:
+  db:
+    image: busybox:1.35
+    command: sh -c 'trap \"echo db >>/out/order; exit\" TERM; touch /out/db; sleep 1000 & wait'
+    volumes: ['.:/out']
+  app:
+    image: busybox:1.35
+    command: sh -c 'trap \"sleep 2; echo app >>/out/order; exit\" TERM; touch /out/app; sleep 1000 & wait'
+    volumes: ['.:/out']
+    depends_on: [db]
+";
+    let file = host.project("app", text);
+    let path = |name: &str| file.with_file_name(name);
+    let check = |stop: &dyn Fn()| {
+        docker_compose(&host, &file, "up -d");
+        for name in ["db", "app"] {
+            let remove = || fs::remove_file(path(name)).map_err(|error| error.to_string());
+            eventually("it handles the signal", remove);
+        }
+        stop();
+        assert_eq!(fs::read_to_string(path("order")).unwrap(), "app\ndb\n");
+        fs::remove_file(path("order")).unwrap();
+    };
+    check(&|| drop(host.wharfie("-p app stop").succeeds()));
+    check(&|| stop_unit(&host, "stopping"));
+    host.kill_agent();
+    host.start_agent();
+    docker_compose(&host, &file, "down");
 }
 
 #[test]

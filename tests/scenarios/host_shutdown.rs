@@ -8,7 +8,7 @@ use crate::support::{Host, binary, eventually};
 
 /// Runs the `ExecStop` command of the systemd unit, with a `systemctl` that reports this state of the system.
 #[track_caller]
-fn stop_unit(host: &Host, system_state: &str) {
+pub(crate) fn stop_unit(host: &Host, system_state: &str) {
     let unit = host.wharfie("agent install --print").succeeds().stdout;
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStop="));
     let command = command.expect("the unit has a step for the shutdown");

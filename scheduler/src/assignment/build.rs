@@ -36,6 +36,7 @@ use self::ingress::SharedInputs;
 use super::{
     AssignedInterface, AssignedIpv6, AssignedNetwork, AssignedTask, Assignment, HttpIngress,
 };
+use crate::dependency;
 use crate::model::cluster::Secret;
 use crate::model::container::{
     ContainerSpec, NamespaceMode, NetworkAttachment, NetworkMode, Sibling,
@@ -210,7 +211,11 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         joins: joined_containers(state, service, &spec.container, task),
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
-        depends_on: spec.depends_on.keys().cloned().collect(),
+        had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
+        depends_on: dependency::stopped_after(spec)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
         is_standalone: service.is_standalone(),
         replaces: task.replaces.clone(),
         restart: spec.restart.clone(),

@@ -154,7 +154,14 @@ fn stop_service(
     service: &Service,
     request: &StopRequest,
 ) -> Result<(), CommandError> {
-    if let Some(container) = standalone_container(draft.state(), service) {
+    // A running container of Docker Compose waits for its dependents, like any service.
+    let is_running = |id: &ContainerId| {
+        draft.state().container(id).is_some_and(|task| {
+            task.desired == DesiredState::Running && task.status.state == TaskState::Running
+        })
+    };
+    let standalone = standalone_container(draft.state(), service);
+    if let Some(container) = standalone.filter(|id| !is_running(id)) {
         container::stop(draft, &container, request.clone())?;
         return Ok(());
     }

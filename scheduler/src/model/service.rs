@@ -22,6 +22,8 @@ use super::volume::VolumeSpec;
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// Docker Compose's label with the service of a container.
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
+/// Docker Compose's label with the dependencies of a container: `db:service_started:false,…`.
+pub const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
 /// The label of `docker stack` with the stack of a resource.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 

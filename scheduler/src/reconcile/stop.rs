@@ -125,15 +125,9 @@ impl Dependents {
     /// Empty if partial deployments have created a cycle: then all services stop at once.
     fn read(state: &State, stack: &str) -> BTreeMap<String, Vec<Arc<Service>>> {
         let mut dependents: BTreeMap<String, Vec<Arc<Service>>> = BTreeMap::new();
-        let specs = state.stack_services(stack).map(|service| &*service.spec);
-        if DependencyGraph::new(specs).start_order().is_err() {
-            return dependents;
-        }
-        for service in state.services.values() {
-            if service.stack.as_deref() != Some(stack) {
-                continue;
-            }
-            for dependency in dependency::dependencies_of(&service.spec) {
+        let services = state.services.values();
+        for service in services.filter(|service| service.stack.as_deref() == Some(stack)) {
+            for dependency in dependency::stopped_after(&service.spec) {
                 if service.is_standalone() || dependency != service.spec.name {
                     dependents
                         .entry(dependency.to_owned())
@@ -141,6 +135,14 @@ impl Dependents {
                         .push(service.clone());
                 }
             }
+        }
+        // Several containers of Docker Compose may have one name, so the graph is built from the reversed edges.
+        let edges = dependents.iter().map(|(name, services)| {
+            let names = services.iter().map(|service| service.spec.name.as_str());
+            (name.as_str(), names.filter(move |other| other != name))
+        });
+        if DependencyGraph::of_edges(edges).start_order().is_err() {
+            dependents.clear();
         }
         dependents
     }
