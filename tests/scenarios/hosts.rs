@@ -52,6 +52,8 @@ fn a_machine_loses_power_and_boots_again() {
     let file = "services:\n  web:\n    image: busybox:1.35\n    init: true\n    restart: always\n    command: sleep 77000\n";
     cluster.host(0).compose("app", file, "up -d").succeeds();
     let before = cluster.host(0).inspect("app-web-1")["State"]["Pid"].clone();
+    let one_off = "container run -d --rm --name once --network none busybox:1.35 sleep 1000";
+    cluster.host(0).wharfie(one_off).succeeds();
     cluster.freeze(0);
     cluster.thaw(0);
 
@@ -64,6 +66,10 @@ fn a_machine_loses_power_and_boots_again() {
         let state = cluster.host(0).inspect("app-web-1")["State"].clone();
         let runs = state["Running"] == true && state["Pid"] != before;
         runs.then_some(()).ok_or_else(|| state.to_string())
+    });
+    cluster.within(secs(60), "the container with --rm is removed", || {
+        let ran = cluster.host(0).wharfie("container inspect once");
+        (ran.code != 0).then_some(()).ok_or_else(|| ran.to_string())
     });
     cluster.host(0).wharfie("-p app down").succeeds();
     cluster.host(0).leaves_nothing();

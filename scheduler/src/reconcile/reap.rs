@@ -18,7 +18,7 @@ use crate::model::service::{
     AnonymousVolumes, RestartCondition, Service, ServiceMode, UpdateOrder,
 };
 use crate::model::stack::{StackRecord, StackRemoval};
-use crate::model::task::{DesiredState, StopRequest, Task, TaskState};
+use crate::model::task::{DesiredState, Fault, StopRequest, Task, TaskState};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Number of tasks kept per container: the last one and the one before.
@@ -188,7 +188,9 @@ fn is_done(state: &State, service: &Service) -> bool {
         return false;
     };
     let last = state.service_tasks(&service.id).next_back();
-    last.is_some_and(|task| restart::is_final(state, task) && slot::has_run(task))
+    // After a power loss, the node does not know when the run started.
+    let has_run = |task: &Task| slot::has_run(task) || task.status.fault == Some(Fault::Unknown);
+    last.is_some_and(|task| restart::is_final(state, task) && has_run(task))
 }
 
 /// Removes a stack after its last container, with its networks, volumes, secrets and configs.
