@@ -114,6 +114,7 @@ pub async fn run<H: Host>(
         last_operation: 0,
         reported_removals: BTreeSet::new(),
         reported_volumes: None,
+        reported_epoch: None,
         former_paths: Vec::new(),
         backoffs: BTreeMap::new(),
         reported: BTreeMap::new(),
@@ -199,6 +200,8 @@ struct NodeLoop<H> {
     reported_removals: BTreeSet<String>,
     /// The named volumes in the last report; `None` if the leader needs them again.
     reported_volumes: Option<Vec<String>>,
+    /// The last [`Report::inventory_epoch`](scheduler::reconcile::Report::inventory_epoch) of this session.
+    reported_epoch: Option<u64>,
     /// They are reported with the volumes.
     former_paths: Vec<FormerPath>,
     backoffs: BTreeMap<ObjectRef, OperationBackoff>,
@@ -308,6 +311,7 @@ impl<H: Host> NodeLoop<H> {
             self.report_scope = ReportScope::Full;
             self.reported_removals.clear();
             self.reported_volumes = None;
+            self.reported_epoch = None;
             self.own_balancers.reported = (0, 0);
             self.offline_restarter.report_all_again();
         }

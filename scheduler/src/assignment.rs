@@ -109,6 +109,9 @@ pub struct AssignedTask {
     /// It takes over the abandoned anonymous volumes of its name, and fails if the node has none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopts_volumes: bool,
+    /// A restored backup says that it has anonymous volumes on this node. It fails if they are gone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_anonymous_volumes: bool,
     /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,

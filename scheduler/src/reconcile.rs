@@ -116,6 +116,9 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     }
     data::inventory::observe_paths(draft, node, &report.former_paths);
     data::abandoned::observe(draft, node, &report.abandoned_volumes);
+    if let Some(epoch) = report.inventory_epoch {
+        data::awaited::observe(draft, node, epoch);
+    }
     for (id, status) in &report.tasks {
         let Some(task) = draft.state().tasks.get(id) else {
             continue;

@@ -32,6 +32,9 @@ pub struct Report {
     /// The host paths whose data was on the node before the cluster was restored. Empty if the leader knows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_paths: Vec<FormerPath>,
+    /// With this report, the leader of this epoch knows all data on the node: it has no unassigned containers left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inventory_epoch: Option<u64>,
     /// Containers that the node restarted itself while no manager was reachable.
     #[serde(default)]
     pub offline_restarts: Vec<OfflineRestart>,
@@ -92,6 +95,7 @@ impl Report {
             && self.volumes.is_none()
             && self.abandoned_volumes.is_empty()
             && self.former_paths.is_empty()
+            && self.inventory_epoch.is_none()
             && self.offline_restarts.is_empty()
             && self.unreachable_peers.is_none()
             && self.health.is_none()

@@ -568,6 +568,54 @@ fn a_cluster_restored_at_a_new_address_finds_its_workers_and_a_volume_that_has_m
 }
 
 #[test]
+fn a_restored_volume_waits_for_a_late_worker_and_is_removed_with_all_its_copies() {
+    let mut cluster = Cluster::nodes(3);
+    cluster.init(0);
+    let busybox = ["--change", r#"CMD ["sh"]"#];
+    for host in 0..3 {
+        (cluster.host(host)).import("busybox", "busybox:1.35", &busybox);
+    }
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, restart: always, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
+    );
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    cluster.join(1, 0, Role::Worker);
+    let first = cluster.host(0);
+    cluster.within(secs(60), "the worker is ready", || {
+        let shown = first.wharfie("node ls --format {{.Status}}").stdout;
+        (shown == "Ready\n".repeat(2)).then_some(()).ok_or(shown)
+    });
+    first.exec("app", "db", "echo old >/data/log").succeeds();
+    let backup = first.path("cluster.backup").display().to_string();
+    let save = format!("cluster backup --volumes {backup}");
+    first.wharfie(&save).succeeds();
+    first.wharfie("volume move app_data node1").succeeds();
+    has_data(&cluster, 0, "db", "old\n");
+    first.exec("app", "db", "echo new >>/data/log").succeeds();
+    cluster.power_off(0);
+    cluster.power_off(1);
+
+    let address = cluster.address(2);
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    cluster.host(2).wharfie(&restore).succeeds();
+    cluster.within(secs(60), "the container waits", || {
+        let why = cluster.host(2).wharfie("-p app why db").to_string();
+        let waits = why.contains("node1 may have newer data");
+        waits.then_some(()).ok_or(why)
+    });
+    assert_ne!(cluster.host(2).exec("app", "db", "true").code, 0);
+    let refused = cluster.host(2).compose("later", &file, "up -d");
+    refused.fails_with(1).says("node rm --force node1");
+    cluster.power_on(1);
+    has_data(&cluster, 2, "db", "old\nnew\n");
+
+    let restored = cluster.host(2);
+    assert!(restored.path("data/volumes/app_data").exists());
+    restored.wharfie("-p app down -v -t 0").succeeds();
+    assert!(!restored.path("data/volumes/app_data").exists());
+}
+
+#[test]
 fn a_move_does_not_overwrite_data_that_it_did_not_put_there() {
     let mut cluster = Cluster::of(1, 1);
     let file = format!(

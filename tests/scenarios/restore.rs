@@ -93,6 +93,36 @@ fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
 }
 
 #[test]
+fn a_container_does_not_start_empty_while_the_worker_with_its_anonymous_volume_is_off() {
+    let mut cluster = cluster_with_spare_host();
+    let first = cluster.host(0);
+    let file = with_anonymous_volumes(&["db"]).replace(RESTART, "restart: 'no'");
+    set_availability(&cluster, "node2", "pause");
+    first.compose("app", &file, "up -d").succeeds();
+    set_availability(&cluster, "node2", "active");
+    let backup = first.path("cluster.backup").display().to_string();
+    let save = format!("cluster backup {backup}");
+    first.wharfie(&save).succeeds();
+    set_availability(&cluster, "node1", "pause");
+    first.compose("app", &file, "down -v -t 0").succeeds();
+    first.compose("app", &file, "up -d").succeeds();
+    first.exec("app", "db", "echo new >/data/log").succeeds();
+    cluster.power_off(0);
+    cluster.power_off(2);
+
+    let address = cluster.address(3);
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    cluster.host(3).wharfie(&restore).succeeds();
+    cluster.within(secs(60), "the container is refused", || {
+        let why = cluster.host(3).wharfie("-p app why db").to_string();
+        why.contains("have left this node").then_some(()).ok_or(why)
+    });
+    cluster.power_on(2);
+    has_data(&cluster, 3, "db", "new\n");
+    cluster.host(3).wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
 fn a_bind_mount_that_was_moved_after_the_backup_stays_on_its_new_node() {
     let mut cluster = cluster_with_spare_host();
     let path = format!("{}/data", hide_project(&cluster));

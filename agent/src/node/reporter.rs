@@ -11,6 +11,7 @@ use scheduler::task_report::{FormerPath, Report};
 
 use super::{ManagerLink, NodeLoop, OwnBalancers, ReportScope, SessionReport};
 use crate::host::{ContainerPhase, Host, ObjectRef};
+use crate::node::plan::AssignmentSource;
 use crate::node::task_status;
 use crate::node::task_status::Activity;
 
@@ -95,10 +96,23 @@ impl<H: Host> NodeLoop<H> {
                 (report.abandoned_volumes).clone_from(&self.observed.abandoned_volumes);
                 report.former_paths.clone_from(&self.former_paths);
             }
+            report.inventory_epoch = self.new_inventory_epoch();
             report.offline_restarts = self.offline_restarter.take_unreported();
             self.report_scope = ReportScope::Changes;
         }
         (!report.is_empty()).then_some(SessionReport { session, report })
+    }
+
+    /// The epoch of the assignment, once: as soon as the containers that it does not have are removed, and their volumes known.
+    fn new_inventory_epoch(&mut self) -> Option<u64> {
+        let wanted = self.wanted.as_ref()?;
+        let epoch = wanted.assignment.epoch;
+        // Epoch 0 is that of a host without a cluster.
+        let is_due = epoch != 0
+            && self.reported_epoch != Some(epoch)
+            && wanted.source == AssignmentSource::Manager
+            && (self.observed.containers.keys()).all(|id| wanted.task(id).is_some());
+        is_due.then(|| *self.reported_epoch.insert(epoch))
     }
 
     /// All named volumes, unless the leader knows them.

@@ -49,7 +49,7 @@ use crate::model::node_health::Handover;
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::stack::StoredContent;
 use crate::model::task::{DesiredState, Task, TaskState};
-use crate::reconcile::data::{abandoned, host_paths};
+use crate::reconcile::data::{abandoned, awaited, host_paths};
 use crate::reconcile::slot;
 use crate::state::{State, Table, is_on_node};
 

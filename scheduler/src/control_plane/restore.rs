@@ -13,11 +13,12 @@ use crate::assignment::build::spec_of;
 use crate::model::data::Data;
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::{Node, NodeStatus, Role};
+use crate::model::node_health::AfterRestore;
 use crate::model::stack::StackRemoval;
 use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
 use crate::model::time::Timestamp;
 use crate::raft::PersistedState;
-use crate::reconcile::data::{self, loss};
+use crate::reconcile::data::{self, awaited, loss};
 use crate::reconcile::volume_copies;
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
@@ -97,7 +98,7 @@ pub fn restore(
         };
         let volume = Arc::make_mut(volume);
         // The new host has no old copies.
-        volume.found_on.remove(node);
+        volume.forget_unused_copy(node);
         if volumes.contains(&name) {
             volume.node = Some(node.clone());
             volume.is_created = true;
@@ -105,6 +106,9 @@ pub fn restore(
             volume.also_on.retain(|other| workers.contains(other));
         }
     }
+    let mut draft = Draft::new(&state, &mut ids, now);
+    await_workers(&mut draft, node);
+    let (_, mut state) = draft.into_parts();
     let Some(cluster) = &mut state.cluster else {
         return Ok(state);
     };
@@ -121,8 +125,10 @@ fn cancel_deletions(state: &mut State) {
         let volume = Arc::make_mut(&mut row);
         // The manager that made the copy is gone.
         volume.copy = None;
-        volume.found_on.append(&mut volume.obsolete_on);
-        volume.found_on.extend(volume.moved_from.take());
+        let obsolete = std::mem::take(&mut volume.obsolete_on);
+        for node in obsolete.into_iter().chain(volume.moved_from.take()) {
+            volume.keep_former_copy(node);
+        }
         volume.is_created &= !std::mem::take(&mut volume.removing);
         (volume.spec.name.clone(), row)
     });
@@ -159,6 +165,22 @@ fn hold_containers(draft: &mut Draft<'_>, node: &NodeId) {
     let containers: BTreeSet<ContainerId> = tasks.map(|task| task.container.clone()).collect();
     for container in containers {
         loss::unassign(draft, &container, RESTORED);
+    }
+}
+
+/// Keeps the new host from starting containers with data before the workers have reported theirs.
+fn await_workers(draft: &mut Draft<'_>, own: &NodeId) {
+    let state = draft.state().clone();
+    for node in state.nodes.values() {
+        let mut node = Node::clone(node);
+        node.health.after_restore = (node.role == Role::Worker).then_some(AfterRestore::Awaited);
+        draft.push(Change::SetNode(Arc::new(node)));
+    }
+    if awaited::node(draft.state()).is_none() {
+        return;
+    }
+    for task in (state.node_tasks(own)).filter(|task| awaited::holds(&state, task)) {
+        loss::unassign(draft, &task.container, RESTORED);
     }
 }
 

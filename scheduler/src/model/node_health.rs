@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::Protocol;
 use super::quantity::Bytes;
+use super::time::Timestamp;
 
 /// What the leader knows about the health of a node. The default is a healthy node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,18 @@ pub struct NodeHealth {
     pub is_stalled: bool,
     /// Set from the beginning of the host's shutdown until the node's next start.
     pub handover: Option<Handover>,
+    /// Set for the workers in the backup from which the cluster was restored.
+    pub after_restore: Option<AfterRestore>,
+}
+
+/// What a restored cluster knows about the data on a worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AfterRestore {
+    /// Nothing yet: it may have newer data than the backup.
+    Awaited,
+    /// It has reported all of its data at this time.
+    Reported(Timestamp),
 }
 
 /// The move of containers away from a host that is shutting down.

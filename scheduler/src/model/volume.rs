@@ -76,6 +76,9 @@ pub struct Volume {
     /// Nodes with a volume of this name that the cluster does not use. Only a user overwrites or adopts such a copy.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub found_on: BTreeSet<NodeId>,
+    /// The part of `found_on` whose copies this cluster has used before. They are deleted with the volume.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_nodes: BTreeSet<NodeId>,
     /// A user has removed it; the row is removed when the node reports that the data is deleted.
     pub removing: bool,
     pub created_at: Timestamp,
@@ -111,6 +114,7 @@ impl Volume {
             is_created: false,
             lost_on: None,
             found_on: BTreeSet::new(),
+            former_nodes: BTreeSet::new(),
             removing: false,
             created_at,
         }
@@ -137,7 +141,7 @@ impl Volume {
 
     /// Adds a node that gets data of its own.
     pub fn add_node(&mut self, node: &NodeId) {
-        self.found_on.remove(node);
+        self.forget_unused_copy(node);
         self.candidates.clear();
         self.lost_on = None;
         match &self.node {
@@ -147,11 +151,22 @@ impl Volume {
         }
     }
 
+    /// Records a copy that this cluster does not use any more, but keeps until the volume is removed.
+    pub fn keep_former_copy(&mut self, node: NodeId) {
+        self.found_on.insert(node.clone());
+        self.former_nodes.insert(node);
+    }
+
+    pub fn forget_unused_copy(&mut self, node: &NodeId) {
+        self.found_on.remove(node);
+        self.former_nodes.remove(node);
+    }
+
     /// Forgets a node whose data is gone.
     pub fn remove_node(&mut self, node: &NodeId) {
         self.also_on.remove(node);
         self.obsolete_on.remove(node);
-        self.found_on.remove(node);
+        self.forget_unused_copy(node);
         if self.moved_from.as_ref() == Some(node) {
             self.moved_from = None;
         }

@@ -11,6 +11,7 @@
 //! themselves: they wait until a user restores, adopts or discards the data.
 
 pub(crate) mod abandoned;
+pub mod awaited;
 pub mod devices;
 pub mod host_paths;
 pub(crate) mod inventory;

@@ -48,6 +48,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
         ..Placer::default()
     };
     let copying = volume_copies::in_progress(draft.state());
+    let awaited_node = data::awaited::node(draft.state()).map(|node| node.name().to_owned());
     for tasks in groups.values() {
         let spec = tasks.first().and_then(|task| spec_of(draft.state(), task));
         let Some(spec) = spec.cloned() else {
@@ -59,6 +60,13 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
             if let Some(volume) = copying.iter().find(awaited) {
                 let volume = volume.clone();
                 let reason = Unschedulable::VolumeBeingCopied { volume };
+                draft.set_pending_reason(task, reason.to_string());
+                continue;
+            }
+            if let Some(node) = &awaited_node
+                && data::awaited::holds(draft.state(), task)
+            {
+                let reason = Unschedulable::NodeAwaited { node: node.clone() };
                 draft.set_pending_reason(task, reason.to_string());
                 continue;
             }

@@ -345,8 +345,16 @@ fn used_networks(state: &State) -> BTreeSet<NetworkId> {
         .collect()
 }
 
-/// Removes volumes that were never placed on a node: there is no data to delete.
+/// Removes volumes that were never placed on a node: there is no data to delete. The former copies of a removed volume are
+/// deleted too: the next volume with its name would find them.
 fn volumes(draft: &mut Draft<'_>) {
+    let rows = draft.state().volumes.values();
+    let with_former = rows.filter(|volume| volume.removing && !volume.former_nodes.is_empty());
+    for mut row in with_former.cloned().collect::<Vec<_>>() {
+        let volume = Arc::make_mut(&mut row);
+        volume.obsolete_on.append(&mut volume.former_nodes);
+        draft.push(Change::SetVolume(row));
+    }
     let free: Vec<String> = draft
         .state()
         .volumes

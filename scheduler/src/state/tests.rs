@@ -23,6 +23,7 @@ fn batch(base: u64, name: &str) -> Batch {
         is_created: false,
         lost_on: None,
         found_on: BTreeSet::new(),
+        former_nodes: BTreeSet::new(),
         copy: None,
         moved_from: None,
         obsolete_on: BTreeSet::new(),

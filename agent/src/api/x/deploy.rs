@@ -13,6 +13,7 @@ use scheduler::model::network::NetworkSpec;
 use scheduler::model::network_options::bind_ports;
 use scheduler::model::service::ServiceSpec;
 use scheduler::model::stack::Stack;
+use scheduler::reconcile::data::awaited;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 
@@ -22,6 +23,7 @@ use super::{
     Accepted, DeployRequest, deploy_check, exposed_port, host_paths, image_resolution, login,
 };
 use crate::api::Context;
+use crate::api::docker::lifecycle::wait_for_state;
 use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
 use crate::api::response;
@@ -82,6 +84,7 @@ impl Prepared {
         options: DeployOptions,
         logins: BTreeMap<String, Secret>,
     ) -> Result<Self, EngineError> {
+        wait_for_restored_workers(context).await?;
         let state = context.state();
         let selected = options.dependencies.select(&stack, &options.services);
         let survey = host_paths::survey(context, &stack).await;
@@ -388,4 +391,23 @@ fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) ->
             )
         })
         .collect()
+}
+
+/// Fails if a worker has not reported its data since `cluster restore`: new containers would start without that data.
+pub(super) async fn wait_for_restored_workers(context: &Context) -> Result<(), EngineError> {
+    // A worker has to be contacted, and to stop the containers that the backup does not have.
+    const REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+    let reported = wait_for_state(context, |state| {
+        awaited::node(state).is_none().then_some(())
+    });
+    if let Ok(reported) = tokio::time::timeout(REPORT_TIMEOUT, reported).await {
+        return reported;
+    }
+    let state = context.state();
+    let Some(node) = awaited::node(&state).map(|node| node.name()) else {
+        return Ok(());
+    };
+    Err(EngineError::Conflict(format!(
+        "node {node} has not connected since the restore, and may have newer data than the backup: start that node, or remove it with `wharfie node rm --force {node}`"
+    )))
 }

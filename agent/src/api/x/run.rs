@@ -19,7 +19,7 @@ use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts
 use scheduler::reconcile::data::survey::{Survey, paths_of};
 use scheduler::reconcile::data::{devices, one_off_node};
 
-use super::deploy::{Prepared, check_name, user_of};
+use super::deploy::{Prepared, check_name, user_of, wait_for_restored_workers};
 use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
 use super::{Accepted, RunCreated, RunRequest, host_paths, image_resolution, login};
@@ -34,6 +34,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     let by = user_of(context, &request);
     let mut body: RunRequest = request.json_exact().await?;
     check_name(&body.stack, name)?;
+    wait_for_restored_workers(context).await?;
     let logins = login::parse(body.registry_auth.as_deref())?;
     for (registry, login) in &logins {
         if let Some(credentials) = login::credentials(login) {

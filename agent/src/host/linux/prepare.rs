@@ -68,10 +68,7 @@ impl LinuxHost {
             Some(_) | None => false,
         };
         self.write_bundle(run, &image).await?;
-        if let Some(replaced) = &run.task.replaces {
-            let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
-            has_taken_over |= (volumes.take_over(&run.task.container, replaced, now)).await?;
-        }
+        has_taken_over |= self.take_over_volumes(run).await?;
         let anonymous_volumes = has_taken_over || has_anonymous_volumes(spec, &image);
         if let Some(replica) = replica.filter(|_| anonymous_volumes) {
             (self
@@ -101,7 +98,26 @@ impl LinuxHost {
                 exit_code: Some(125),
             });
         }
+        if task.had_anonymous_volumes && !has_any && !self.take_over_volumes(run).await? {
+            return Err(OpError {
+                reason: format!(
+                    "the anonymous volumes of {name} have left this node since the backup: start the node that has them, or run `wharfie up --force-recreate --renew-anon-volumes` to start without them"
+                ),
+                exit_code: Some(125),
+            });
+        }
         Ok(has_any)
+    }
+
+    /// Gives a container the anonymous volumes of the one that it replaces. Returns true if there are any.
+    async fn take_over_volumes(&self, run: &Run) -> Result<bool, OpError> {
+        let Some(replaced) = &run.task.replaces else {
+            return Ok(false);
+        };
+        let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
+        Ok(volumes
+            .take_over(&run.task.container, replaced, now)
+            .await?)
     }
 
     /// The settings of the image that apply to the container.

@@ -30,6 +30,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         joins: BTreeMap::new(),
         existing_paths: BTreeSet::new(),
         adopts_volumes: false,
+        had_anonymous_volumes: false,
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,

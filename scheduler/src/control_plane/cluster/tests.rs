@@ -554,6 +554,7 @@ fn unbinds_and_reports_the_volumes_of_a_removed_node() {
             is_created: false,
             lost_on: None,
             found_on: BTreeSet::new(),
+            former_nodes: BTreeSet::new(),
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),

@@ -93,3 +93,29 @@ fn workers_keep_their_volumes_and_containers() {
     assert_eq!(task.node, Some(node()));
     assert_eq!(task.status.state, TaskState::Running);
 }
+
+#[test]
+fn a_restored_volume_waits_for_a_worker_until_it_is_removed() {
+    let mut world = World::new();
+    world.up("db v1 volume data").unwrap();
+    world.settle();
+    let mut state = world.plane.state().clone();
+    let worker = NodeId::new("n2");
+    let mut row = (*state.nodes[&node()]).clone();
+    row.id = worker.clone();
+    row.role = Role::Worker;
+    state.nodes.insert(worker.clone(), Arc::new(row));
+    let volumes = ["shop_data".to_owned()].into();
+    let mut state = restore(state, &node(), new_host(), &volumes, world.now).unwrap();
+    let is_placed_after = |state: &State, seconds| {
+        let mut ids = IdGenerator::new([0; 32]);
+        let now = world.now.plus(std::time::Duration::from_secs(seconds));
+        let mut draft = Draft::new(state, &mut ids, now);
+        crate::reconcile::reconcile(&mut draft, &mut Default::default());
+        let mut tasks = draft.state().tasks.values();
+        tasks.any(|task| task.status.state >= TaskState::Assigned)
+    };
+    assert!(!is_placed_after(&state, 3600));
+    state.nodes.remove(&worker);
+    assert!(is_placed_after(&state, 1));
+}

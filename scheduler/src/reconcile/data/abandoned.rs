@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{anonymous_volumes, inventory};
+use super::{anonymous_volumes, awaited, inventory};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
 use crate::model::node::NodeStatus;
@@ -106,7 +106,11 @@ fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
         resources: BTreeMap::new(),
         ..last.clone()
     };
-    if !task.status.state.is_terminal() && task.desired <= DesiredState::Running {
+    let was_refused = was_refused(draft.state(), last);
+    if was_refused {
+        task.desired = DesiredState::Running;
+    }
+    if was_refused || !task.status.state.is_terminal() && task.desired <= DesiredState::Running {
         task.status = TaskStatus::new(
             TaskState::New,
             draft.now,
@@ -116,6 +120,16 @@ fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
     }
     task.status.anonymous_volumes = true;
     draft.set_task(task);
+}
+
+/// True if the container is meant to run, and its node has refused to start it without its volumes.
+fn was_refused(state: &State, task: &Task) -> bool {
+    task.status.state == TaskState::Rejected
+        && task.desired != DesiredState::Remove
+        && awaited::had_anonymous_volumes(state, task)
+        && state.service_of(task).is_some_and(|service| {
+            service.removal.is_none() && !service.stopped_slots.contains(&task.slot)
+        })
 }
 
 fn unowned(container: &str) -> Data {

@@ -8,6 +8,7 @@
 //!
 //! After `cluster restore` the nodes in the backup know better than the state: a copy that the backup does not know is newer,
 //! and adopted. So is a host path that a later container has mounted. A host that joins may have a copy of any age.
+//! Containers wait for these reports: see [`awaited`](super::awaited).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,20 +18,26 @@ use super::{host_paths, loss};
 use crate::model::data::Location;
 use crate::model::id::NodeId;
 use crate::model::node::Node;
+use crate::model::node_health::AfterRestore;
 use crate::model::service::{PROJECT_LABEL, STACK_LABEL};
 use crate::model::volume::{Volume, VolumeSpec};
 use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft};
 use crate::task_report::FormerPath;
 
-/// Workers reconnect within seconds of a restore. One that returns much later may have older data than the cluster by then.
+/// How long a node knows better, from the restore or from its first report. Later, the cluster may have newer data.
 const RESTORE_GRACE: Duration = Duration::from_secs(600);
 
 /// True while the node knows better than a restored state.
 pub(super) fn is_ahead(draft: &Draft<'_>, node: &NodeId) -> bool {
     let state = draft.state();
+    let since = match (state.nodes.get(node)).and_then(|node| node.health.after_restore) {
+        Some(AfterRestore::Awaited) => return true,
+        Some(AfterRestore::Reported(at)) => Some(at),
+        None => state.restored_at,
+    };
     state.restored_nodes.contains(node)
-        && (state.restored_at).is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE)
+        && since.is_some_and(|at| draft.now.since(at) <= RESTORE_GRACE)
 }
 
 /// Applies the complete list of a node's named volumes.
@@ -88,7 +95,9 @@ pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[Forme
 pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     let mut volume = volume.clone();
     let name = volume.spec.name.clone();
-    volume.found_on.extend(volume.node.take());
+    if let Some(former) = volume.node.take() {
+        volume.keep_former_copy(former);
+    }
     volume.add_node(node);
     volume.is_created = volume.spec.is_plain();
     draft.push(Change::SetVolume(Arc::new(volume)));
@@ -127,7 +136,7 @@ fn observe_other(
     if is_present {
         volume.found_on.insert(node.clone());
     } else {
-        volume.found_on.remove(node);
+        volume.forget_unused_copy(node);
     }
     draft.push(Change::SetVolume(Arc::new(volume)));
 }

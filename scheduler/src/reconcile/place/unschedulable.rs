@@ -36,6 +36,10 @@ pub enum Unschedulable {
     VolumeBeingCopied {
         volume: String,
     },
+    /// After a restore, a worker has not reported its volumes yet.
+    NodeAwaited {
+        node: String,
+    },
     DataLost(LostData),
     Constraint {
         error: String,
@@ -205,6 +209,10 @@ impl fmt::Display for Unschedulable {
             Self::VolumeBeingCopied { volume } => {
                 write!(f, "waiting until volume {volume} {COPIED}")
             }
+            Self::NodeAwaited { node } => write!(
+                f,
+                "{NO_NODE} yet: node {node} may have newer data than the restored backup; start that node, or remove it with `wharfie node rm --force {node}`"
+            ),
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();
                 write!(f, "{DATA_LOST}{data} was lost on node {node}: ")?;

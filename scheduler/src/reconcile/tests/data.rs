@@ -330,6 +330,7 @@ fn a_restore_misses_the_device_of_a_volume_unless_the_new_host_has_its_files() {
         let (node, volumes) = (NodeId::new("n1"), BTreeSet::new());
         let restored = restore(fleet.state.clone(), &node, host, &volumes, fleet.now);
         fleet.state = restored.unwrap().indexed();
+        fleet.node("n2", |node| node.health.after_restore = None);
         fleet.settle();
         let missed = loss::lost(&fleet.state);
         assert_eq!(Vec::from_iter(missed.iter().map(|data| data.name())), lost);

@@ -267,6 +267,7 @@ fn a_container_with_data_waits_for_its_node() {
             is_created: false,
             lost_on: None,
             found_on: BTreeSet::new(),
+            former_nodes: BTreeSet::new(),
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),

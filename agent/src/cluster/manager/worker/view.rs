@@ -77,6 +77,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             is_created: false,
             lost_on: None,
             found_on: BTreeSet::new(),
+            former_nodes: BTreeSet::new(),
             copy: None,
             moved_from: None,
             obsolete_on: BTreeSet::new(),

@@ -1,0 +1,61 @@
+//! Holds a restored cluster back until its workers have reported their data, or a user has removed them.
+//!
+//! Any worker may have data that was created or moved after the backup. A container that started before that is known would
+//! serve old or empty data, and what it wrote would be left behind.
+//!
+//!     restore ─► containers with data on no worker wait, deployments are refused ─► the last report, or `node rm`
+
+use std::sync::Arc;
+
+use super::{Access, mounted, requirements};
+use crate::assignment::build::spec_of;
+use crate::model::id::NodeId;
+use crate::model::node::{Node, Role};
+use crate::model::node_health::AfterRestore;
+use crate::model::task::Task;
+use crate::state::{Change, Draft, State};
+
+/// A worker that has not reported its data since the restore.
+pub fn node(state: &State) -> Option<&Arc<Node>> {
+    state.restored_at?;
+    state.nodes.values().find(|node| is_awaited(node))
+}
+
+/// True if the container writes to data that an awaited worker may have a newer copy of.
+pub(crate) fn holds(state: &State, task: &Task) -> bool {
+    let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
+        return false;
+    };
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let is_worker = |id| (state.nodes.get(id)).is_some_and(|node| node.role == Role::Worker);
+    // Lost data is the better reason to show.
+    let Ok(needed) = requirements(state, service, spec, Some(task)) else {
+        return false;
+    };
+    !service.is_on_each_node()
+        && !mounted(stack, &spec.container, Access::Write).is_empty()
+        && !needed.iter().any(|data| data.nodes.iter().all(is_worker))
+}
+
+/// Notes that a node has reported all of its data in this epoch.
+pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, epoch: u64) {
+    let state = draft.state();
+    let is_current = (state.cluster.as_ref()).is_some_and(|cluster| cluster.epoch == epoch);
+    if let Some(node) = (state.nodes.get(node)).filter(|node| is_current && is_awaited(node)) {
+        let mut node = Node::clone(node);
+        node.health.after_restore = Some(AfterRestore::Reported(draft.now));
+        draft.push(Change::SetNode(Arc::new(node)));
+    }
+}
+
+/// True if the container had anonymous volumes on its worker at the time of the backup. It must not start with new ones.
+pub(crate) fn had_anonymous_volumes(state: &State, task: &Task) -> bool {
+    task.status.anonymous_volumes
+        && (state.restored_at).is_some_and(|at| task.container_created_at < at)
+        && (task.node.as_ref().and_then(|node| state.nodes.get(node)))
+            .is_some_and(|node| node.health.after_restore.is_some())
+}
+
+fn is_awaited(node: &Node) -> bool {
+    node.health.after_restore == Some(AfterRestore::Awaited)
+}
