@@ -19,7 +19,7 @@ use super::create::{self, CreateEnv, service};
 use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
-use super::phase::{Phase, health_name};
+use super::phase::{Phase, known_health};
 use super::swarm::ServiceName;
 use super::volumes;
 use crate::api::Context;
@@ -181,11 +181,7 @@ fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
         .last_ended_run(state)
         .and_then(|run| run.status.exit_code)
         .unwrap_or_default();
-    let health = task
-        .status
-        .health
-        .as_ref()
-        .map_or("none", |health| health_name(health.status));
+    let health = known_health(state, task).unwrap_or("none");
     let is_on_network = |filter: &str| {
         task.attachments
             .iter()

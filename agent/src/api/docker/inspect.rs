@@ -12,7 +12,6 @@ use scheduler::model::container::{
 };
 use scheduler::model::node::Node;
 use scheduler::model::service::inherited_labels;
-use scheduler::model::task::HealthStatus;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -22,7 +21,7 @@ use self::network_settings::{describe_networks, network_settings};
 use super::config::{CommandLine, Config, CreateBody, Empty, HealthConfig};
 use super::container_details::{ContainerDetails, ImageDetails};
 use super::lookup::ContainerRef;
-use super::phase::{Phase, health_name};
+use super::phase::{Phase, known_health};
 use super::{mounts, ports};
 use crate::drivers::container::apparmor;
 use crate::drivers::container::health::ProbeResult;
@@ -119,7 +118,7 @@ pub(crate) fn summary(view: &View<'_>) -> Value {
         "Status": status,
         "HostConfig": { "NetworkMode": host_config(view).network_mode, "Annotations": spec.annotations },
         "Health": {
-            "Status": health.map_or("none", |health| health_name(health.status)),
+            "Status": known_health(view.state, task).unwrap_or("none"),
             "FailingStreak": health.map_or(0, |health| health.failing_streak),
         },
         "NetworkSettings": { "Networks": describe_networks(view, spec) },
@@ -220,21 +219,18 @@ fn state(view: &View<'_>) -> Value {
     if let Some(health) = &task.status.health {
         let log: Vec<_> = view.details.probes.iter().map(probe).collect();
         state["Health"] = json!({
-            "Status": health_name(health.status),
+            "Status": known_health(view.state, task),
             "FailingStreak": health.failing_streak,
             "Log": log,
         });
     }
-    // Clients wait for `running` and `healthy`.
+    // Clients wait for `running`.
     if view.phase.listed(view.state, task) == Phase::STALE {
         state["Status"] = Phase::STALE.into();
         state["Dead"] = true.into();
         state["Error"] = "node is not responding".into();
         for claim in ["Running", "Paused", "Restarting"] {
             state[claim] = false.into();
-        }
-        if let Some(health) = state.get_mut("Health") {
-            health["Status"] = health_name(HealthStatus::Unhealthy).into();
         }
     }
     state

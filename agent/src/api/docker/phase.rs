@@ -142,6 +142,16 @@ impl Phase {
     }
 }
 
+/// The result of the container's health check, if it has one: never better than what is known.
+pub(crate) fn known_health(state: &State, task: &Task) -> Option<&'static str> {
+    let health = task.status.health.as_ref()?;
+    Some(health_name(if state.is_status_stale(task) {
+        HealthStatus::Unhealthy
+    } else {
+        health.status
+    }))
+}
+
 pub(crate) fn health_name(status: HealthStatus) -> &'static str {
     match status {
         HealthStatus::Starting => "starting",
