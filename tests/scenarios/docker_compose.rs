@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::host_shutdown::stop_unit;
 use crate::registry::Registry;
+use crate::support::cluster::Cluster;
 use crate::support::{Host, Ran, eventually, root};
 
 const FILE: &str = "\
@@ -286,4 +287,22 @@ fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
     build("build").succeeds().never_says("compiling");
     drop(registry);
     host.leaves_nothing();
+}
+
+#[test]
+fn docker_compose_does_not_replace_an_anonymous_volume_on_another_node() {
+    let cluster = Cluster::of(1, 1);
+    let manager = cluster.host(0);
+    let on_worker = "['/data']\n    deploy: {placement: {constraints: [node.role == worker]}}";
+    let text = FILE.replace("['data:/data']", on_worker);
+    manager.compose("app", &text, "up -d").succeeds();
+    let write = "echo kept >/data/file";
+    manager.exec("app", "web", write).succeeds();
+    let file = manager.project("app", &text);
+    run_docker_compose(manager, &file, "up -d --force-recreate")
+        .fails_with(1)
+        .says("is not on this node");
+    let read = manager.exec("app", "web", "cat /data/file").succeeds();
+    assert_eq!(read.stdout, "kept\n");
+    manager.wharfie("-p app down -v -t 0").succeeds();
 }

@@ -9,7 +9,9 @@ use scheduler::control_plane::{Command, Reply};
 use scheduler::log_driver;
 use scheduler::model::container::MountSource;
 use scheduler::model::service::ServiceSpec;
+use scheduler::model::volume::is_generated_name;
 use scheduler::reconcile::data::host_paths;
+use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde_json::{Value, json};
 
@@ -282,6 +284,7 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     };
     check_binds(&spec)?;
     check_cpus(&spec)?;
+    check_anonymous_volumes(context, &spec)?;
     create_described_volumes(context, &body).await?;
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);
@@ -353,6 +356,26 @@ fn check_cpus(spec: &ServiceSpec) -> Result<(), EngineError> {
     let problem =
         container::too_many_cpus(resources).or_else(|| container::unavailable_cpuset(resources));
     problem.map_or(Ok(()), |problem| Err(bad_request(problem)))
+}
+
+/// Docker Compose mounts the anonymous volumes of a container that it recreates by their generated names. If they are on
+/// another node, the new container would get empty ones.
+fn check_anonymous_volumes(context: &Context, spec: &ServiceSpec) -> Result<(), EngineError> {
+    let state = context.state();
+    if state.cluster.is_none() {
+        return Ok(());
+    }
+    for name in slot::volumes(&spec.container) {
+        if is_generated_name(name)
+            && !state.volumes.contains_key(name)
+            && !context.volumes.data_path(name).exists()
+        {
+            return Err(EngineError::Conflict(format!(
+                "anonymous volume {name} is not on this node: update its service with `wharfie up`, which keeps the container with its data"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the sources of `--mount type=bind` exist.
