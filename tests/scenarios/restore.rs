@@ -89,6 +89,12 @@ fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
     for service in services {
         has_data(&cluster, 3, service, "new\n");
     }
+    // A change of the named volumes makes the workers report again.
+    let named = after.replace("[/data]", "[/data, 'named:/named']") + "volumes: {named: }";
+    for _ in 0..2 {
+        restored.wharfie("-p app down -v -t 0").succeeds();
+        restored.compose("app", &named, "up -d").succeeds();
+    }
     restored.wharfie("-p app down -v -t 0").succeeds();
 }
 

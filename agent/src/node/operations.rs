@@ -229,6 +229,10 @@ impl<H: Host> NodeLoop<H> {
                 {
                     current.image_id = Some(image_id);
                     current.anonymous_volumes = anonymous_volumes;
+                    // It has taken them over, or has newer ones.
+                    if anonymous_volumes {
+                        self.observed.abandoned_volumes.remove(&run.task.name);
+                    }
                 }
                 self.observed
                     .containers
