@@ -112,6 +112,9 @@ pub struct AssignedTask {
     /// A restored backup says that it has anonymous volumes on this node. It fails if they are gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_anonymous_volumes: bool,
+    /// The node must not create it: after a restore, another worker may have newer data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// The services of its stack that it depends on. When the host shuts down, it is stopped before them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,

@@ -37,7 +37,7 @@ use std::sync::Arc;
 pub use self::cache::ReconcileCache;
 use crate::model::id::NodeId;
 use crate::model::node::Node;
-use crate::model::task::{DesiredState, Task, TaskStatus};
+use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
 use crate::model::time::Timestamp;
 use crate::state::{Change, Draft};
 use crate::task_report::{OfflineRestart, Report, is_newer_status};
@@ -124,6 +124,11 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
             continue;
         };
         if task.node.as_ref() != Some(node) {
+            continue;
+        }
+        if status.state == TaskState::Pending && data::awaited::is_held(draft.state(), task) {
+            let container = task.container.clone();
+            data::loss::unassign(draft, &container, &status.reason);
             continue;
         }
         let status = with_local_time(task, status, draft.now);

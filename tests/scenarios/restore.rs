@@ -99,7 +99,30 @@ fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
 }
 
 #[test]
-fn a_container_does_not_start_empty_while_the_worker_with_its_anonymous_volume_is_off() {
+fn a_container_waits_for_the_late_worker_with_its_anonymous_volume() {
+    let mut cluster = restored_without_the_worker_with_the_data();
+    cluster.power_on(2);
+    has_data(&cluster, 3, "db", "new\n");
+    cluster.host(3).wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_container_does_not_start_empty_if_the_worker_with_its_anonymous_volume_is_lost() {
+    let cluster = restored_without_the_worker_with_the_data();
+    cluster.host(3).wharfie("node rm --force node2").succeeds();
+    is_explained_by(&cluster, "have left this node");
+}
+
+fn is_explained_by(cluster: &Cluster, reason: &str) {
+    cluster.within(secs(60), reason, || {
+        let why = cluster.host(3).wharfie("-p app why db").to_string();
+        let is_explained = why.contains(reason) && why.contains("0 of 1 running");
+        is_explained.then_some(()).ok_or(why)
+    });
+}
+
+/// The container was on node1 at the time of the backup, and has new data on node2, which is off.
+fn restored_without_the_worker_with_the_data() -> Cluster {
     let mut cluster = cluster_with_spare_host();
     let first = cluster.host(0);
     let file = with_anonymous_volumes(&["db"]).replace(RESTART, "restart: 'no'");
@@ -119,13 +142,8 @@ fn a_container_does_not_start_empty_while_the_worker_with_its_anonymous_volume_i
     let address = cluster.address(3);
     let restore = format!("cluster restore --advertise-addr {address} {backup}");
     cluster.host(3).wharfie(&restore).succeeds();
-    cluster.within(secs(60), "the container is refused", || {
-        let why = cluster.host(3).wharfie("-p app why db").to_string();
-        why.contains("have left this node").then_some(()).ok_or(why)
-    });
-    cluster.power_on(2);
-    has_data(&cluster, 3, "db", "new\n");
-    cluster.host(3).wharfie("-p app down -v -t 0").succeeds();
+    is_explained_by(&cluster, "node2 may have newer data");
+    cluster
 }
 
 #[test]

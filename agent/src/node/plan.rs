@@ -274,7 +274,10 @@ impl Planner<'_> {
 
     fn container(&mut self, task: &Arc<AssignedTask>, current: Option<&HostContainer>) {
         let Some(current) = current else {
-            if task.desired <= DesiredState::Running && !self.waits_for_orphans(task) {
+            if task.desired <= DesiredState::Running
+                && !task.is_held
+                && !self.waits_for_orphans(task)
+            {
                 self.prepare(task, "it is assigned, but missing");
             }
             return;

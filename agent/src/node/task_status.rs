@@ -59,6 +59,13 @@ pub fn status(
         Activity::Starting => return Some(TaskStatus::new(TaskState::Starting, now, "starting")),
         Activity::Nothing | Activity::PostStart | Activity::Draining | Activity::PreStop => {}
     }
+    if task.is_held && current.is_none() && task.desired <= DesiredState::Running {
+        return Some(TaskStatus::new(
+            TaskState::Pending,
+            now,
+            "its node does not have it any more",
+        ));
+    }
     let Some(own) = own else {
         let holds_resources = current.is_some_and(|current| {
             current.phase.is_alive() || matches!(current.phase, ContainerPhase::Ended(_))

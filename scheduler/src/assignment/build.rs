@@ -212,6 +212,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         existing_paths: host_paths::existing(state, service, spec, task),
         adopts_volumes: abandoned::is_adopting(state, task),
         had_anonymous_volumes: awaited::had_anonymous_volumes(state, task),
+        is_held: awaited::is_held(state, task),
         depends_on: dependency::stopped_after(spec)
             .into_iter()
             .map(str::to_owned)

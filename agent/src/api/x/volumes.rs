@@ -288,6 +288,7 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
         Some(node) => node,
         None => return Err(no_data(volume)),
     };
+    super::deploy::wait_for_restored_workers(context).await?;
     wait_for_cleanup(context, name, to).await;
     let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
     let request = ReadRequest {

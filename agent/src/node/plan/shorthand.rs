@@ -31,6 +31,7 @@ pub(crate) fn task(id: &str, desired: DesiredState) -> AssignedTask {
         existing_paths: BTreeSet::new(),
         adopts_volumes: false,
         had_anonymous_volumes: false,
+        is_held: false,
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,

@@ -100,7 +100,7 @@ impl RestoreArgs {
         }
         if restored.has_workers {
             output::note(
-                "Workers may have newer data: `up` and this host's containers with data wait until all of them have connected. Remove a lost worker with `wharfie node rm --force NODE`.",
+                "Workers may have newer data: until all of them have connected, `up` is refused, and no container with data is created. Remove a lost worker with `wharfie node rm --force NODE`.",
             );
             output::note(
                 "Workers remove the containers of stacks that were deployed after the backup. The next `up` finds their data.\nHosts that joined after the backup are unknown, and keep running their containers: run `wharfie leave --force` there, and join them again.",

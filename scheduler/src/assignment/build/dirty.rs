@@ -8,6 +8,7 @@ use crate::model::http_route::HttpRoute;
 use crate::model::id::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::model::node::{Node, Role};
 use crate::model::task::Task;
+use crate::reconcile::data::awaited;
 use crate::state::{Change, State};
 
 /// Assignments without a mark have not changed.
@@ -32,6 +33,9 @@ pub struct DirtyNodes {
 impl DirtyNodes {
     /// The effects of changes that lead from one state to the other.
     pub fn by(changes: &[Change], before: &State, after: &State) -> Self {
+        if awaited::node(before).is_some() != awaited::node(after).is_some() {
+            return Self::all();
+        }
         let mut dirty = Self::default();
         for change in changes {
             dirty.add_change(change, [before, after]);

@@ -3,7 +3,9 @@
 //! Any worker may have data that was created or moved after the backup. A container that started before that is known would
 //! serve old or empty data, and what it wrote would be left behind.
 //!
-//!     restore ─► containers with data on no worker wait, deployments are refused ─► the last report, or `node rm`
+//!     restore ─► no container with data is created, and deployments are refused ─► the last report, or `node rm`
+//!
+//! Containers that their workers still have go on. A worker that lacks one reports it as pending, and it is placed again.
 
 use std::sync::Arc;
 
@@ -21,20 +23,30 @@ pub fn node(state: &State) -> Option<&Arc<Node>> {
     state.nodes.values().find(|node| is_awaited(node))
 }
 
-/// True if the container writes to data that an awaited worker may have a newer copy of.
+/// True if the node of this container must not create it yet.
+pub(crate) fn is_held(state: &State, task: &Task) -> bool {
+    node(state).is_some() && writes_data(state, task)
+}
+
+/// True if the container must not be placed while a worker is awaited.
 pub(crate) fn holds(state: &State, task: &Task) -> bool {
+    let own = task.node.as_ref().and_then(|node| state.nodes.get(node));
+    let exists = own.is_some_and(|node| node.role == Role::Worker)
+        && (state.container_tasks(&task.container)).any(|run| run.status.was_prepared());
+    // Lost data is the better reason to show.
+    let is_lost = (state.service_of(task).zip(spec_of(state, task)))
+        .is_some_and(|(service, spec)| requirements(state, service, spec, Some(task)).is_err());
+    writes_data(state, task) && !exists && !is_lost
+}
+
+/// The containers of a global service have the data of their own node.
+fn writes_data(state: &State, task: &Task) -> bool {
     let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
         return false;
     };
     let stack = service.stack.as_deref().unwrap_or_default();
-    let is_worker = |id| (state.nodes.get(id)).is_some_and(|node| node.role == Role::Worker);
-    // Lost data is the better reason to show.
-    let Ok(needed) = requirements(state, service, spec, Some(task)) else {
-        return false;
-    };
-    !service.is_on_each_node()
-        && !mounted(stack, &spec.container, Access::Write).is_empty()
-        && !needed.iter().any(|data| data.nodes.iter().all(is_worker))
+    let has_mounts = !mounted(stack, &spec.container, Access::Write).is_empty();
+    !service.is_on_each_node() && (has_mounts || task.status.anonymous_volumes)
 }
 
 /// Notes that a node has reported all of its data in this epoch.

@@ -11,6 +11,7 @@ use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeStatus, Role};
+use crate::model::node_health::AfterRestore;
 use crate::model::node_health::Handover;
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
@@ -143,6 +144,10 @@ fn reports_volumes(fleet: &mut Fleet, node: &str, names: &[&str]) {
         ..Report::default()
     };
     fleet.report(node, &report);
+    let reported = AfterRestore::Reported(fleet.now);
+    fleet.node(node, |node| {
+        node.health.after_restore = node.health.after_restore.map(|_| reported);
+    });
     fleet.settle();
 }
 
