@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::model::cluster::Secret;
@@ -11,6 +12,7 @@ use scheduler::model::container::{NetworkMode, Protocol, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::model::network::NetworkSpec;
 use scheduler::model::network_options::bind_ports;
+use scheduler::model::node::NodeState;
 use scheduler::model::service::ServiceSpec;
 use scheduler::model::stack::Stack;
 use scheduler::reconcile::data::awaited;
@@ -30,6 +32,7 @@ use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::rootless;
 use crate::api::ui::USER_HEADER;
+use crate::system::clock::wall_time;
 
 /// A deployment that was checked on this host, with the user's logins.
 pub(super) struct Prepared {
@@ -396,12 +399,15 @@ fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) ->
 /// Fails if a worker has not reported its data since `cluster restore`: new containers would start without that data.
 pub(super) async fn wait_for_restored_workers(context: &Context) -> Result<(), EngineError> {
     // A worker has to be contacted, and to stop the containers that the backup does not have.
-    const REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
-    let reported = wait_for_state(context, |state| {
-        awaited::node(state).is_none().then_some(())
-    });
-    if let Ok(reported) = tokio::time::timeout(REPORT_TIMEOUT, reported).await {
-        return reported;
+    const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+    let is_decided = |state: &State| {
+        let is_recent =
+            (state.restored_at).is_some_and(|at| wall_time().since(at) < REPORT_TIMEOUT);
+        awaited::node(state).is_none_or(|node| !is_recent && node.state() != NodeState::Ready)
+    };
+    let decided = wait_for_state(context, |state| is_decided(state).then_some(()));
+    if let Ok(decided) = tokio::time::timeout(REPORT_TIMEOUT, decided).await {
+        decided?;
     }
     let state = context.state();
     let Some(node) = awaited::node(&state).map(|node| node.name()) else {
