@@ -68,9 +68,11 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, present: &[VolumeSpe
     }
 }
 
-/// Follows the host paths that have moved to a node after the backup. A node cannot add a path to the state.
+/// Follows the host paths that were created on a worker, or moved there, after the backup. The worker repeats them in later
+/// reports, when a user may have moved them again: those are ignored.
 pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[FormerPath]) {
-    if !is_ahead(draft, node) {
+    let row = draft.state().nodes.get(node);
+    if row.is_none_or(|row| row.health.after_restore != Some(AfterRestore::Awaited)) {
         return;
     }
     let here = Location::Node(node.clone());
@@ -80,7 +82,7 @@ pub(crate) fn observe_paths(draft: &mut Draft<'_>, node: &NodeId, paths: &[Forme
         let users = host_paths::users(&state, stack, path);
         let is_newer = (users.iter()).all(|task| task.container_created_at < former.used_since);
         let known = host_paths::location(&state, stack, path);
-        if !is_newer || known.is_none_or(|known| *known == here) {
+        if !is_newer || known == Some(&here) || !path.starts_with('/') {
             continue;
         }
         host_paths::set(draft, host_paths::data(stack, path), Some(here.clone()));

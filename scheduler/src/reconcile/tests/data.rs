@@ -9,15 +9,15 @@ use crate::control_plane::CommandError;
 use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Force, Volumes};
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
+use crate::model::data::Location;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeStatus, Role};
-use crate::model::node_health::AfterRestore;
-use crate::model::node_health::Handover;
+use crate::model::node_health::{AfterRestore, Handover};
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::volume::VolumeSpec;
 use crate::reconcile::data::survey::{Contents, HostPathError, Survey, paths_of};
-use crate::reconcile::data::{loss, one_off_node, unmet_constraints};
+use crate::reconcile::data::{host_paths, loss, one_off_node, unmet_constraints};
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
@@ -695,6 +695,26 @@ fn a_host_that_joins_a_restored_cluster_does_not_take_over_its_data() {
         fleet.report("n4", &report);
         fleet.settle();
         assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3: | n4:", "{kind}");
+    }
+}
+
+#[test]
+fn a_restored_cluster_takes_host_paths_from_the_first_reports_only() {
+    let mut fleet = with_db("volume data");
+    restore_on(&mut fleet, "n3", &[]);
+    let report = Report {
+        former_paths: vec![FormerPath {
+            stack: "later".to_owned(),
+            path: "/srv/later".to_owned(),
+            used_since: fleet.now,
+        }],
+        ..Report::default()
+    };
+    reports_volumes(&mut fleet, "n1", &["shop_data"]);
+    for node in ["n2", "n1"] {
+        fleet.report(node, &report);
+        let location = host_paths::location(&fleet.state, "later", "/srv/later");
+        assert_eq!(location, Some(&Location::Node(NodeId::new("n2"))));
     }
 }
 
