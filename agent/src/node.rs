@@ -200,7 +200,7 @@ struct NodeLoop<H> {
     reported_removals: BTreeSet<String>,
     /// The named volumes in the last report; `None` if the leader needs them again.
     reported_volumes: Option<Vec<String>>,
-    /// The last [`Report::inventory_epoch`](scheduler::reconcile::Report::inventory_epoch) of this session.
+    /// The last [`Report::inventory_epoch`](scheduler::task_report::Report::inventory_epoch) of this session.
     reported_epoch: Option<u64>,
     /// They are reported with the volumes.
     former_paths: Vec<FormerPath>,

@@ -107,7 +107,7 @@ impl<H: Host> NodeLoop<H> {
     fn new_inventory_epoch(&mut self) -> Option<u64> {
         let wanted = self.wanted.as_ref()?;
         let epoch = wanted.assignment.epoch;
-        // Epoch 0 is that of a host without a cluster.
+        // A host without a cluster has epoch 0.
         let is_due = epoch != 0
             && self.reported_epoch != Some(epoch)
             && wanted.source == AssignmentSource::Manager

@@ -490,8 +490,7 @@ impl StatusDiff {
                 .get(&format!("Container {}", now.name))
                 .is_some_and(|event| matches!(event.text, "Waiting" | "Healthy" | "Unhealthy"));
         match &now.health {
-            _ if now.is_stale => {
-                let node = now.node.as_deref().unwrap_or_default();
+            _ if let Some(node) = now.node.as_ref().filter(|_| now.is_stale) => {
                 let details = format!("node {node} is not responding");
                 ("Unknown", EventStatus::Warning, details)
             }

@@ -3,6 +3,7 @@
 //! The host keeps the id of the lost node: its containers are those in the state, and it makes them anew, as after the loss
 //! of a disk. Other managers count as lost; workers that are still there follow the new epoch, and keep their volumes
 //! ([`worker_with`]). Data of the lost node that the new host does not have is lost: its containers wait for it.
+//! Other containers with data wait for the reports of the workers: see [`awaited`].
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
