@@ -290,19 +290,24 @@ fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
 }
 
 #[test]
-fn docker_compose_does_not_replace_an_anonymous_volume_on_another_node() {
+fn docker_compose_does_not_replace_a_container_with_data_on_another_node() {
     let cluster = Cluster::of(1, 1);
     let manager = cluster.host(0);
-    let on_worker = "['/data']\n    deploy: {placement: {constraints: [node.role == worker]}}";
-    let text = FILE.replace("['data:/data']", on_worker);
-    manager.compose("app", &text, "up -d").succeeds();
-    let write = "echo kept >/data/file";
-    manager.exec("app", "web", write).succeeds();
-    let file = manager.project("app", &text);
-    run_docker_compose(manager, &file, "up -d --force-recreate")
-        .fails_with(1)
-        .says("is not on this node");
-    let read = manager.exec("app", "web", "cat /data/file").succeeds();
-    assert_eq!(read.stdout, "kept\n");
-    manager.wharfie("-p app down -v -t 0").succeeds();
+    let placement = "deploy: {placement: {constraints: [node.role == worker]}}";
+    for (mount, refusal) in [
+        ("/data", "is not on this node"),
+        ("./data:/data", "bind mount"),
+    ] {
+        let text = FILE.replace("['data:/data']", &format!("['{mount}']\n    {placement}"));
+        manager.compose("app", &text, "up -d").succeeds();
+        let write = "echo kept >/data/file";
+        manager.exec("app", "web", write).succeeds();
+        let file = manager.project("app", &text);
+        run_docker_compose(manager, &file, "up -d --force-recreate")
+            .fails_with(1)
+            .says(refusal);
+        let read = manager.exec("app", "web", "cat /data/file").succeeds();
+        assert_eq!(read.stdout, "kept\n");
+        manager.wharfie("-p app down -v -t 0").succeeds();
+    }
 }

@@ -159,9 +159,6 @@ pub(super) fn records(
     let Some(stack) = service.stack.as_deref().filter(|_| !mounts.is_empty()) else {
         return Vec::new();
     };
-    if service.is_standalone() && !service.is_one_off() {
-        return Vec::new();
-    }
     let shared = StackMounts::of(state, stack);
     let mut paths: BTreeSet<&str> = BTreeSet::new();
     for mount in &mounts {
@@ -184,7 +181,7 @@ pub(super) fn records(
         }
     }
     let records = (paths.iter()).filter_map(|path| state.data.get(&data(stack, path).key()));
-    // `run` makes no survey: the files on its node may be newer than the record.
+    // `run` and Docker Compose make no survey: the files on its node may be newer than the record.
     records
         .filter(|record| !service.is_standalone() || !matches!(record.location, Location::AnyOf(_)))
         .map(|record| DataRecord::clone(record))
