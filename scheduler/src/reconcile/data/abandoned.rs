@@ -33,7 +33,19 @@ pub(crate) fn observe(draft: &mut Draft<'_>, node: &NodeId, found: &BTreeMap<Str
         };
         if is_newer {
             adopt(draft, name, node);
+            inherit_age(draft, name, *created_at);
         }
+    }
+}
+
+/// Dates a container as the one whose volumes it takes over, so that older volumes on another node do not pass for newer ones.
+fn inherit_age(draft: &mut Draft<'_>, name: &str, created_at: Timestamp) {
+    let task = slot::named(draft.state(), name).filter(|task| is_adopting(draft.state(), task));
+    if let Some(task) = task.cloned() {
+        draft.set_task(Task {
+            container_created_at: created_at,
+            ..Task::clone(&task)
+        });
     }
 }
 
