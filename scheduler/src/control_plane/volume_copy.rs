@@ -122,6 +122,9 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if node.availability != Availability::Active {
         return Some("the node takes no new containers");
     }
+    if node.health.host.disk.is_some() {
+        return Some("the node has disk pressure; free some space there first");
+    }
     let mut services = users.iter().filter_map(|task| state.service_of(task));
     if (services.clone()).any(|service| place::violates_constraints(&service.spec, node)) {
         return Some(

@@ -12,7 +12,7 @@ use crate::control_plane::tests::world::stack;
 use crate::model::data::Location;
 use crate::model::id::NodeId;
 use crate::model::node::{Availability, Node, NodeStatus, Role};
-use crate::model::node_health::{AfterRestore, Handover};
+use crate::model::node_health::{AfterRestore, DiskPressure, DiskProblem, Handover};
 use crate::model::service::AnonymousVolumes;
 use crate::model::task::{Task, TaskStatus};
 use crate::model::volume::VolumeSpec;
@@ -696,6 +696,49 @@ fn a_host_that_joins_a_restored_cluster_does_not_take_over_its_data() {
         fleet.settle();
         assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3: | n4:", "{kind}");
     }
+}
+
+#[test]
+fn a_restored_cluster_takes_the_newest_anonymous_volumes_in_any_order_of_reports() {
+    for order in [["n1", "n2", "n3", "n2"], ["n1", "n3", "n2", "n3"]] {
+        let mut fleet = with_db("anonymous");
+        let backed_up = fleet.now;
+        fleet.change(|_| vec![Change::SetNode(Arc::new(Node::test("n4")))]);
+        fleet.now = backed_up.plus(Duration::from_secs(3));
+        restore_on(&mut fleet, "n4", &[]);
+        for node in order {
+            let seconds = [("n2", 2), ("n3", 1)].into_iter();
+            let found = seconds.filter(|(home, _)| *home == node).map(|(_, later)| {
+                let created_at = backed_up.plus(Duration::from_secs(later));
+                ("shop-db-1".to_owned(), created_at)
+            });
+            let report = Report {
+                abandoned_volumes: found.collect(),
+                ..Report::default()
+            };
+            fleet.report(node, &report);
+            reports_volumes(&mut fleet, node, &[]);
+        }
+        assert_eq!(db(&fleet).node, Some(NodeId::new("n2")), "{order:?}");
+    }
+}
+
+#[test]
+fn a_volume_does_not_move_to_a_node_with_a_full_disk() {
+    let mut fleet = with_db("volume data");
+    fleet.node("n2", |node| {
+        node.health.host.disk = Some(DiskPressure {
+            path: "/var/lib/wharfie".to_owned(),
+            cause: DiskProblem::BytesBelow(1 << 20),
+        });
+    });
+    let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
+    let step = CopyStep::Begin {
+        to: Some(NodeId::new("n2")),
+    };
+    let error = run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap_err();
+    assert!(error.to_string().contains("disk pressure"), "{error}");
+    assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:");
 }
 
 #[test]
