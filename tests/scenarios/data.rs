@@ -606,6 +606,8 @@ fn a_restored_volume_waits_for_a_late_worker_and_is_removed_with_all_its_copies(
     assert_ne!(cluster.host(2).exec("app", "db", "true").code, 0);
     let refused = cluster.host(2).compose("later", &file, "up -d");
     refused.fails_with(1).says("node rm --force node1");
+    let refused = (cluster.host(2)).wharfie(&format!("volume restore app_data {backup}"));
+    refused.fails_with(1).says("node rm --force node1");
     cluster.power_on(1);
     has_data(&cluster, 2, "db", "old\nnew\n");
 

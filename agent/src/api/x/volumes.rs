@@ -205,6 +205,7 @@ pub(super) async fn open(
 /// `PUT /x/volumes/{name}/archive`
 async fn restore(context: &Arc<Context>, mut request: ApiRequest, name: &str) -> ApiResult {
     volumes::check_name(name)?;
+    super::deploy::wait_for_restored_workers(context).await?;
     let state = context.state();
     let home = state
         .volumes
