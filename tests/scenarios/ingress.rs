@@ -460,7 +460,11 @@ secrets: {cert: {file: own.pem}, key: {file: own.key}}
     host.compose("app", &other, "up -d")
         .fails_with(1)
         .says("the certificate of *.own.test cannot be used");
-    host.compose("app", file, "up -d").succeeds();
+    let warning = "so clients will reject it";
+    host.compose("app", &file.replace("*.own", "*.other"), "up -d")
+        .succeeds()
+        .says(warning);
+    (host.compose("app", file, "up -d").succeeds()).never_says(warning);
     let page = eventually("https answers", || {
         let ran = host.shell(&format!(
             "curl -sf --cacert {directory}/own.pem --resolve a.own.test:443:127.0.0.1 https://a.own.test/"

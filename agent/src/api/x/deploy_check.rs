@@ -14,7 +14,7 @@ use crate::api::error::EngineError;
 use crate::drivers::cdi::{CdiRegistry, SPEC_DIRS};
 use crate::drivers::container;
 use crate::drivers::container::{apparmor, device};
-use crate::drivers::http_ingress::{check_certificate, is_ingress_process};
+use crate::drivers::http_ingress::{check_certificate, is_for_other_hosts, is_ingress_process};
 use crate::drivers::network;
 use crate::drivers::network::{NetworkError, PortOwner};
 use crate::host::linux::is_docker_socket;
@@ -283,10 +283,7 @@ async fn port_in_use(context: &Context, name: &str, port: &PublishedPort) -> Opt
 
 /// Certificates of host names that do not fit their keys. Secrets of another stack are not looked at.
 fn unusable_certificates(name: &str, service: &ServiceSpec, stack: &Stack) -> Vec<Problem> {
-    let text = |name: &String| {
-        let secret = stack.secrets.values().find(|secret| secret.name == *name)?;
-        Some(String::from_utf8_lossy(secret.content.as_ref()?).into_owned())
-    };
+    let text = |name: &str| secret_text(stack, name);
     let unusable = |route: &HttpRoute| {
         let RouteTls::Secrets { certificate, key } = &route.tls else {
             return None;
@@ -299,6 +296,29 @@ fn unusable_certificates(name: &str, service: &ServiceSpec, stack: &Stack) -> Ve
         })
     };
     service.routes.iter().filter_map(unusable).collect()
+}
+
+/// Warnings about certificates that do not cover their host names. A proxy in front of the ingress may not check the name.
+pub(super) fn misnamed_certificates(stack: &Stack, selected: &BTreeSet<String>) -> Vec<String> {
+    let warning = |name: &str, route: &HttpRoute| {
+        let (host, RouteTls::Secrets { certificate, .. }) = (&route.host, &route.tls) else {
+            return None;
+        };
+        is_for_other_hosts(&secret_text(stack, certificate)?, host).then(|| {
+            format!("{name}: the subject alternative names of the certificate do not include {host}, so clients will reject it")
+        })
+    };
+    (stack.services.iter())
+        .filter(|(name, _)| selected.contains(*name))
+        .flat_map(|(name, service)| {
+            (service.routes.iter()).filter_map(|route| warning(name, route))
+        })
+        .collect()
+}
+
+fn secret_text(stack: &Stack, name: &str) -> Option<String> {
+    let secret = stack.secrets.values().find(|secret| secret.name == name)?;
+    Some(String::from_utf8_lossy(secret.content.as_ref()?).into_owned())
 }
 
 /// A port of the HTTP ingress that another program on this host uses. A container's is left to the control plane.

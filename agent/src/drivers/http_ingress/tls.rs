@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use scheduler::sha256::Sha256;
 use tokio::sync::watch;
@@ -21,6 +22,21 @@ pub(super) fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, Stri
     match certified.keys_match() {
         Ok(()) => Ok(certified),
         Err(_) => Err("the key belongs to another certificate".to_owned()),
+    }
+}
+
+/// True if clients reject the first certificate of a PEM chain for this host name, which may be a wildcard.
+///
+/// Source: RFC 9525, section 6.
+pub fn is_for_other_hosts(chain: &str, host: &str) -> bool {
+    let Ok(leaf) = CertificateDer::from_pem_slice(chain.as_bytes()) else {
+        return false;
+    };
+    // Only a wildcard in the certificate is likely to match this label.
+    let name = ServerName::try_from(host.replacen('*', "any-label", 1));
+    match (ParsedCertificate::try_from(&leaf), name) {
+        (Ok(leaf), Ok(name)) => verify_server_name(&leaf, &name).is_err(),
+        _ => false,
     }
 }
 
