@@ -111,7 +111,7 @@ mod unportable;
 mod vacant;
 
 pub use attestation::{AttestationOptions, ProvenanceMode};
-pub(crate) use cache_mount::CacheMount;
+use cache_mount::CacheMount;
 pub use context::{ContextOptions, TemporaryContext, read_dockerfile, unpack_files};
 pub use error::{BuildError, ProgramExit};
 pub use fetch::SourceCredentials;

@@ -25,6 +25,11 @@ works "a file that no step reads does not travel" build 'COPY link/a.txt *.json 
 is "links, wildcards and mounts find their files" "one two one" "$(docker run --rm parts cat /a.txt /b.json /c | xargs)"
 has "a huge context is named before it has travelled" "dump 107.4 GB" "$(limit=3 build 'COPY . /')"
 rm dump
+for text in old new; do
+    echo $text >b.json && touch -d @1 b.json
+    works "a build with the $text text" build 'COPY b.json /' -t dated
+done
+is "a change is found if size and time are the same" new "$(docker run --rm dated cat /b.json)"
 
 has "a failed step shows its line" ">>> RUN false" "$(build 'RUN false')"
 has "a push is shown" "pushing $mirror/app:1" "$(build 'RUN date >/date' --annotation team=blue --push -t "$mirror/app:1")"

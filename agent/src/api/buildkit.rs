@@ -7,7 +7,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`grpc`], [`fields`] | calls over HTTP/2, and their messages |
-//! | [`session`], [`tunnel`], [`file_sync`], [`known_files`], [`secrets`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | what the client offers to a build |
+//! | [`session`], [`tunnel`], [`file_sync`], [`secrets`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | what the client offers to a build |
 //! | [`output`], [`file_send`] | results that go to the client |
 //! | [`control`], [`job`] | the calls of clients, and the builds that they talk about |
 //! | [`definition`], [`local_build`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](crate::build::BuildRequest) |
@@ -27,7 +27,6 @@ mod file_send;
 mod file_sync;
 mod grpc;
 mod job;
-mod known_files;
 mod local_build;
 mod output;
 mod progress;
@@ -103,13 +102,11 @@ pub(in crate::api) fn session(context: Arc<Context>, mut request: ApiRequest) ->
     if id.is_empty() {
         return Err(bad_request("a session needs an id"));
     }
-    let key = request.header("x-docker-expose-session-sharedkey");
-    let key = key.unwrap_or_default().to_owned();
     let (pending, response) = hijack(&mut request, Encoding::Raw);
     tasks::spawn(async move {
         if let Some(stream) = pending.open().await {
             let connection = tokio::io::join(stream.input, stream.output);
-            context.buildkit.sessions.serve(id, key, connection).await;
+            context.buildkit.sessions.serve(id, connection).await;
         }
     });
     Ok(with_protocol(response))

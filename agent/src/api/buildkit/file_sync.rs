@@ -6,6 +6,9 @@
 //!       ─── DATA: a piece of file N ───────►  writes it; an empty piece ends the file
 //!       ◄── FIN ───────────────────────────
 //!
+//! Every build receives all of its files. A client lists only their sizes and modification times, and those do not identify
+//! a content: Nix and npm give all files one time, and `git checkout` writes many files within one tick of the clock.
+//!
 //! Source: tonistiigi/fsutil, `receive.go` and `types/wire.proto`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +20,6 @@ use tokio::sync::mpsc;
 
 use super::fields::Fields;
 use super::grpc::{Channel, Status};
-use super::known_files::keep_unchanged;
 use crate::build::large_context::{self, Notice};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::ContainerPath;
@@ -49,7 +51,7 @@ pub(super) struct Selection<'a> {
     pub(super) notice: Option<Notice>,
 }
 
-/// Copies a directory that the client offers under a name. What `to` has from an earlier build does not travel again.
+/// Copies a directory that the client offers under a name. `to` must be empty.
 pub(super) async fn receive(
     session: &Channel,
     name: &str,
@@ -140,11 +142,6 @@ fn write(
         current: None,
     };
     files.list()?;
-    let unchanged = keep_unchanged(directory, files.waiting.iter().map(|(_, entry)| entry));
-    let unchanged = unchanged.map_err(UnpackError::Read)?;
-    files
-        .waiting
-        .retain(|(_, entry)| !unchanged.contains(&entry.name));
     let sizes = files
         .waiting
         .iter()

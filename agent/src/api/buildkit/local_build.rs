@@ -24,7 +24,7 @@ use super::target_input::TargetInputs;
 use super::{secrets, ssh};
 use crate::build::large_context::Notice;
 use crate::build::{
-    AttestationOptions, BuildRequest, Builder, CacheMount, SourceCredentials, TemporaryContext,
+    AttestationOptions, BuildRequest, Builder, SourceCredentials, TemporaryContext,
     requested_limits,
 };
 
@@ -40,8 +40,6 @@ pub(in crate::api) struct LocalFiles {
     pub(in crate::api) ssh: BTreeMap<String, PathBuf>,
     policy: Option<String>,
     directory: TempDir,
-    /// Directories that stay for the next build.
-    kept: Vec<CacheMount>,
     remote: Option<Arc<TemporaryContext>>,
     /// Named contexts that came from a URL.
     fetched: Vec<TemporaryContext>,
@@ -114,9 +112,9 @@ pub(in crate::api) async fn receive_files(
         remote,
         policy,
     } = definition::receive(builder, session, origin, directory.path()).await?;
-    let (context, kept) = match &remote {
-        Some(remote) => (remote.files().to_owned(), None),
-        None => directory_for(builder, session, directory.path(), "context").await?,
+    let context = match &remote {
+        Some(remote) => remote.files().to_owned(),
+        None => subdirectory(directory.path(), "context")?,
     };
 
     let parsed = Dockerfile::parse(&origin.dockerfile, &text);
@@ -136,26 +134,10 @@ pub(in crate::api) async fn receive_files(
         ssh,
         policy,
         directory,
-        kept: kept.into_iter().collect(),
         remote,
         fetched: Vec::new(),
         listeners,
     })
-}
-
-/// A directory for the files that a client offers under a name: that of the last build, if the client says which that is.
-async fn directory_for(
-    builder: &Builder,
-    session: &Session,
-    temporary: &Path,
-    name: &str,
-) -> Result<(PathBuf, Option<CacheMount>), Status> {
-    if session.key.is_empty() {
-        return Ok((subdirectory(temporary, name)?, None));
-    }
-    let key = format!("{} {name}", session.key);
-    let kept = builder.client_files(&key).await.map_err(cannot_store)?;
-    Ok((kept.files(), Some(kept)))
 }
 
 fn cannot_store(error: std::io::Error) -> Status {
@@ -186,9 +168,7 @@ pub(super) async fn build_request(
         let value = match value.strip_prefix("local:") {
             Some(local) => {
                 let name = format!("context-{}", contexts.len());
-                let temporary = files.directory.path();
-                let (path, kept) = directory_for(builder, session, temporary, &name).await?;
-                files.kept.extend(kept);
+                let path = subdirectory(files.directory.path(), &name)?;
                 file_sync::receive(&session.channel, local, Selection::default(), &path).await?;
                 path.display().to_string()
             }

@@ -14,8 +14,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(in crate::api) struct Session {
     pub(super) channel: Channel,
-    /// Equal for the builds of one directory by one client; empty if it does not say.
-    pub(super) key: String,
 }
 
 #[derive(Default)]
@@ -26,14 +24,13 @@ impl Sessions {
     pub(super) async fn serve(
         &self,
         id: String,
-        key: String,
         connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) {
         let Ok((channel, closed)) = Channel::open(connection).await else {
             return;
         };
         self.0.send_modify(|sessions| {
-            sessions.insert(id.clone(), Session { channel, key });
+            sessions.insert(id.clone(), Session { channel });
         });
         closed.await;
         self.0.send_modify(|sessions| {

@@ -21,7 +21,6 @@ pub(super) async fn serve(context: &Context, mut call: Call) {
         value.unwrap_or_default().to_owned()
     };
     let id = metadata("x-docker-expose-session-uuid");
-    let key = metadata("x-docker-expose-session-sharedkey");
     let Ok(mut output) = call.start() else { return };
     let (near, far) = tokio::io::duplex(BUFFER_BYTES);
     let (mut reader, mut writer) = tokio::io::split(near);
@@ -47,7 +46,7 @@ pub(super) async fn serve(context: &Context, mut call: Call) {
             }
         }
     };
-    let session = context.buildkit.sessions.serve(id, key, far);
+    let session = context.buildkit.sessions.serve(id, far);
     tokio::select! {
         () = receiving => {}
         _ = async { tokio::join!(session, sending) } => {}
