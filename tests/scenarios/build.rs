@@ -648,7 +648,8 @@ fn another_machine_builds_and_gets_images_without_a_registry() {
     assert!(run(&other, "find /app -name caf*").starts_with("/app/caf"));
     assert_eq!(run(&other, "find /app -type p"), "/app/pipe\n");
     build().never_says("transferring");
-    fs::write(directory.join("text"), "two\n").unwrap();
+    let rewrite = "cp -p text ../dated && echo two >text && touch -r ../dated text";
+    (host.shell(&format!("cd {} && {rewrite}", directory.display()))).succeeds();
     build().says("transferring context: 2 files");
     assert_eq!(run(&other, "cat /app/text"), "two\n");
 

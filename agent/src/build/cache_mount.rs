@@ -181,6 +181,11 @@ impl CacheMount {
         self.directory.join("files")
     }
 
+    /// The record of the versions that a client has sent.
+    pub(crate) fn versions(&self) -> PathBuf {
+        self.directory.join("versions.json")
+    }
+
     /// The name of its directory.
     pub(crate) fn id(&self) -> String {
         let name = self.directory.file_name().unwrap_or_default();

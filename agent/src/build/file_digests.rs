@@ -11,7 +11,7 @@ const MAX_FILES: usize = 200_000;
 /// A file may change twice within one tick of the kernel's clock. Then its times do not tell.
 const CLOCK_TICK: Duration = Duration::from_millis(100);
 /// The same for file systems that store whole seconds. FAT stores every other second.
-pub(super) const COARSE_TICK: Duration = Duration::from_millis(2100);
+const COARSE_TICK: Duration = Duration::from_millis(2100);
 
 /// By device and inode.
 #[derive(Debug, Default)]
@@ -47,10 +47,16 @@ impl FileVersion {
         }
     }
 
-    /// On a file system that stores whole seconds, blocks until a further change would give the file another version.
+    /// As [`wait_until_settled`](Self::wait_until_settled), but only on a file system that stores whole seconds.
     pub(super) fn wait_for_coarse_clock(&self) {
-        if self.is_coarse()
-            && let Ok(left) = self.settles_at().duration_since(SystemTime::now())
+        if self.is_coarse() {
+            self.wait_until_settled();
+        }
+    }
+
+    /// Blocks until a further change would give the file another version.
+    pub(super) fn wait_until_settled(&self) {
+        if let Ok(left) = self.settles_at().duration_since(SystemTime::now())
             // Otherwise the file's time lies in the future.
             && left <= COARSE_TICK
         {

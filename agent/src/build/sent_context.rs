@@ -1,6 +1,6 @@
 //! Contexts of clients on other machines. The node keeps them, so that the next build gets only what has changed.
 //!
-//!     client: names, sizes and times of all files ─► node: takes a copy that no other build uses, removes what is gone
+//!     client: names and versions of all files ─────► node: takes a copy that no other build uses, removes what is gone
 //!     client: an archive of what differs ──────────► node: DATA/build/contexts/ID/files ─► build
 //!
 //! The copy is the client's until that closes the answer to its list. Afterwards it is a part of the build cache.
@@ -13,14 +13,15 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nix::sys::stat::SFlag;
+use nix::sys::stat::{SFlag, lstat};
 use scheduler::dockerfile::ignore::Patterns;
 use serde::{Deserialize, Serialize};
 
-use super::file_digests::COARSE_TICK;
+use super::file_digests::FileVersion;
 use crate::system::xattrs;
+
+const VERSION_BYTES: usize = 12;
 
 /// The files of a context, without the ignored ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -49,6 +50,10 @@ pub struct ContextEntry {
     /// The extended attribute with a regular file's capabilities.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capability: Option<Vec<u8>>,
+    /// Of a regular file: a digest of its inode and change time on the client. Size and modification time can stay the same
+    /// when the content changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// The node's answer to a listing.
@@ -139,18 +144,12 @@ impl ContextEntry {
             } else {
                 None
             },
+            version: None,
         })
     }
 
-    /// Makes sure that the next build sends a file again if it may still change without getting another time. That happens
-    /// on file systems that store whole seconds. The file gets the fraction of `now`, which no image keeps.
-    pub fn distrust_recent_time(&mut self, now: SystemTime) {
-        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let modified = u64::try_from(self.modified.0).map(Duration::from_secs);
-        let is_recent = modified.is_ok_and(|modified| now.abs_diff(modified) <= COARSE_TICK);
-        if self.size > 0 && self.modified.1 == 0 && is_recent {
-            self.modified.1 = now.subsec_nanos().max(1).into();
-        }
+    fn is_file(&self) -> bool {
+        SFlag::from_bits_truncate(self.mode) & SFlag::S_IFMT == SFlag::S_IFREG
     }
 
     pub fn is_directory(&self) -> bool {
@@ -159,11 +158,29 @@ impl ContextEntry {
 }
 
 /// Lists a directory and everything below it but what is ignored. Sockets are left out, as in a build on the same host.
+/// Blocks for up to 2.1 seconds if a file has just changed: a content that is read afterwards is the final one of its version.
 ///
 /// # Errors
 ///
 /// Fails if a file cannot be read.
 pub fn list_context(
+    directory: &Path,
+    ignored: &Patterns,
+) -> io::Result<BTreeMap<FileName, ContextEntry>> {
+    let mut entries = list_without_versions(directory, ignored)?;
+    let mut versions = Vec::new();
+    for (name, entry) in entries.iter_mut().filter(|(_, entry)| entry.is_file()) {
+        let stat = lstat(&directory.join(name.as_path()))?;
+        let (version, mut hash) = (FileVersion::of(&stat), blake3::Hasher::new());
+        version.add_to(hash.update(&stat.st_ino.to_le_bytes()));
+        entry.version = Some(hex::encode(&hash.finalize().as_bytes()[..VERSION_BYTES]));
+        versions.push(version);
+    }
+    versions.iter().for_each(FileVersion::wait_until_settled);
+    Ok(entries)
+}
+
+fn list_without_versions(
     directory: &Path,
     ignored: &Patterns,
 ) -> io::Result<BTreeMap<FileName, ContextEntry>> {
@@ -225,16 +242,22 @@ impl Listing<'_> {
     }
 }
 
-/// Removes from a copy what the client does not have any more, and returns what it has to send.
+/// Removes from a copy what the client does not have any more, and returns what it has to send. The file `versions` keeps
+/// the client's versions of the files in the copy.
 ///
 /// # Errors
 ///
 /// Fails if the files cannot be read or removed.
 pub(crate) fn compare(
     copy: &Path,
+    versions: &Path,
     entries: &BTreeMap<FileName, ContextEntry>,
 ) -> io::Result<Vec<FileName>> {
-    let present = list_context(copy, &Patterns::default())?;
+    let mut present = list_without_versions(copy, &Patterns::default())?;
+    let mut known = read_versions(versions)?;
+    for (name, entry) in &mut present {
+        entry.version = known.remove(name);
+    }
     let differs = |(path, entry): &(&FileName, &ContextEntry)| match entries.get(*path) {
         // Its time can be set where it is.
         Some(wanted) if wanted.is_directory() && entry.is_directory() => {
@@ -257,6 +280,8 @@ pub(crate) fn compare(
             fs::remove_file(&path)?;
         }
     }
+    // Only now: no file of an earlier version is left.
+    write_versions(versions, entries)?;
     // A directory has taken along everything below it.
     let is_removed =
         |path: &FileName| (path.as_path().ancestors()).any(|above| outdated.contains(above));
@@ -283,6 +308,22 @@ pub(crate) fn compare(
     Ok(missing.into_iter().cloned().collect())
 }
 
+/// Without a complete record, all files are sent again.
+fn read_versions(path: &Path) -> io::Result<BTreeMap<FileName, String>> {
+    match fs::read(path) {
+        Ok(json) => Ok(serde_json::from_slice(&json).unwrap_or_default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn write_versions(path: &Path, entries: &BTreeMap<FileName, ContextEntry>) -> io::Result<()> {
+    let versions: BTreeMap<&FileName, &String> = (entries.iter())
+        .filter_map(|(name, entry)| Some((name, entry.version.as_ref()?)))
+        .collect();
+    fs::write(path, serde_json::to_vec(&versions)?)
+}
+
 #[cfg(test)]
 mod tests {
     use std::ffi::OsStr;
@@ -298,9 +339,10 @@ mod tests {
         fs::write(client.path().join(latin), "").unwrap();
         fs::create_dir(client.path().join("d")).unwrap();
         fs::hard_link(client.path().join("a"), client.path().join("d/same")).unwrap();
+        let versions = tempfile::NamedTempFile::new().unwrap();
         let missing = || {
             let entries = list_context(client.path(), &Patterns::default()).unwrap();
-            let missing = compare(copy.path(), &entries).unwrap();
+            let missing = compare(copy.path(), versions.path(), &entries).unwrap();
             missing.into_iter().map(String::from).collect::<Vec<_>>()
         };
         assert_eq!(missing(), ["", "a", "caf%E9", "d", "d/same"]);
@@ -314,28 +356,12 @@ mod tests {
         // Only the time of the directory has to be set.
         assert_eq!(missing(), [""]);
         assert!(!copy.path().join("old").exists());
-        fs::write(client.path().join("a"), "two").unwrap();
+        // A new content with the old size and modification time.
+        let file = client.path().join("a");
+        let modified = fs::metadata(&file).unwrap().modified().unwrap();
+        fs::write(&file, "two").unwrap();
+        (fs::File::open(file).unwrap().set_modified(modified)).unwrap();
         assert_eq!(missing(), ["", "a", "d", "d/same"]);
-    }
-
-    #[test]
-    fn a_file_whose_time_in_whole_seconds_is_recent_is_sent_again() {
-        let listed = |millis: u64| {
-            let mut entry = ContextEntry {
-                mode: libc::S_IFREG,
-                size: 1,
-                modified: (1000, 0),
-                target: None,
-                hard_link: None,
-                device: 0,
-                capability: None,
-            };
-            entry.distrust_recent_time(UNIX_EPOCH + Duration::from_millis(millis));
-            entry
-        };
-        assert_ne!(listed(1_000_200), listed(1_000_700));
-        assert_ne!(listed(1_000_700), listed(1_005_000));
-        assert_eq!(listed(1_005_000), listed(1_006_300));
     }
 
     #[test]
@@ -351,13 +377,14 @@ mod tests {
         };
         write(client.path(), 0o700);
         write(copy.path(), 0o755);
-        let entries = list_context(client.path(), &Patterns::default()).unwrap();
+        let entries = list_without_versions(client.path(), &Patterns::default()).unwrap();
         let link = entries[&FileName::from(PathBuf::from("z"))]
             .hard_link
             .clone();
         assert_eq!(link.map(String::from).as_deref(), Some("d/a"));
         // The directory is made anew, and `z` must lead to the new file.
-        let missing = compare(copy.path(), &entries).unwrap();
+        let versions = tempfile::NamedTempFile::new().unwrap();
+        let missing = compare(copy.path(), versions.path(), &entries).unwrap();
         let missing: Vec<String> = missing.into_iter().map(String::from).collect();
         assert_eq!(missing, ["", "d", "d/a", "z"]);
     }

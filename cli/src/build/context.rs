@@ -7,7 +7,6 @@ use std::io::{self, Cursor, Write};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::SystemTime;
 
 use agent::build::{
     BuildRequest, ContextEntry, ContextListing, FileName, MissingFiles, list_context,
@@ -96,12 +95,8 @@ async fn send_directory(
 ) -> Result<SentContext, CliError> {
     let ignored = Patterns::parse(ignore)
         .map_err(|error| CliError::new(format!(".dockerignore, {error}")))?;
-    let now = SystemTime::now();
-    let mut entries = list_context(directory, &ignored)
+    let entries = list_context(directory, &ignored)
         .map_err(|error| CliError::new(format!("cannot read {}: {error}", directory.display())))?;
-    for entry in entries.values_mut() {
-        entry.distrust_recent_time(now);
-    }
     let mut listing = ContextListing { key, entries };
     let headers = [("content-type", "application/json".to_owned())];
     let body = body_of(Cursor::new(serde_json::to_vec(&listing)?));
@@ -183,7 +178,7 @@ fn pack(root: &Path, files: &[(FileName, ContextEntry)], writer: impl Write) -> 
         } else if !metadata.is_file() {
             archive.append_data(&mut header, name, io::empty())?;
         } else {
-            // Whole seconds would hide a second change.
+            // The node compares it with the next listing.
             let modified = modified(entry);
             let capability = entry.capability.as_deref();
             let capability = capability.map(|value| ("SCHILY.xattr.security.capability", value));

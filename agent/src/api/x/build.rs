@@ -50,7 +50,7 @@ pub(super) async fn open_context(context: &Context, mut request: ApiRequest) -> 
     let ContextListing { key, entries } = request.json_exact().await?;
     let copy = context.builder.client_files(&key).await.map_err(unusable)?;
     let compared = tasks::blocking::<_, io::Error>(move || {
-        let paths = compare_context(&copy.files(), &entries)?;
+        let paths = compare_context(&copy.files(), &copy.versions(), &entries)?;
         Ok((copy, paths))
     });
     let (copy, paths) = compared.await.map_err(unusable)?;
