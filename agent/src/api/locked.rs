@@ -103,7 +103,7 @@ async fn respond(
             status: StatusCode::SERVICE_UNAVAILABLE,
             message: "this manager is locked: its state is encrypted with the cluster's unlock key"
                 .to_owned(),
-            hint: Some("Run `wharfie cluster unlock`. Another manager shows the key with `wharfie cluster unlock-key`; without it, only a backup brings the state back.".to_owned()),
+            hint: Some("Run `wharfie cluster unlock`. Another manager shows the key with `wharfie cluster unlock-key`; without it, restore a backup on an empty data root.".to_owned()),
         }),
     }
 }
