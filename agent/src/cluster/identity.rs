@@ -8,6 +8,7 @@
 
 mod ca;
 mod certificate;
+mod clock_skew;
 mod cross_signing;
 mod store;
 mod tls;

@@ -36,7 +36,8 @@ const MAX_REQUEST_BYTES: usize = 4096;
 pub fn new_ca(cluster: &str, now: SystemTime) -> Result<CertificateAuthority, IdentityError> {
     let key = new_key()?;
     let mut params = CertificateParams::default();
-    params.not_before = (now - BACKDATE).into();
+    // A cross-signed copy has the same dates, and must be valid for a node with any clock.
+    params.not_before = SystemTime::UNIX_EPOCH.into();
     params.not_after = (now + AUTHORITY_LIFE).into();
     params.distinguished_name = DistinguishedName::new();
     params

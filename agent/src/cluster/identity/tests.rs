@@ -218,7 +218,7 @@ fn an_imported_ca_must_be_valid() {
     );
     check(&own.certificate, "no key", now, "invalid private key");
     check("no certificate", key, now, "exactly one certificate");
-    check(&own.certificate, key, now - 2 * DAY, "not valid now");
+    check(&own.certificate, key, now + 21 * 365 * DAY, "not valid now");
     let leaf = identity(&own, "n1", Role::Worker).credentials;
     let leaf_only = leaf
         .certificate

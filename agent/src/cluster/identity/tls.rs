@@ -18,6 +18,7 @@ use rustls::{
 use scheduler::model::id::NodeId;
 use scheduler::model::node::Role;
 
+use super::clock_skew::{SkewTolerant, verification_time};
 use super::{IdentityError, NodeCertificate, digest_of};
 
 /// The DNS name of a node in its certificate.
@@ -56,7 +57,7 @@ pub(super) fn server(
         .build()?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::new(SkewTolerant(verifier)))
         .with_single_cert(chain, key)?;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -168,6 +169,7 @@ impl ServerCertVerifier for NodeVerifier {
         let certificate =
             NodeCertificate::parse(end_entity).map_err(|_| CertificateError::BadEncoding)?;
         let name = server_name(&certificate.node).map_err(|_| CertificateError::BadEncoding)?;
+        let now = verification_time(&certificate, now);
         let verified =
             WebPkiServerVerifier::builder_with_provider(roots(&trusted)?, self.provider.clone())
                 .build()

@@ -147,32 +147,35 @@ async fn both_sides_refuse_another_cluster() {
 }
 
 #[tokio::test]
-async fn refuses_a_certificate_that_is_not_valid_now_with_the_reason() {
+async fn refuses_an_expired_certificate_with_the_reason() {
     let ca = ca();
-    let now = SystemTime::now();
-    let old = |node, role| identity_at(&ca, node, role, now - 100 * DAY, 90 * DAY);
-    let early = |node, role| identity_at(&ca, node, role, now + DAY, 90 * DAY);
-
+    let old = |node, role| identity_at(&ca, node, role, SystemTime::now() - 100 * DAY, 90 * DAY);
     let good = server(manager(&ca)).await;
-    for bad in [old("w1", Role::Worker), early("w1", Role::Worker)] {
-        let refused = call(&peers(bad), &good, "/peer/who").await;
-        assert!(
-            matches!(refused, Err(PeerError::CertificateRefused { .. })),
-            "{refused:?}"
-        );
-    }
+    let refused = call(&peers(old("w1", Role::Worker)), &good, "/peer/who").await;
+    assert!(
+        matches!(refused, Err(PeerError::CertificateRefused { .. })),
+        "{refused:?}"
+    );
     let expired = server(old("m1", Role::Manager)).await;
     let refused = call(&peers(worker(&ca)), &expired, "/peer/who").await;
     assert!(
         matches!(refused, Err(PeerError::Expired { .. })),
         "{refused:?}"
     );
-    let early = server(early("m1", Role::Manager)).await;
-    let refused = call(&peers(worker(&ca)), &early, "/peer/who").await;
-    assert!(
-        matches!(refused, Err(PeerError::NotYetValid { .. })),
-        "{refused:?}"
-    );
+}
+
+#[tokio::test]
+async fn accepts_the_certificates_of_a_manager_whose_clock_was_ahead() {
+    let (ca, other) = (ca(), ca());
+    let early = |ca, node, role| identity_at(ca, node, role, SystemTime::now() + DAY, 90 * DAY);
+    let manager = server(early(&ca, "m1", Role::Manager)).await;
+    let worker = peers(early(&ca, "w1", Role::Worker));
+    call(&worker, &manager, "/peer/who").await.unwrap();
+
+    let mut foreign = early(&other, "w1", Role::Worker).credentials;
+    foreign.trusted_cas = vec![ca.certificate.clone()];
+    let foreign = peers(Identity::new(foreign).unwrap());
+    assert!(call(&foreign, &manager, "/peer/who").await.is_err());
 }
 
 #[tokio::test]
