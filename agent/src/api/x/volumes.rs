@@ -19,12 +19,12 @@ mod lease;
 mod users;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
 use scheduler::model::data::Data;
@@ -48,6 +48,7 @@ use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, proxy};
 use crate::system::body::Body;
+use crate::system::error_chain::ErrorChain;
 
 pub(in crate::api) use self::host::resume_paused;
 
@@ -297,7 +298,17 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
         ..ReadRequest::default()
     };
     let chunks = read_from(context, from, name, request).await?;
-    write_to(context, to, name, lease.watch(with_end(chunks))).await?;
+    // A source that breaks off also fails the request to the destination, which is not to blame.
+    let read_error = Arc::new(OnceLock::new());
+    let noted = read_error.clone();
+    let chunks = chunks.inspect_err(move |error| drop(noted.set(ErrorChain(error).to_string())));
+    let written = write_to(context, to, name, lease.watch(with_end(chunks.boxed()))).await;
+    if let Some(error) = read_error.get() {
+        let from = (state.nodes.get(from)).map_or(from.as_str(), |node| node.name());
+        let text = format!("cannot read volume {name} on node {from}, where it stays: {error}");
+        return Err(EngineError::Unavailable(text));
+    }
+    written?;
     lease.finish().await
 }
 
