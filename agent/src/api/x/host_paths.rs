@@ -270,6 +270,15 @@ fn warning(
         ));
     }
     let is_new = !matches!(known, Some(Location::Node(_)));
+    if known.is_none()
+        && holders.contains(&survey.origin)
+        && let Some(other) = holders.iter().find(|node| **node != survey.origin)
+    {
+        let other = state.nodes.get(other)?.name();
+        return Some(format!(
+            "node {other} has files in {path} too. Only the files of one node are used, if possible those of this host. If {other} has the data, run `wharfie down` and `wharfie volume adopt {path} {other}`."
+        ));
+    }
     let is_replicated =
         matches!(service.mode, ServiceMode::Replicated { replicas } if replicas > 1);
     let is_constrained = !service.placement.constraints.is_empty() && !holders.is_empty();
