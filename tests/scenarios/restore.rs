@@ -272,3 +272,90 @@ fn a_lost_volume_is_restored_on_a_node_where_its_container_can_run() {
     has_data(&cluster, 0, "db", "kept\n");
     first.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_standalone_container_stays_with_its_files_and_waits_for_those_that_were_lost() {
+    let mut cluster = cluster_with_spare_host();
+    let directory = hide_project(&cluster);
+    set_availability(&cluster, "node0", "active");
+    let first = cluster.host(0);
+    for host in [first, cluster.host(3)] {
+        host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    }
+    let project = "--label com.docker.compose.project=app";
+    for (name, options) in [
+        ("copied", format!("-v {directory}/copied:/data")),
+        ("bound", format!("-v {directory}/bound:/data -v kept:/kept")),
+        ("composed", format!("{project} -v {directory}/own:/data")),
+        ("anonymous", "-v /data".to_owned()),
+    ] {
+        let run = format!(
+            "container run -d --init --restart always --name {name} {options} busybox:1.35 sleep 999"
+        );
+        first.wharfie(&run).succeeds();
+        let write = format!("container exec {name} cp /etc/hostname /data/old");
+        first.wharfie(&write).succeeds();
+    }
+    (first.wharfie("volume move kept node1").fails_with(1)).says("/bound");
+    let backup = first.path("cluster.backup").display().to_string();
+    (first.wharfie(&format!("cluster backup --volumes {backup}")))
+        .succeeds()
+        .says("/bound");
+    cluster.power_off(0);
+
+    let restored = cluster.host(3);
+    let copy = |name: &str| {
+        let path = format!("{directory}/{name}");
+        (restored.shell(&format!("mkdir {path} && touch {path}/old"))).succeeds();
+    };
+    let has_files = |name: &str, expected: &str| {
+        cluster.within(secs(60), name, || {
+            let ran = restored.wharfie(&format!("container exec {name} ls /data"));
+            let is_right = ran.code == 0 && ran.stdout == expected;
+            is_right.then_some(()).ok_or_else(|| ran.to_string())
+        });
+    };
+    copy("copied");
+    let address = cluster.address(3);
+    (restored.wharfie(&format!(
+        "cluster restore --advertise-addr {address} {backup}"
+    )))
+    .succeeds()
+    .says(&format!(
+        "no node has the data of bind mount `{directory}/bound`"
+    ))
+    .says(&format!(
+        "no node has the data of bind mount `{directory}/own`"
+    ))
+    .says("no node has the data of the anonymous volumes of `anonymous`")
+    .never_says("/copied");
+    has_files("copied", "old\n");
+    for name in ["bound", "composed", "anonymous"] {
+        let ran = restored.wharfie(&format!("container exec {name} true"));
+        assert_ne!(ran.code, 0, "{name}");
+    }
+
+    copy("bound");
+    (restored.wharfie(&format!("volume adopt {directory}/bound self"))).succeeds();
+    has_files("bound", "old\n");
+    (restored.wharfie(&format!("volume discard anonymous {directory}/own"))).succeeds();
+    has_files("composed", "");
+    has_files("anonymous", "");
+    (restored.wharfie("container rm -fv copied bound composed anonymous")).succeeds();
+}
+
+#[test]
+fn the_first_up_names_another_node_with_files_at_a_writable_path() {
+    let cluster = Cluster::of(1, 1);
+    let path = format!("{}/data", hide_project(&cluster));
+    for (host, file) in [(0, ".gitkeep"), (1, "log")] {
+        let create = format!("mkdir {path} && touch {path}/{file}");
+        cluster.host(host).shell(&create).succeeds();
+    }
+    let file =
+        format!("services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['./data:/data']}}}}");
+    let up = || cluster.host(0).compose("app", &file, "up -d").succeeds();
+    up().says(&format!("wharfie volume adopt {path} node1"));
+    up().never_says("volume adopt");
+    cluster.host(0).wharfie("-p app down -t 0").succeeds();
+}

@@ -14,6 +14,7 @@ use scheduler::control_plane::restore::{NewHost, restore};
 use scheduler::model::data::Data;
 use scheduler::model::id::NodeId;
 use scheduler::reconcile::data::loss;
+use scheduler::reconcile::data::standalone;
 use scheduler::state::State;
 
 use super::advertise::{self, AddressOptions};
@@ -88,8 +89,11 @@ impl Membership {
         // Also without an identity: this one replaces the host's own.
         fs::create_dir_all(staged.join("cluster")).map_err(failed)?;
         let records = backup.state.data.values();
-        let paths = records.filter_map(|record| match &record.data {
-            Data::HostPath { path, .. } => Some(path.clone()),
+        let services = backup.state.services.values();
+        let data = (records.map(|record| record.data.clone()))
+            .chain(services.flat_map(|service| standalone::paths(service)));
+        let paths = data.filter_map(|data| match data {
+            Data::HostPath { path, .. } => Some(path),
             Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
         });
         let volumes = backup.state.volumes.values();

@@ -19,7 +19,7 @@ use crate::model::stack::StackRemoval;
 use crate::model::task::{DesiredState, Task, TaskState, TaskStatus};
 use crate::model::time::Timestamp;
 use crate::raft::PersistedState;
-use crate::reconcile::data::{self, awaited, loss};
+use crate::reconcile::data::{self, awaited, loss, standalone};
 use crate::reconcile::volume_copies;
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
@@ -33,7 +33,7 @@ pub struct NewHost {
     pub address: Option<SocketAddr>,
     /// As in [`Node::public_key`](crate::model::node::Node::public_key).
     pub public_key: String,
-    /// The recorded host paths and devices of volumes that have files on this host.
+    /// The recorded host paths, the paths of standalone containers and the devices of volumes that have files on this host.
     pub paths: BTreeSet<String>,
 }
 
@@ -85,6 +85,7 @@ pub fn restore(
         Data::HostPath { path, .. } => host.paths.contains(path),
         Data::AnonymousVolumes { .. } => false,
     });
+    standalone::lose_host(&mut draft, &former, &host.paths);
     move_users(&mut draft, volumes, node);
     hold_containers(&mut draft, node);
     let (_, mut state) = draft.into_parts();
@@ -191,7 +192,7 @@ fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
     let state = draft.state().clone();
     let containers: BTreeSet<ContainerId> = (volumes.iter())
         .flat_map(|volume| volume_copies::users(&state, volume))
-        .filter(|task| is_on_lost_manager(&state, task, to))
+        .filter(|task| is_on_lost_manager(&state, task, to) && !standalone::is_tied(&state, task))
         .map(|task| task.container.clone())
         .collect();
     for container in containers {

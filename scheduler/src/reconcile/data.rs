@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | named volume | the one in its row, chosen with its first container; among the nodes with its [device](devices), if it has one | it is moved or removed |
 //! | bind mount that the stack writes to | the one in its record: see [`host_paths`] | a user adopts it on another node |
+//! | bind mount of a [`standalone`] container | that of the container | the container is removed |
 //! | anonymous volumes | that of the container, and of each successor | the slot has no container |
 //! | `volumes_from` | that of the other container | |
 //!
@@ -16,6 +17,7 @@ pub mod devices;
 pub mod host_paths;
 pub(crate) mod inventory;
 pub mod loss;
+pub mod standalone;
 pub mod survey;
 
 use std::collections::BTreeSet;
@@ -124,6 +126,7 @@ fn each_requirement(
     if let Some(task) = task.filter(|_| !state.data.is_empty()) {
         let lost = state.data.get(&anonymous_volumes(task).key());
         records.extend(lost.map(|record| DataRecord::clone(record)));
+        records.extend(standalone::records(state, service, task));
     }
     let requirement = |DataRecord { data, location, .. }| match location {
         Location::Node(node) => Ok(Requirement {

@@ -177,6 +177,9 @@ pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to:
     let Some((last, earlier)) = runs.split_last() else {
         return;
     };
+    if data::standalone::is_tied(draft.state(), last) {
+        return;
+    }
     for run in earlier {
         draft.push(Change::RemoveTask(run.id.clone()));
     }
@@ -259,6 +262,7 @@ pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(Str
                 .into_iter()
                 .filter(|needed| !needed.nodes.contains(to));
             let mut held = data::held_by(state, &task);
+            held.extend(data::standalone::paths(service));
             held.retain(|_| task.node.as_ref() != Some(to));
             let mut staying = elsewhere.map(|needed| needed.data).chain(held);
             let stays = staying.find(|data| !is_moving(data))?;

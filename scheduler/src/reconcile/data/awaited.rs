@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use super::standalone::NO_STACK;
 use super::{Access, mounted, requirements};
 use crate::assignment::build::spec_of;
 use crate::model::id::NodeId;
@@ -44,8 +45,7 @@ fn writes_data(state: &State, task: &Task) -> bool {
     let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
         return false;
     };
-    // A container without a stack has the empty name.
-    let stack = service.stack.as_deref().unwrap_or_default();
+    let stack = service.stack.as_deref().unwrap_or(NO_STACK);
     let has_mounts = !mounted(stack, &spec.container, Access::Write).is_empty();
     !service.is_on_each_node() && (has_mounts || task.status.anonymous_volumes)
 }

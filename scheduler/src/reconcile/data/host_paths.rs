@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use super::standalone::NO_STACK;
 use crate::assignment::build::{filled_container, filled_for_slot, spec_of};
 use crate::content_template::is_template;
 use crate::model::container::{BindCopy, ContainerSpec, MountSource};
@@ -196,9 +197,10 @@ pub(super) fn held_by(
     task: &Task,
 ) -> Vec<Data> {
     let mounts = mounts_of(state, spec, Some(task));
-    let Some(stack) = service.stack.as_deref().filter(|_| !mounts.is_empty()) else {
+    if mounts.is_empty() {
         return Vec::new();
-    };
+    }
+    let stack = service.stack.as_deref().unwrap_or(NO_STACK);
     let shared = StackMounts::of(state, stack);
     (mounts.iter())
         .filter(|mount| mount.is_writable || shared.is_stateful(&mount.path))
@@ -309,7 +311,7 @@ pub fn elsewhere(state: &State, container: &ContainerSpec, node: &NodeId) -> Vec
             return None;
         }
         records().find_map(|record| match (&record.data, &record.location) {
-            (Data::HostPath { stack, path }, Location::Node(home)) => Some(format!(
+            (Data::HostPath { stack, path }, Location::Node(home)) if stack != NO_STACK => Some(format!(
                 "stack {stack} keeps its data in {path} on node {}; this container mounts that path of its own host",
                 state.nodes.get(home)?.name()
             )),

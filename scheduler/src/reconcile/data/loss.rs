@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{anonymous_volumes, held_by, host_paths, keeps_anonymous_volumes};
+use super::{anonymous_volumes, held_by, host_paths, keeps_anonymous_volumes, standalone};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::Node;
@@ -97,14 +97,17 @@ pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &
     }
 }
 
-/// Drops the records of anonymous volumes whose service is gone.
+/// Drops the records of anonymous volumes whose service is gone, and of paths whose standalone containers are.
 pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
     let state = draft.state();
     let is_unneeded = |record: &&Arc<DataRecord>| match &record.data {
         Data::AnonymousVolumes { service, .. } => service
             .as_ref()
             .is_some_and(|id| !state.services.contains_key(id)),
-        Data::Volume { .. } | Data::HostPath { .. } => false,
+        Data::HostPath { stack, .. } => {
+            stack == standalone::NO_STACK && !standalone::is_needed(state, &record.data)
+        }
+        Data::Volume { .. } => false,
     };
     let records = state.data.values().filter(is_unneeded);
     let keys: Vec<String> = records.map(|record| record.data.key()).collect();
@@ -127,7 +130,8 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
     }
     let service = draft.state().service_of(last);
     let is_fixed = service
-        .is_some_and(|service| service.is_on_each_node() || keeps_anonymous_volumes(service, last));
+        .is_some_and(|service| service.is_on_each_node() || keeps_anonymous_volumes(service, last))
+        || standalone::is_tied(draft.state(), last);
     let status = TaskStatus::new(TaskState::New, draft.now, reason);
     draft.set_task(Task {
         node: last.node.clone().filter(|_| is_fixed),
