@@ -85,7 +85,7 @@ fn settle(draft: &mut Draft<'_>, task: &Task) {
         draft.desire(task, DesiredState::Shutdown, None);
     }
     if task.desired >= DesiredState::Shutdown && !is_on_node(task) {
-        draft.push(Change::RemoveTask(task.id.clone()));
+        slot::withdraw(draft, task);
     }
 }
 

@@ -22,7 +22,7 @@ use crate::model::task::{
     DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use crate::model::time::Timestamp;
-use crate::state::{Draft, State, is_on_node};
+use crate::state::{Change, Draft, State, is_on_node};
 
 /// Reason for another run of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -481,6 +481,26 @@ pub fn is_held_back(task: &Task) -> bool {
     task.status.state < TaskState::Assigned
         && task.waits_for == WaitsFor::Dependencies
         && task.created_at == task.container_created_at
+}
+
+/// Ends a run that has not reached its node, which therefore will not report its end. The only run of a standalone
+/// container is kept as stopped: the container would vanish with it, and no service would create it again.
+pub(super) fn withdraw(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let is_kept = (state.service_of(task))
+        .is_some_and(|service| service.is_standalone() && service.removal.is_none())
+        && task.desired != DesiredState::Remove
+        && task.node.is_some()
+        && state.container_tasks(&task.container).count() == 1;
+    if !is_kept {
+        return draft.push(Change::RemoveTask(task.id.clone()));
+    }
+    let stopped = TaskStatus::new(TaskState::Shutdown, draft.now, "stopped before its start");
+    draft.set_task(Task {
+        desired: DesiredState::Shutdown,
+        status: task.status.followed_by(stopped),
+        ..task.clone()
+    });
 }
 
 /// True if a node runs the container, or may start it at any moment.

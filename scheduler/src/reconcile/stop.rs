@@ -46,8 +46,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
 
 fn end(draft: &mut Draft<'_>, service: &Service, task: &Task) {
     if !is_on_node(task) {
-        // The task never reached its node, which therefore will not report its end.
-        draft.push(Change::RemoveTask(task.id.clone()));
+        slot::withdraw(draft, task);
         return record_withdrawal(draft, service, task.slot);
     }
     match &service.removal {
