@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::host_shutdown::stop_unit;
 use crate::registry::Registry;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, Ran, eventually, root};
 
 const FILE: &str = "\
@@ -310,4 +310,40 @@ fn docker_compose_does_not_replace_a_container_with_data_on_another_node() {
         assert_eq!(read.stdout, "kept\n");
         manager.wharfie("-p app down -v -t 0").succeeds();
     }
+}
+
+#[test]
+fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data() {
+    let mut cluster = Cluster::of(3, 0);
+    let service = |name: &str, mount: &str| {
+        format!(
+            "  {name}: {{image: busybox:1.35, init: true, command: sleep 999, volumes: ['{mount}']}}\n"
+        )
+    };
+    let services = service("bound", "./data:/data") + &service("anonymous", "/data");
+    let file = (cluster.host(0)).project("app", &format!("services:\n{services}"));
+    let on = |cluster: &Cluster, host, words| run_docker_compose(cluster.host(host), &file, words);
+    for host in [0, 2] {
+        (cluster.host(host)).import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    }
+    on(&cluster, 2, "up -d").succeeds();
+    for words in ["up -d --force-recreate bound", "run --rm bound true"] {
+        on(&cluster, 0, words).fails_with(1).says("bind mount");
+    }
+    on(&cluster, 2, "down -t 0 bound").succeeds();
+    (on(&cluster, 0, "up -d bound").fails_with(1)).says("bind mount");
+
+    cluster.power_off(2);
+    let manager = cluster.host(0);
+    cluster.within(secs(60), "the node is removed", || {
+        let ran = manager.wharfie("node rm --force node2");
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    for words in ["up -d bound", "up -d anonymous"] {
+        on(&cluster, 0, words).fails_with(1).says("was lost");
+    }
+    let path = file.with_file_name("data").display().to_string();
+    (manager.wharfie(&format!("volume discard {path} app-anonymous-1"))).succeeds();
+    on(&cluster, 0, "up -d").succeeds();
+    on(&cluster, 0, "down -v -t 0").succeeds();
 }

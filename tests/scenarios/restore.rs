@@ -282,7 +282,7 @@ fn a_standalone_container_stays_with_its_files_and_waits_for_those_that_were_los
     for host in [first, cluster.host(3)] {
         host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
     }
-    let project = "--label com.docker.compose.project=app";
+    let project = "--label com.docker.compose.project=app --label com.docker.compose.oneoff=False";
     for (name, options) in [
         ("copied", format!("-v {directory}/copied:/data")),
         ("bound", format!("-v {directory}/bound:/data -v kept:/kept")),
@@ -296,7 +296,7 @@ fn a_standalone_container_stays_with_its_files_and_waits_for_those_that_were_los
         let write = format!("container exec {name} cp /etc/hostname /data/old");
         first.wharfie(&write).succeeds();
     }
-    (first.wharfie("volume move kept node1").fails_with(1)).says("/bound");
+    (first.wharfie("volume move kept node1").fails_with(1)).says("container bound");
     let backup = first.path("cluster.backup").display().to_string();
     (first.wharfie(&format!("cluster backup --volumes {backup}")))
         .succeeds()
@@ -334,12 +334,18 @@ fn a_standalone_container_stays_with_its_files_and_waits_for_those_that_were_los
         let ran = restored.wharfie(&format!("container exec {name} true"));
         assert_ne!(ran.code, 0, "{name}");
     }
+    // Neither a refusal nor a stop removes a container that waits.
+    (restored.wharfie("container restart bound").fails_with(1)).says("was lost");
+    restored.wharfie("container stop anonymous").succeeds();
+    (restored.wharfie("container start anonymous").fails_with(1)).says("was lost");
 
     copy("bound");
     (restored.wharfie(&format!("volume adopt {directory}/bound self"))).succeeds();
+    restored.wharfie("container start bound").succeeds();
     has_files("bound", "old\n");
     (restored.wharfie(&format!("volume discard anonymous {directory}/own"))).succeeds();
     has_files("composed", "");
+    restored.wharfie("container start anonymous").succeeds();
     has_files("anonymous", "");
     (restored.wharfie("container rm -fv copied bound composed anonymous")).succeeds();
 }

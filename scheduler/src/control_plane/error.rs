@@ -374,7 +374,7 @@ impl CommandError {
                 Some(format!("Run this command on a manager: {}.", join(managers)))
             }
             Self::NodeHasData { .. } => Some(
-                "Move the data first (`wharfie volume move`), or add `--force`: its containers then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`).".into(),
+                "Move the data first (`wharfie volume move`), or add `--force`: services then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`). Containers of `docker run` are removed with the node.".into(),
             ),
             Self::HostPath(error) => Some(error.hint()),
             Self::DataNotLost { lost, .. } => {

@@ -192,7 +192,9 @@ fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
     let state = draft.state().clone();
     let containers: BTreeSet<ContainerId> = (volumes.iter())
         .flat_map(|volume| volume_copies::users(&state, volume))
-        .filter(|task| is_on_lost_manager(&state, task, to) && !standalone::is_tied(&state, task))
+        .filter(|task| {
+            is_on_lost_manager(&state, task, to) && !standalone::has_local_data(&state, task)
+        })
         .map(|task| task.container.clone())
         .collect();
     for container in containers {
@@ -211,7 +213,10 @@ fn move_users(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, to: &NodeId) {
         if task.status.state.is_terminal() || task.desired > DesiredState::Running {
             task.node = Some(to.clone());
         } else {
-            task.node = None;
+            let is_standalone = state
+                .service_of(last)
+                .is_some_and(|service| service.is_standalone());
+            task.node = is_standalone.then(|| to.clone());
             task.status = TaskStatus::new(TaskState::New, draft.now, RESTORED);
         }
         draft.set_task(task);

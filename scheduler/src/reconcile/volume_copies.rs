@@ -93,11 +93,24 @@ pub fn restore_target(state: &State, volume: &str, own: &NodeId) -> NodeId {
                 return true;
             };
             let other_data = data::remaining_requirements(state, service, spec, Some(task));
-            place::suits(spec, node) && other_data.iter().all(|data| data.nodes.contains(&node.id))
+            let is_elsewhere = service.is_standalone() && task.node.as_ref() != Some(&node.id);
+            !is_elsewhere
+                && place::suits(spec, node)
+                && other_data.iter().all(|data| data.nodes.contains(&node.id))
         })
     };
     let mut nodes = state.nodes.get(own).into_iter().chain(state.nodes.values());
     nodes.find(suits).map_or(own, |node| &node.id).clone()
+}
+
+/// A standalone container that would be left without its volume by a move to this node.
+pub fn stranded(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
+    users(state, volume).into_iter().find(|task| {
+        let service = state.service_of(task);
+        service.is_some_and(|service| service.is_standalone())
+            && task.desired != DesiredState::Remove
+            && task.node.as_ref() != Some(to)
+    })
 }
 
 /// True if the task was stopped although its service wants it to run.
@@ -171,13 +184,14 @@ pub(super) fn move_users(draft: &mut Draft<'_>, volume: &str, to: &NodeId) {
     }
 }
 
-/// Moves a container with its name and addresses. What it has written outside of volumes stays behind, and is deleted there.
+/// Moves a container of a service with its name and addresses. What it has written outside of volumes stays behind, and is
+/// deleted there. A [standalone](data::standalone) container stays.
 pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
     let runs: Vec<Arc<Task>> = draft.state().container_tasks(container).cloned().collect();
     let Some((last, earlier)) = runs.split_last() else {
         return;
     };
-    if data::standalone::is_tied(draft.state(), last) {
+    if (draft.state().service_of(last)).is_some_and(|service| service.is_standalone()) {
         return;
     }
     for run in earlier {
@@ -262,7 +276,6 @@ pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(Str
                 .into_iter()
                 .filter(|needed| !needed.nodes.contains(to));
             let mut held = data::held_by(state, &task);
-            held.extend(data::standalone::paths(service));
             held.retain(|_| task.node.as_ref() != Some(to));
             let mut staying = elsewhere.map(|needed| needed.data).chain(held);
             let stays = staying.find(|data| !is_moving(data))?;

@@ -246,6 +246,19 @@ async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult 
             return Err(EngineError::NoSuchVolume(name.clone()));
         };
         check_single_copy(&state, name)?;
+        let stranded = volume_copies::stranded(&state, name, &node);
+        if let Some(task) = stranded.filter(|_| volume.node.as_ref() != Some(&node)) {
+            let container = &task.name;
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!(
+                    "container {container} uses volume {name}, and cannot move: only the containers of `wharfie up` can"
+                ),
+                hint: Some(format!(
+                    "Remove the container, move the volume, and create the container again on {wanted}."
+                )),
+            });
+        }
         if volume.found_on.contains(&node) && !overwrite {
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,

@@ -144,7 +144,7 @@ fn was_refused(state: &State, task: &Task) -> bool {
         })
 }
 
-fn unowned(container: &str) -> Data {
+pub(super) fn unowned(container: &str) -> Data {
     Data::AnonymousVolumes {
         service: None,
         container: container.to_owned(),

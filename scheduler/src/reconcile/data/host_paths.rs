@@ -4,13 +4,13 @@
 //!
 //! A path is *stateful* if a service of the stack mounts it, a directory around it, or a part of it, writable. All its
 //! containers then run on one node, as with a named volume. Other paths only have to exist, unless the deployment carries a
-//! copy. Global services and containers without a stack use whatever their own node has.
+//! copy. Global services and [containers without a stack](super::standalone) use whatever their own node has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::standalone::NO_STACK;
+use super::standalone::{NO_STACK, is_of_project};
 use crate::assignment::build::{filled_container, filled_for_slot, spec_of};
 use crate::content_template::is_template;
 use crate::model::container::{BindCopy, ContainerSpec, MountSource};
@@ -213,12 +213,18 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     let (Some(node), Some(service)) = (&task.node, draft.state().service_of(task)) else {
         return;
     };
-    if service.is_on_each_node() || service.is_standalone() {
+    let is_standalone = service.is_standalone();
+    if service.is_on_each_node() || is_standalone && !is_of_project(service) {
         return;
     }
     for data in held_by(draft.state(), service, spec, task) {
         let known = draft.state().data.get(&data.key());
-        if known.is_none_or(|known| matches!(known.location, Location::AnyOf(_))) {
+        // A standalone container may be on a node without the files.
+        let is_open = |known: &Arc<DataRecord>| match &known.location {
+            Location::AnyOf(nodes) => !is_standalone || nodes.contains(node),
+            Location::Node(_) | Location::Lost(_) => false,
+        };
+        if known.is_none_or(is_open) {
             let record = DataRecord {
                 pending_since: known.is_none().then_some(task.created_at),
                 ..DataRecord::new(data, Location::Node(node.clone()))
@@ -229,7 +235,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
 }
 
 /// The paths of a container that have existed on its node. The node must not create them again: it would hide a loss.
-/// On a single host that is how users reset their data, as with Docker.
+/// On a single host, and with Docker Compose, that is how users reset their data.
 pub(crate) fn existing(
     state: &State,
     service: &Service,
@@ -239,7 +245,7 @@ pub(crate) fn existing(
     let (Some(stack), Some(node)) = (&service.stack, &task.node) else {
         return BTreeSet::new();
     };
-    if state.nodes.len() <= 1 {
+    if state.nodes.len() <= 1 || is_of_project(service) {
         return BTreeSet::new();
     }
     let has_existed = |path: &String| {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{anonymous_volumes, held_by, host_paths, keeps_anonymous_volumes, standalone};
+use super::{held_by, host_paths, keeps_anonymous_volumes, standalone};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::{ContainerId, NodeId};
 use crate::model::node::Node;
@@ -87,13 +87,21 @@ pub(super) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
 
 /// Marks the anonymous volumes of a container as lost, if a successor would need them.
 pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &Node) {
-    let is_needed = draft.state().service_of(task).is_some_and(|service| {
-        let is_local = service.is_standalone() || service.is_on_each_node();
-        keeps_anonymous_volumes(service, task) && service.removal.is_none() && !is_local
-    });
-    if is_needed {
+    let Some(service) = draft.state().service_of(task).cloned() else {
+        return;
+    };
+    let has_successor = if service.is_standalone() {
+        standalone::is_of_project(&service)
+    } else {
+        !service.is_on_each_node()
+    };
+    if has_successor && keeps_anonymous_volumes(&service, task) && service.removal.is_none() {
         let location = Location::Lost(node.name().to_owned());
-        host_paths::set(draft, anonymous_volumes(task), Some(location));
+        host_paths::set(
+            draft,
+            standalone::anonymous_data(&service, task),
+            Some(location),
+        );
     }
 }
 
@@ -104,8 +112,15 @@ pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
         Data::AnonymousVolumes { service, .. } => service
             .as_ref()
             .is_some_and(|id| !state.services.contains_key(id)),
+        Data::HostPath { stack, .. } if stack == standalone::NO_STACK => {
+            !standalone::is_needed(state, &record.data)
+        }
+        // As `host_paths::forget`, for a project of Docker Compose.
         Data::HostPath { stack, .. } => {
-            stack == standalone::NO_STACK && !standalone::is_needed(state, &record.data)
+            state.nodes.len() <= 1
+                && !matches!(record.location, Location::Lost(_))
+                && !state.stacks.contains_key(stack)
+                && !(state.services.values()).any(|service| service.stack.as_ref() == Some(stack))
         }
         Data::Volume { .. } => false,
     };
@@ -129,9 +144,11 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
         draft.push(Change::RemoveTask(run.id.clone()));
     }
     let service = draft.state().service_of(last);
-    let is_fixed = service
-        .is_some_and(|service| service.is_on_each_node() || keeps_anonymous_volumes(service, last))
-        || standalone::is_tied(draft.state(), last);
+    let is_fixed = service.is_some_and(|service| {
+        service.is_standalone()
+            || service.is_on_each_node()
+            || keeps_anonymous_volumes(service, last)
+    });
     let status = TaskStatus::new(TaskState::New, draft.now, reason);
     draft.set_task(Task {
         node: last.node.clone().filter(|_| is_fixed),

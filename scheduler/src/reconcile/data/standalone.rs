@@ -1,10 +1,14 @@
 //! The data of standalone containers, such as those of `docker run` and Docker Compose.
 //!
-//! Such a container uses the files of the host that created it, so its host paths have no records, and it never leaves that
-//! host without them. Only `cluster restore` gives it another host: what that host lacks is recorded as [lost](super::loss).
+//! Such a container stays on the node that created it: its image, its writable layer and its host paths are those of that
+//! host. Only `cluster restore` gives it another host, and records what that host lacks as [lost](super::loss).
+//!
+//! A project of Docker Compose outlives its containers, and can be started on any manager. Its paths therefore have records,
+//! like those of a stack, and its lost anonymous volumes are remembered by the name of their container.
 
 use std::collections::BTreeSet;
 
+use super::abandoned::unowned;
 use super::host_paths::{self, bind_mounts};
 use super::{anonymous_volumes, keeps_anonymous_volumes};
 use crate::model::data::{Data, DataRecord, Location};
@@ -23,12 +27,26 @@ pub fn paths(service: &Service) -> impl Iterator<Item = Data> {
     mounts.map(move |mount| host_paths::data(stack, &mount.path))
 }
 
-/// True if this is a standalone container with files that cannot follow it to another node.
-pub(crate) fn is_tied(state: &State, task: &Task) -> bool {
+/// True if this is a standalone container with bind mounts or anonymous volumes.
+pub(crate) fn has_local_data(state: &State, task: &Task) -> bool {
     state.service_of(task).is_some_and(|service| {
         service.is_standalone()
             && (paths(service).next().is_some() || keeps_anonymous_volumes(service, task))
     })
+}
+
+/// True for a container of a service in a project of Docker Compose.
+pub(super) fn is_of_project(service: &Service) -> bool {
+    service.is_standalone() && service.stack.is_some() && !service.is_one_off()
+}
+
+/// The anonymous volumes of a container. Those of a project belong to no service, since each container has its own.
+pub(super) fn anonymous_data(service: &Service, task: &Task) -> Data {
+    if is_of_project(service) {
+        unowned(&task.name)
+    } else {
+        anonymous_volumes(task)
+    }
 }
 
 /// Marks the data of a replaced host's standalone containers as lost, except the paths that the new host has.
@@ -36,7 +54,10 @@ pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, present: &BTreeSet<S
     let state = draft.state().clone();
     let tasks = state.node_tasks(&node.id);
     for task in tasks.filter(|task| task.desired != DesiredState::Remove) {
-        let Some(service) = state.service_of(task).filter(|_| is_tied(&state, task)) else {
+        let Some(service) = state
+            .service_of(task)
+            .filter(|_| has_local_data(&state, task))
+        else {
             continue;
         };
         let is_lost = |path: &Data| {
@@ -45,20 +66,30 @@ pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, present: &BTreeSet<S
             !present.contains(path.name())
                 && !matches!(known, Some(Location::Node(_) | Location::Lost(_)))
         };
-        let anonymous = keeps_anonymous_volumes(service, task).then(|| anonymous_volumes(task));
+        let anonymous =
+            keeps_anonymous_volumes(service, task).then(|| anonymous_data(service, task));
         for data in paths(service).filter(is_lost).chain(anonymous) {
             host_paths::set(draft, data, Some(Location::Lost(node.name().to_owned())));
         }
     }
 }
 
-/// The records that apply to a container without a stack. Other hosts have their own files at the same paths.
+/// The records that apply only to standalone containers.
 pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<DataRecord> {
+    // Other hosts have their own files at the same paths.
     let is_restored = (state.restored_at).is_some_and(|at| task.container_created_at < at)
         && !(task.node.as_ref()).is_some_and(|node| state.restored_nodes.contains(node));
     let paths = paths(service).filter(|_| is_restored && service.stack.is_none());
-    let records = paths.filter_map(|path| state.data.get(&path.key()));
+    let replaced = replaced_name(&task.name).filter(|_| is_of_project(service));
+    let data = paths.chain(replaced.map(unowned));
+    let records = data.filter_map(|data| state.data.get(&data.key()));
     records.map(|record| DataRecord::clone(record)).collect()
+}
+
+/// Docker Compose creates the replacement of `shop-db-1` as `0123456789ab_shop-db-1`.
+fn replaced_name(name: &str) -> Option<&str> {
+    let (id, name) = name.split_once('_')?;
+    (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(name)
 }
 
 /// True if the record of a path without a stack still applies to some container.
