@@ -219,6 +219,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::HostPath(_)
         | CommandError::DataNotLost { .. }
         | CommandError::DataNotAdopted { .. }
+        | CommandError::VolumesNotTakenOver { .. }
         | CommandError::CopyExpired { .. }
         | CommandError::ContentExists { .. }
         | CommandError::ServiceExists { .. }

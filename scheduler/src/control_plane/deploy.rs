@@ -60,7 +60,7 @@ pub(super) fn deploy_because(
     scale(&mut stack, options)?;
     bind_ports(&before, &mut stack);
     if options.recreate != Recreate::Never {
-        takeover::take_over(draft, &stack, &selected);
+        takeover::take_over(draft, &stack, &selected, options)?;
     }
     check::check(draft.state(), &stack, &selected, options)?;
     record_stack(draft, &stack, options, cause);

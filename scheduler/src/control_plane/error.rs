@@ -238,6 +238,10 @@ pub enum CommandError {
         "`{name}` is not lost: only lost data, or a host path that no container mounts, can be discarded"
     )]
     DataNotLost { name: String, lost: Vec<String> },
+    #[error(
+        "container {container}, which Docker Compose has created, cannot be taken over, and has data in anonymous volumes"
+    )]
+    VolumesNotTakenOver { container: String },
     #[error("cannot adopt `{name}`: {reason}")]
     DataNotAdopted { name: String, reason: StaticText },
     #[error("the copy of volume `{volume}` has ended, since it was not renewed in time")]
@@ -376,6 +380,9 @@ impl CommandError {
             Self::NodeHasData { .. } => Some(
                 "Move the data first (`wharfie volume move`), or add `--force`: services then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`). Containers of `docker run` are removed with the node.".into(),
             ),
+            Self::VolumesNotTakenOver { container } => Some(format!(
+                "Copy the data that you need, and remove the container with `wharfie container rm -f {container}`."
+            )),
             Self::HostPath(error) => Some(error.hint()),
             Self::DataNotLost { lost, .. } => {
                 (!lost.is_empty()).then(|| format!("Lost data: {}.", lost.join(", ")))

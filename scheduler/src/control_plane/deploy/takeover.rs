@@ -1,7 +1,7 @@
 //! Takes over the containers that Docker Compose has created for a project on the node's socket.
 //!
-//!     container `shop-web-1` ─► the first container of the service `web`, which the deployment replaces like any other
-//!     container `shop-web-2` ─► removed: the service makes its own
+//!     containers `shop-web-1`, `shop-web-2` ─► replicas 1 and 2 of the service `web`, which the deployment replaces like any other
+//!     more containers than the file asks for ─► the last ones are removed; their volumes stay
 //!
 //! So the old container stops first where both would need the same, its anonymous volumes stay, and a rollback brings its
 //! definition back. Docker Compose mounts the anonymous volumes of a container that it recreates by their generated names:
@@ -10,33 +10,78 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::control_plane::command::DeployOptions;
+use crate::control_plane::error::CommandError;
 use crate::control_plane::services;
 use crate::model::container::MountSource;
-use crate::model::service::{Service, ServiceMode, ServiceSpec};
+use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
-use crate::model::task::{DesiredState, StopRequest};
+use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::volume::is_generated_name;
-use crate::reconcile::own_volumes;
+use crate::reconcile::{own_volumes, slot};
 use crate::state::{Change, Draft, State};
 
-pub(super) fn take_over(draft: &mut Draft<'_>, stack: &Stack, selected: &BTreeSet<String>) {
-    let mut containers = services::of_docker_compose(draft.state(), &stack.name);
-    containers.retain(|container| {
-        let name = &container.spec.name;
-        selected.contains(name) && stack.services.contains_key(name)
-    });
-    containers.sort_by(|one, other| one.spec.container_name.cmp(&other.spec.container_name));
-    for container in containers {
-        let has_service = (draft
-            .state()
-            .service_named(&stack.name, &container.spec.name))
-        .is_some();
-        if has_service || !has_begun(draft.state(), &container) {
-            services::remove(draft, &container, StopRequest::default());
-        } else {
-            become_service(draft, stack, &container);
+/// # Errors
+///
+/// Returns [`CommandError::VolumesNotTakenOver`] for a container with anonymous volumes that cannot become a replica.
+pub(super) fn take_over(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    options: &DeployOptions,
+) -> Result<(), CommandError> {
+    let mut all = services::of_docker_compose(draft.state(), &stack.name);
+    all.sort_by_key(|container| replica_number(stack, container).unwrap_or(u32::MAX));
+    for (name, spec) in (stack.services.iter()).filter(|(name, _)| selected.contains(*name)) {
+        let wanted = match spec.mode {
+            ServiceMode::Replicated { replicas } => replicas.max(1),
+            ServiceMode::ReplicatedJob { .. }
+            | ServiceMode::Global
+            | ServiceMode::GlobalJob
+            | ServiceMode::Standalone { .. } => 1,
+        };
+        let has_service = draft.state().service_named(&stack.name, name).is_some();
+        let mut replicas: BTreeMap<u32, &Service> = BTreeMap::new();
+        for container in all.iter().filter(|container| container.spec.name == *name) {
+            let own = replica_number(stack, container).filter(|number| *number <= wanted);
+            let mut slots = own.into_iter().chain(1..=wanted);
+            let state = draft.state();
+            match slots.find(|slot| !replicas.contains_key(slot)) {
+                Some(slot) if !has_service && has_begun(state, container) => {
+                    replicas.insert(slot, container);
+                }
+                Some(_)
+                    if has_anonymous_data(state, stack, container)
+                        && options.anonymous_volumes != AnonymousVolumes::Renew =>
+                {
+                    let container = container.container_name(1);
+                    return Err(CommandError::VolumesNotTakenOver { container });
+                }
+                Some(_) | None => services::remove(draft, container, StopRequest::default()),
+            }
         }
+        become_service(draft, stack, &replicas);
     }
+    Ok(())
+}
+
+/// The number in a generated name: 2 for `shop-web-2`.
+fn replica_number(stack: &Stack, container: &Service) -> Option<u32> {
+    let prefix = format!("{}-{}-", stack.name, container.spec.name);
+    let number = container
+        .spec
+        .container_name
+        .as_ref()?
+        .strip_prefix(&prefix)?;
+    number.parse().ok().filter(|number| *number > 0)
+}
+
+/// True if the container has written to anonymous volumes, or mounts those of the container that it has replaced.
+fn has_anonymous_data(state: &State, stack: &Stack, container: &Service) -> bool {
+    let mut runs = state.service_tasks(&container.id);
+    let mut volumes = slot::volumes(&container.spec.container);
+    has_begun(state, container) && runs.any(|run| run.status.anonymous_volumes)
+        || volumes.any(|name| is_inherited(state, stack, container, name))
 }
 
 /// True if the container has been started.
@@ -45,27 +90,74 @@ fn has_begun(state: &State, container: &Service) -> bool {
     last.is_some_and(|task| task.desired != DesiredState::Ready)
 }
 
-/// Makes a service with one container out of the container. Its version says that it was standalone: it has bound its ports
-/// itself.
-fn become_service(draft: &mut Draft<'_>, stack: &Stack, container: &Service) {
-    let mut before = ServiceSpec::clone(&container.spec);
-    restore_anonymous_volumes(draft, stack, container, &mut before);
-    let generated = format!("{}-{}-1", stack.name, before.name);
-    if before.container_name == Some(generated) {
+/// Makes one service out of containers, by slot. Its version says that they were standalone: they have bound their ports
+/// themselves.
+fn become_service(draft: &mut Draft<'_>, stack: &Stack, containers: &BTreeMap<u32, &Service>) {
+    let (Some(first), Some(&replicas)) = (containers.values().next(), containers.keys().last())
+    else {
+        return;
+    };
+    let mut before = ServiceSpec::clone(&first.spec);
+    if replica_number(stack, first).is_some() {
         before.container_name = None;
     }
+    let mut stopped_slots = BTreeSet::new();
+    for (&slot, container) in containers {
+        if container.id == first.id {
+            restore_anonymous_volumes(draft, stack, container, &mut before);
+        } else {
+            let own = &mut ServiceSpec::clone(&container.spec);
+            restore_anonymous_volumes(draft, stack, container, own);
+        }
+        stopped_slots.extend((!container.stopped_slots.is_empty()).then_some(slot));
+        move_runs(draft, container, first, slot);
+    }
     let spec = ServiceSpec {
-        mode: ServiceMode::Replicated { replicas: 1 },
+        mode: ServiceMode::Replicated { replicas },
         ..before.clone()
     };
-    services::update(draft, container, |service| {
+    services::update(draft, first, |service| {
         service.versions = BTreeMap::from([(service.version, Arc::new(before))]);
         service.spec = Arc::new(spec);
+        service.stopped_slots = stopped_slots;
     });
 }
 
-/// Makes the volumes anonymous again that the container has only by their generated names. Those in the file, and those
-/// that others mount as well, stay named ones.
+/// Gives the runs of a standalone container to a slot of another service, or of its own.
+fn move_runs(draft: &mut Draft<'_>, container: &Service, service: &Service, slot: u32) {
+    let runs = draft.state().service_tasks(&container.id).cloned();
+    let is_moved = |run: &Arc<Task>| run.service != service.id || run.slot != slot;
+    let runs: Vec<Arc<Task>> = runs.filter(is_moved).collect();
+    // The indexes of the state take the service and the slot of a task as fixed.
+    for run in &runs {
+        draft.push(Change::RemoveTask(run.id.clone()));
+    }
+    for run in runs {
+        draft.set_task(Task {
+            service: service.id.clone(),
+            version: service.version,
+            slot,
+            ..Task::clone(&run)
+        });
+    }
+    if container.id != service.id {
+        draft.push(Change::RemoveService(container.id.clone()));
+    }
+}
+
+/// True for an anonymous volume that the container has only by its generated name. Those in the file, and those that others
+/// mount as well, are named ones.
+fn is_inherited(state: &State, stack: &Stack, container: &Service, volume: &str) -> bool {
+    let is_declared = stack.volumes.values().any(|spec| spec.name == volume);
+    let is_other_user = |other: &Arc<Service>| {
+        other.id != container.id
+            && other.removal.is_none()
+            && own_volumes::is_used_by(state, other, volume)
+    };
+    is_generated_name(volume) && !is_declared && !state.services.values().any(is_other_user)
+}
+
+/// Makes the [inherited](is_inherited) volumes of a container anonymous again.
 fn restore_anonymous_volumes(
     draft: &mut Draft<'_>,
     stack: &Stack,
@@ -73,15 +165,6 @@ fn restore_anonymous_volumes(
     spec: &mut ServiceSpec,
 ) {
     let state = draft.state();
-    let is_declared = |name: &str| stack.volumes.values().any(|volume| volume.name == name);
-    let has_other_user = |name: &str| {
-        let mut others = state.services.values();
-        others.any(|other| {
-            other.id != container.id
-                && other.removal.is_none()
-                && own_volumes::is_used_by(state, other, name)
-        })
-    };
     let mut restored = Vec::new();
     for mount in &mut Arc::make_mut(&mut spec.container).mounts {
         let MountSource::Volume {
@@ -92,7 +175,7 @@ fn restore_anonymous_volumes(
         else {
             continue;
         };
-        if is_generated_name(name) && !is_declared(name) && !has_other_user(name) {
+        if is_inherited(state, stack, container, name) {
             restored.push(name.clone());
             mount.source = MountSource::Anonymous { no_copy: *no_copy };
         }
