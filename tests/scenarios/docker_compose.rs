@@ -330,6 +330,19 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
     for words in ["up -d --force-recreate bound", "run --rm bound true"] {
         on(&cluster, 0, words).fails_with(1).says("bind mount");
     }
+    let moved = service("bound", "./data/sub:/data");
+    let moved = (cluster.host(0)).project("moved", &format!("name: app\nservices:\n{moved}"));
+    for mount in [":/data", ":/data:ro"] {
+        let text = fs::read_to_string(&moved).unwrap();
+        fs::write(&moved, text.replace(":/data", mount)).unwrap();
+        let refused = run_docker_compose(cluster.host(0), &moved, "-p app up -d bound");
+        refused.fails_with(1).says("is on node node2");
+    }
+    let single = file.with_file_name("single").display().to_string();
+    (cluster.host(2).wharfie(&format!(
+        "container run -v {single}:/data busybox:1.35 true"
+    )))
+    .succeeds();
     on(&cluster, 2, "down -t 0 bound").succeeds();
     (on(&cluster, 0, "up -d bound").fails_with(1)).says("bind mount");
 
@@ -343,7 +356,39 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
         on(&cluster, 0, words).fails_with(1).says("was lost");
     }
     let path = file.with_file_name("data").display().to_string();
-    (manager.wharfie(&format!("volume discard {path} app-anonymous-1"))).succeeds();
+    (manager.wharfie(&format!("volume discard {path} {single} app-anonymous-1"))).succeeds();
     on(&cluster, 0, "up -d").succeeds();
     on(&cluster, 0, "down -v -t 0").succeeds();
+}
+
+#[test]
+fn up_keeps_the_anonymous_volumes_of_each_replica_that_it_takes_over() {
+    let host = Host::new();
+    let text = "services: {db: {image: busybox:1.35, init: true, command: sleep 999, scale: 3, volumes: [/data]}}";
+    let file = host.project("app", text);
+    let exec = |replica: u32, line: &str| {
+        let ran = host.wharfie(&format!("container exec app-db-{replica} {line}"));
+        ran.succeeds().stdout
+    };
+    // After a recreation, Docker Compose mounts the volumes by their names.
+    for (words, is_first_removed) in [("up -d", false), ("up -d --force-recreate", true)] {
+        docker_compose(&host, &file, "up -d");
+        for replica in 1..=3 {
+            exec(replica, &format!("touch /data/{replica}"));
+        }
+        docker_compose(&host, &file, words);
+        host.wharfie("container stop app-db-3").succeeds();
+        if is_first_removed {
+            host.wharfie("container rm -fv app-db-1").succeeds();
+        }
+        host.compose("app", text, "up -d").succeeds();
+        let first = if is_first_removed { "" } else { "1\n" };
+        assert_eq!(
+            [1, 2, 3].map(|n| exec(n, "ls /data")),
+            [first, "2\n", "3\n"]
+        );
+        host.wharfie("-p app down -v -t 0").succeeds();
+    }
+    host.wharfie("volume prune -f").succeeds();
+    host.leaves_nothing();
 }

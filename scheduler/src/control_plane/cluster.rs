@@ -15,6 +15,7 @@ use super::node_claims::{address_holder, key_holder};
 use super::resource;
 use crate::control_plane::error::{CommandError, NodeBusyReason};
 use crate::model::cluster::{CertificateAuthority, Cluster, Secret};
+use crate::model::data::Data;
 use crate::model::id::NodeId;
 use crate::model::node::{
     Availability, Node, NodeConflict, NodeDescription, NodeState, NodeStatus, Role,
@@ -22,7 +23,7 @@ use crate::model::node::{
 use crate::raft::membership::keeps_quorum_without;
 use crate::raft::raft_id;
 use crate::reconcile::ca_rotation;
-use crate::reconcile::data::loss;
+use crate::reconcile::data::{loss, standalone};
 use crate::state::draft::Voters;
 use crate::state::{Change, Draft, State};
 
@@ -546,8 +547,10 @@ fn check_data(state: &State, node: &Node, force: Force) -> Result<(), CommandErr
 fn remove_node(draft: &mut Draft<'_>, node: &Node) -> Reply {
     let held = loss::on_node(draft.state(), &node.id);
     loss::lose_node(draft, node, |_| false);
+    standalone::lose_host(draft, node, |path| !held.contains(path));
+    let held: BTreeSet<String> = held.iter().map(Data::key).collect();
     let mut lost = loss::lost(draft.state());
-    lost.retain(|data| held.contains(data));
+    lost.retain(|data| held.contains(&data.key()));
     let tasks = draft.state().node_tasks(&node.id);
     let mut containers: Vec<_> = tasks.map(|task| task.container.clone()).collect();
     containers.sort_unstable();

@@ -76,10 +76,17 @@ pub(super) fn adopt(
             return Err(not_adopted(name, "the container is running; stop it first"));
         }
         abandoned::adopt(draft, name, node);
+    } else if !draft.state().volumes.contains_key(name) && is_lost(draft.state(), name) {
+        let reason = "only the containers of `wharfie up` can adopt anonymous volumes; copy the files from the `volumes` directory in that host's data root";
+        return Err(not_adopted(name, reason));
     } else {
         adopt_volume(draft, name, node)?;
     }
     Ok(Reply::Done)
+}
+
+fn is_lost(state: &State, name: &str) -> bool {
+    loss::lost(state).iter().any(|data| data.name() == name)
 }
 
 /// The replica with this name, unless a volume has the name.

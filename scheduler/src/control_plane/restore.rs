@@ -85,7 +85,7 @@ pub fn restore(
         Data::HostPath { path, .. } => host.paths.contains(path),
         Data::AnonymousVolumes { .. } => false,
     });
-    standalone::lose_host(&mut draft, &former, &host.paths);
+    standalone::lose_host(&mut draft, &former, |path| host.paths.contains(path.name()));
     move_users(&mut draft, volumes, node);
     hold_containers(&mut draft, node);
     let (_, mut state) = draft.into_parts();

@@ -8,9 +8,10 @@ use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, Reply};
 use scheduler::log_driver;
 use scheduler::model::container::MountSource;
+use scheduler::model::service::PROJECT_LABEL;
 use scheduler::model::service::ServiceSpec;
 use scheduler::model::volume::is_generated_name;
-use scheduler::reconcile::data::host_paths;
+use scheduler::reconcile::data::{host_paths, standalone};
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -36,6 +37,7 @@ use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
 use crate::host::linux::is_docker_socket;
 use crate::system::clock::wall_time;
+use crate::system::host_paths::has_files;
 use crate::system::tasks;
 
 const FILTERS: [&str; 15] = [
@@ -285,6 +287,7 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     check_binds(&spec)?;
     check_cpus(&spec)?;
     check_anonymous_volumes(context, &spec)?;
+    check_project_paths(context, &spec)?;
     create_described_volumes(context, &body).await?;
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);
@@ -376,6 +379,17 @@ fn check_anonymous_volumes(context: &Context, spec: &ServiceSpec) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// Docker Compose can be run on any manager, but the files of its project are on one.
+fn check_project_paths(context: &Context, spec: &ServiceSpec) -> Result<(), EngineError> {
+    let (state, container) = (context.state(), &spec.container);
+    let refusal = container.labels.get(PROJECT_LABEL).and_then(|project| {
+        standalone::refusal(&state, project, container, &context.node, |path| {
+            has_files(path)
+        })
+    });
+    refusal.map_or(Ok(()), |reason| Err(EngineError::Conflict(reason)))
 }
 
 /// Checks that the sources of `--mount type=bind` exist.

@@ -112,13 +112,14 @@ pub(in crate::reconcile) fn forget_unneeded(draft: &mut Draft<'_>) {
         Data::AnonymousVolumes { service, .. } => service
             .as_ref()
             .is_some_and(|id| !state.services.contains_key(id)),
+        // A stack may still come to mount a lost path.
+        Data::HostPath { .. } if matches!(record.location, Location::Lost(_)) => false,
         Data::HostPath { stack, .. } if stack == standalone::NO_STACK => {
             !standalone::is_needed(state, &record.data)
         }
         // As `host_paths::forget`, for a project of Docker Compose.
         Data::HostPath { stack, .. } => {
             state.nodes.len() <= 1
-                && !matches!(record.location, Location::Lost(_))
                 && !state.stacks.contains_key(stack)
                 && !(state.services.values()).any(|service| service.stack.as_ref() == Some(stack))
         }

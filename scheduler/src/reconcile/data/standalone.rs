@@ -6,12 +6,14 @@
 //! A project of Docker Compose outlives its containers, and can be started on any manager. Its paths therefore have records,
 //! like those of a stack, and its lost anonymous volumes are remembered by the name of their container.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::abandoned::unowned;
 use super::host_paths::{self, bind_mounts};
 use super::{anonymous_volumes, keeps_anonymous_volumes};
+use crate::model::container::ContainerSpec;
 use crate::model::data::{Data, DataRecord, Location};
+use crate::model::id::NodeId;
 use crate::model::node::Node;
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task};
@@ -49,8 +51,58 @@ pub(super) fn anonymous_data(service: &Service, task: &Task) -> Data {
     }
 }
 
-/// Marks the data of a replaced host's standalone containers as lost, except the paths that the new host has.
-pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, present: &BTreeSet<String>) {
+/// The reason why Docker Compose must not create a container of a project on this node: its bind mounts would lack the
+/// project's files, even if the paths have changed. `has_files` tells whether the node has files at a path.
+pub fn refusal(
+    state: &State,
+    project: &str,
+    container: &ContainerSpec,
+    node: &NodeId,
+    has_files: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let name = |home: &NodeId| Some(state.nodes.get(home).filter(|_| home != node)?.name());
+    let written_elsewhere = |record: &DataRecord| {
+        let path = record.data.name();
+        let (verb, home) = match &record.location {
+            Location::Node(home) => ("is", name(home)?),
+            Location::Lost(home) => ("was lost", home.as_str()),
+            Location::AnyOf(_) => return None,
+        };
+        Some(format!(
+            "the data of bind mount `{path}` {verb} on node {home}: run the project there, or use `wharfie up`. To start without that data, run `wharfie volume discard {path}`"
+        ))
+    };
+    let of_project = |record: &&Arc<DataRecord>| matches!(&record.data, Data::HostPath { stack, .. } if stack == project);
+    let any_written = || {
+        let mut records = state.data.values().filter(of_project);
+        records.find_map(|record| written_elsewhere(record))
+    };
+    let mounted_elsewhere = |path: &str| {
+        let mut tasks = (state.services.values())
+            .filter(|service| service.stack.as_deref() == Some(project))
+            .filter(|service| bind_mounts(&service.spec.container).next().is_some())
+            .flat_map(|service| state.service_tasks(&service.id));
+        let home = tasks.find_map(|task| name(task.node.as_ref()?))?;
+        Some(format!(
+            "this host has no files for bind mount `{path}`, and the project has containers with bind mounts on node {home}: copy the files, run the project there, or use `wharfie up`"
+        ))
+    };
+    bind_mounts(container).find_map(|mount| {
+        let own = state
+            .data
+            .get(&host_paths::data(project, &mount.path).key());
+        match own.map(|record| (record, &record.location)) {
+            // Placement explains a loss.
+            Some((_, Location::Lost(_))) => None,
+            Some((record, Location::Node(_))) => written_elsewhere(record),
+            _ if has_files(&mount.path) => any_written().filter(|_| mount.is_writable),
+            _ => any_written().or_else(|| mounted_elsewhere(&mount.path)),
+        }
+    })
+}
+
+/// Marks the data of the standalone containers of a node as lost, except the paths for which `survives` is true.
+pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, survives: impl Fn(&Data) -> bool) {
     let state = draft.state().clone();
     let tasks = state.node_tasks(&node.id);
     for task in tasks.filter(|task| task.desired != DesiredState::Remove) {
@@ -63,8 +115,7 @@ pub(crate) fn lose_host(draft: &mut Draft<'_>, node: &Node, present: &BTreeSet<S
         let is_lost = |path: &Data| {
             let known = state.data.get(&path.key()).map(|record| &record.location);
             // A record with another node describes the data of a service there.
-            !present.contains(path.name())
-                && !matches!(known, Some(Location::Node(_) | Location::Lost(_)))
+            !survives(path) && !matches!(known, Some(Location::Node(_) | Location::Lost(_)))
         };
         let anonymous =
             keeps_anonymous_volumes(service, task).then(|| anonymous_data(service, task));

@@ -227,6 +227,8 @@ impl fmt::Display for Unschedulable {
                         f,
                         "put the files on a node and run `wharfie volume adopt {name} NODE`, or "
                     )?,
+                    // Only the containers of a service can adopt them.
+                    Data::AnonymousVolumes { service: None, .. } => {}
                     Data::AnonymousVolumes { .. } => write!(
                         f,
                         "run `wharfie volume adopt {name} NODE` if that host has joined again, or "
