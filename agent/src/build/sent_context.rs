@@ -308,7 +308,7 @@ pub(crate) fn compare(
     Ok(missing.into_iter().cloned().collect())
 }
 
-/// Without a complete record, all files are sent again.
+/// A missing or damaged record counts as empty, which is safe: all files are then sent again.
 fn read_versions(path: &Path) -> io::Result<BTreeMap<FileName, String>> {
     match fs::read(path) {
         Ok(json) => Ok(serde_json::from_slice(&json).unwrap_or_default()),

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | named volume | the one in its row, chosen with its first container; among the nodes with its [device](devices), if it has one | it is moved or removed |
 //! | bind mount that the stack writes to | the one in its record: see [`host_paths`] | a user adopts it on another node |
-//! | bind mount of `docker run` | that of the container: see [`standalone`] | the container is removed |
+//! | bind mount of `docker run` | the container's node: see [`standalone`] | the container is removed |
 //! | anonymous volumes | that of the container, and of each successor | the slot has no container |
 //! | `volumes_from` | that of the other container | |
 //!

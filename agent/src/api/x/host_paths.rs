@@ -276,7 +276,7 @@ fn warning(
     {
         let other = state.nodes.get(other)?.name();
         return Some(format!(
-            "node {other} has files in {path} too. Only the files of one node are used, if possible those of this host. If {other} has the data, run `wharfie down` and `wharfie volume adopt {path} {other}`."
+            "node {other} has files in {path} too. Only the files of one node are used, preferably this host's. If {other} has the data, run `wharfie down` and `wharfie volume adopt {path} {other}`."
         ));
     }
     let is_replicated =

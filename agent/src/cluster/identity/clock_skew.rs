@@ -1,7 +1,7 @@
 //! Accepts node certificates that are not valid yet. Expired ones are still refused.
 //!
-//! The cluster's CA never dates a certificate ahead on purpose, so such a date means that a clock is wrong: that of the
-//! manager that signed it, or this node's. Refusing it would split the cluster, also after the clock has been corrected.
+//! The cluster's CA never dates a certificate ahead on purpose, so such a date means that the signing manager or this
+//! node has a wrong clock. Refusing it would split the cluster, also after the clock has been corrected.
 
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;

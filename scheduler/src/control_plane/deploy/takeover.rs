@@ -76,7 +76,7 @@ fn replica_number(stack: &Stack, container: &Service) -> Option<u32> {
     number.parse().ok().filter(|number| *number > 0)
 }
 
-/// True if the container has written to anonymous volumes, or mounts those of the container that it has replaced.
+/// True if the container has run with anonymous volumes, or has inherited some from its predecessor.
 fn has_anonymous_data(state: &State, stack: &Stack, container: &Service) -> bool {
     let mut runs = state.service_tasks(&container.id);
     let mut volumes = slot::volumes(&container.spec.container);

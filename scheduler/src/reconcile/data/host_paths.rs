@@ -182,7 +182,7 @@ pub(super) fn records(
         }
     }
     let records = (paths.iter()).filter_map(|path| state.data.get(&data(stack, path).key()));
-    // `run` and Docker Compose make no survey: the files on its node may be newer than the record.
+    // `run` and Docker Compose make no survey: the files on their node may be newer than the record.
     records
         .filter(|record| !service.is_standalone() || !matches!(record.location, Location::AnyOf(_)))
         .map(|record| DataRecord::clone(record))

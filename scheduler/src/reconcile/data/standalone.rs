@@ -1,10 +1,10 @@
-//! The data of standalone containers, such as those of `docker run` and Docker Compose.
+//! The data of standalone containers, which `docker run` and Docker Compose create.
 //!
-//! Such a container stays on the node that created it: its image, its writable layer and its host paths are those of that
+//! Such a container stays on the node that created it: its image, its writable layer and its host paths belong to that
 //! host. Only `cluster restore` gives it another host, and records what that host lacks as [lost](super::loss).
 //!
 //! A project of Docker Compose outlives its containers, and can be started on any manager. Its paths therefore have records,
-//! like those of a stack, and its lost anonymous volumes are remembered by the name of their container.
+//! as a stack's do, and its lost anonymous volumes are remembered by the name of their container.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) fn is_of_project(service: &Service) -> bool {
     service.is_standalone() && service.stack.is_some() && !service.is_one_off()
 }
 
-/// The anonymous volumes of a container. Those of a project belong to no service, since each container has its own.
+/// The anonymous volumes of a container. In a project they belong to no service, so that their record outlives the container.
 pub(super) fn anonymous_data(service: &Service, task: &Task) -> Data {
     if is_of_project(service) {
         unowned(&task.name)
