@@ -394,6 +394,15 @@ pub(super) fn remove(
             name: task.name.clone(),
         });
     }
+    // It would keep the name from the next container.
+    let state = draft.state();
+    let is_left_over = |other: &&Arc<Task>| {
+        other.slot == task.slot && other.id != task.id && slot::is_rejected_successor(state, other)
+    };
+    let rejected = state.service_tasks(&task.service).filter(is_left_over);
+    for other in rejected.cloned().collect::<Vec<_>>() {
+        draft.desire(&other, DesiredState::Remove, Some(&StopRequest::default()));
+    }
     services::remove_task(draft, &task, running, volumes);
     let service = draft.state().service_of(&task).cloned();
     if let Some(service) = service.filter(|service| service.is_standalone()) {

@@ -483,6 +483,17 @@ pub fn is_held_back(task: &Task) -> bool {
         && task.created_at == task.container_created_at
 }
 
+/// True for a successor that its node has rejected, for example without its image, beside the container that it was to
+/// replace. It has the same name, but none of that container's volumes.
+pub fn is_rejected_successor(state: &State, task: &Task) -> bool {
+    let is_predecessor = |other: &Arc<Task>| {
+        other.slot == task.slot && other.container != task.container && other.status.was_prepared()
+    };
+    task.status.state == TaskState::Rejected
+        && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
+        && state.service_tasks(&task.service).any(is_predecessor)
+}
+
 /// Ends a run that has not reached its node, which therefore will not report its end. The only run of a standalone
 /// container is kept as stopped: the container would vanish with it, and no service would create it again.
 pub(super) fn withdraw(draft: &mut Draft<'_>, task: &Task) {

@@ -62,7 +62,11 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
         || filters.has("exited")
         || limit.is_some();
     let state = context.state();
-    let containers = lookup::containers(&state);
+    let mut containers = lookup::containers(&state);
+    // Only Docker Compose asks for this label. Of two containers for one replica, it may keep the one without the data.
+    if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {
+        containers.retain(|container| !slot::is_rejected_successor(&state, &container.task));
+    }
     let sizes = Sizes::requested(request);
     let details = container_details::of_all(context, &state, &containers, sizes).await;
     let no_details = ContainerDetails::default();
