@@ -392,3 +392,48 @@ fn up_keeps_the_anonymous_volumes_of_each_replica_that_it_takes_over() {
     host.wharfie("volume prune -f").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn anonymous_volumes_stay_when_a_project_changes_hands() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let text = |version: u32| {
+        format!(
+            "services: {{db: {{image: busybox:1.35, init: true, command: sleep 99{version}, volumes: [/data]}}}}"
+        )
+    };
+    let compose =
+        |version, words| docker_compose(host, &host.project("app", &text(version)), words);
+    let has_data = || {
+        let listed = host.wharfie("container exec app-db-1 ls /data").succeeds();
+        assert_eq!(listed.stdout, "hostname\n");
+    };
+    compose(1, "create");
+    compose(1, "cp /etc/hostname db:/data/");
+    (host.compose("app", &text(1), "up -d").fails_with(1)).says("cannot be taken over");
+    // The other node is the better choice for a container without data.
+    host.wharfie("container run -d --init --name busy busybox:1.35 sleep 999")
+        .succeeds();
+    for version in [2, 4] {
+        compose(version, "up -d");
+        has_data();
+        host.compose("app", &text(version + 1), "up -d").succeeds();
+        has_data();
+    }
+    host.wharfie("-p app down -v -t 0").succeeds();
+    host.wharfie("container rm -f busy").succeeds();
+}
+
+#[test]
+fn docker_compose_keeps_the_anonymous_volumes_after_an_update_without_its_image() {
+    let host = Host::new();
+    let text = FILE.replace("['data:/data']", "['/data']");
+    host.compose("app", &text, "up -d").succeeds();
+    host.exec("app", "web", "touch /data/kept").succeeds();
+    let missing = text.replace("busybox:1.35", "127.0.0.1:1/missing");
+    host.compose("app", &missing, "up -d").fails_with(1);
+    docker_compose(&host, &host.project("app", &text), "up -d --force-recreate");
+    let listed = host.wharfie("container exec app-web-1 ls /data").succeeds();
+    assert_eq!(listed.stdout, "kept\n");
+    host.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -18,6 +18,7 @@ use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec}
 use crate::model::stack::Stack;
 use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::volume::is_generated_name;
+use crate::reconcile::allocate::lease;
 use crate::reconcile::{own_volumes, slot};
 use crate::state::{Change, Draft, State};
 
@@ -40,6 +41,9 @@ pub(super) fn take_over(
             | ServiceMode::GlobalJob
             | ServiceMode::Standalone { .. } => 1,
         };
+        if all.iter().any(|container| container.spec.name == *name) {
+            forget_emptied_service(draft, stack, name);
+        }
         let has_service = draft.state().service_named(&stack.name, name).is_some();
         let mut replicas: BTreeMap<u32, &Service> = BTreeMap::new();
         for container in all.iter().filter(|container| container.spec.name == *name) {
@@ -65,6 +69,17 @@ pub(super) fn take_over(
     Ok(())
 }
 
+/// Removes a service whose containers Docker Compose has all replaced, so that the new ones can be taken over.
+fn forget_emptied_service(draft: &mut Draft<'_>, stack: &Stack, name: &str) {
+    let state = draft.state();
+    let service = state.service_named(&stack.name, name);
+    let emptied = service.filter(|service| state.service_tasks(&service.id).next().is_none());
+    if let Some(service) = emptied.cloned() {
+        lease::record_service(draft, &service);
+        draft.push(Change::RemoveService(service.id.clone()));
+    }
+}
+
 /// The number in a generated name: 2 for `shop-web-2`.
 fn replica_number(stack: &Stack, container: &Service) -> Option<u32> {
     let prefix = format!("{}-{}-", stack.name, container.spec.name);
@@ -76,11 +91,11 @@ fn replica_number(stack: &Stack, container: &Service) -> Option<u32> {
     number.parse().ok().filter(|number| *number > 0)
 }
 
-/// True if the container has run with anonymous volumes, or has inherited some from its predecessor.
+/// True if the container has anonymous volumes, its own or its predecessor's. `docker cp` can fill them before a start.
 fn has_anonymous_data(state: &State, stack: &Stack, container: &Service) -> bool {
     let mut runs = state.service_tasks(&container.id);
     let mut volumes = slot::volumes(&container.spec.container);
-    has_begun(state, container) && runs.any(|run| run.status.anonymous_volumes)
+    runs.any(|run| run.status.anonymous_volumes)
         || volumes.any(|name| is_inherited(state, stack, container, name))
 }
 
@@ -181,7 +196,15 @@ fn restore_anonymous_volumes(
         }
     }
     // The node keeps the data, and gives it to the next container.
-    for name in restored {
-        draft.push(Change::RemoveVolume(name));
+    for name in &restored {
+        draft.push(Change::RemoveVolume(name.clone()));
+    }
+    // From now on, this keeps the container's successor on the node.
+    let runs = draft.state().service_tasks(&container.id).cloned();
+    let runs: Vec<Arc<Task>> = runs.filter(|_| !restored.is_empty()).collect();
+    for run in runs {
+        let mut run = Task::clone(&run);
+        run.status.anonymous_volumes = true;
+        draft.set_task(run);
     }
 }

@@ -95,7 +95,7 @@ pub fn record_container(draft: &mut Draft<'_>, task: &Task) {
 }
 
 /// Records the virtual IPs of a service that is being removed.
-pub(in crate::reconcile) fn record_service(draft: &mut Draft<'_>, service: &Service) {
+pub(crate) fn record_service(draft: &mut Draft<'_>, service: &Service) {
     let leases = of_service(draft, service);
     store_with_networks(draft, service, &leases);
 }
