@@ -3,6 +3,7 @@
 //!
 //!     DATA/build/cache/KEY/files      the directory
 //!     DATA/build/cache/KEY/upper      what was written over its first content (`from=`), as a layer
+//!     DATA/build/contexts/KEY/versions.json   the client's versions of the files that it has sent
 //!
 //! The key covers the id, the owner and mode, and the first content.
 

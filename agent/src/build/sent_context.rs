@@ -50,7 +50,7 @@ pub struct ContextEntry {
     /// The extended attribute with a regular file's capabilities.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capability: Option<Vec<u8>>,
-    /// Of a regular file: a digest of its inode and change time on the client. Size and modification time can stay the same
+    /// A digest of a regular file's inode and change time on the client. Size and modification time can stay the same
     /// when the content changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,

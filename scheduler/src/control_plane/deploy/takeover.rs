@@ -2,8 +2,9 @@
 //!
 //!     containers `shop-web-1`, `shop-web-2` ─► replicas 1 and 2 of the service `web`, which the deployment replaces like any other
 //!     more containers than the file asks for ─► the last ones are removed; their volumes stay
+//!     a container with anonymous volumes that cannot become a replica ─► the deployment is refused
 //!
-//! So the old container stops first where both would need the same, its anonymous volumes stay, and a rollback brings its
+//! The old container stops first where both would need the same, its anonymous volumes stay, and a rollback brings its
 //! definition back. Docker Compose mounts the anonymous volumes of a container that it recreates by their generated names:
 //! they become anonymous again. The project's networks and named volumes are used as they are. Containers of `run` are left alone.
 
