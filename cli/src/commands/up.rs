@@ -399,7 +399,7 @@ impl Args {
     fn options(&self, context: &Context, project: &Project) -> DeployOptions {
         DeployOptions {
             services: self.services.clone(),
-            rerun: self.rerun(project),
+            rerun: self.rerun(),
             dependencies: dependencies(self.no_deps),
             recreate: if self.force_recreate || self.renew_anon_volumes {
                 Recreate::Always
@@ -432,16 +432,10 @@ impl Args {
         }
     }
 
-    /// An attached `up` is there to watch services run, also those that have completed before. Migrations and jobs run once
-    /// a version, unless the command names them.
-    fn rerun(&self, project: &Project) -> Vec<String> {
-        if !self.is_attached() {
-            return Vec::new();
-        }
-        let all = project.stack.services.keys().cloned().collect();
-        let once = services_to_complete(&project.stack, &project.run_to_completion, &all);
+    /// Migrations and jobs run once a version, unless an attached `up` names them.
+    fn rerun(&self) -> Vec<String> {
         let named = self.services.iter().chain(&self.exit_code_from);
-        all.difference(&once).chain(named).cloned().collect()
+        named.filter(|_| self.is_attached()).cloned().collect()
     }
 
     fn is_attached(&self) -> bool {

@@ -398,7 +398,7 @@ pub enum Force {
 pub struct DeployOptions {
     /// Deploy only these services and their dependencies; all if empty.
     pub services: Vec<String>,
-    /// Services that run again although they have completed with this definition.
+    /// Jobs and migrations that run again although they have completed with this definition.
     pub rerun: Vec<String>,
     pub dependencies: Dependencies,
     pub recreate: Recreate,

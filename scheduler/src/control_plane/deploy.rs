@@ -102,7 +102,7 @@ pub(super) fn deploy_because(
                 let scope = if options.rerun.contains(name) {
                     services::RerunScope::Ended
                 } else {
-                    services::RerunScope::Failed
+                    services::RerunScope::ExceptOneShots
                 };
                 services::rerun_ended(draft, &service, scope);
             }

@@ -39,7 +39,7 @@ pub(super) fn scale(
             draft.push(Change::SetService(Arc::new(scaled)));
         }
         // The former row tells which containers a user has stopped.
-        services::rerun_ended(draft, &service, RerunScope::Failed);
+        services::rerun_ended(draft, &service, RerunScope::ExceptOneShots);
     }
     let entry = HistoryEntry {
         by,

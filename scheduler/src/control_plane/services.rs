@@ -266,7 +266,7 @@ pub(super) fn start(
         let scope = if named {
             RerunScope::Ended
         } else {
-            RerunScope::Failed
+            RerunScope::ExceptOneShots
         };
         rerun_ended(draft, &service, scope);
     }
@@ -285,8 +285,8 @@ fn await_dependencies(draft: &mut Draft<'_>, service: &Service) {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RerunScope {
-    /// All containers that ended, except those that completed successfully.
-    Failed,
+    /// All containers that ended, except jobs and migrations that have completed. A server may exit with code 0, too.
+    ExceptOneShots,
     /// All containers that ended.
     Ended,
 }
@@ -298,14 +298,15 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         return;
     }
     let has_ended = service.rollout.has_ended();
+    let runs_completed = || {
+        service.spec.pre_start_of.is_none()
+            && (scope == RerunScope::Ended || !slot::runs_once(draft.state(), service))
+    };
     let ended: Vec<Arc<Task>> = current_containers(draft.state(), service)
         .iter()
         .filter(|task| slot::has_ended_or_is_stopping(task))
         .filter(|task| task.version == service.version || has_ended)
-        .filter(|task| {
-            let runs_completed = scope == RerunScope::Ended && service.spec.pre_start_of.is_none();
-            task.status.state != TaskState::Complete || runs_completed
-        })
+        .filter(|task| task.status.state != TaskState::Complete || runs_completed())
         .cloned()
         .collect();
     for task in ended {

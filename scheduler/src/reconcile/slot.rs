@@ -99,6 +99,11 @@ pub fn is_one_shot(state: &State, service: &Service) -> bool {
     })
 }
 
+/// True if the service's work is done when it exits with code 0: a job, or a [one-shot](is_one_shot).
+pub fn runs_once(state: &State, service: &Service) -> bool {
+    service.is_job() || is_one_shot(state, service)
+}
+
 /// True if the service should have this slot.
 pub fn is_wanted(state: &State, service: &Service, slot: u32) -> bool {
     if service.is_scheduled() {

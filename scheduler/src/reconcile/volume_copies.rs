@@ -74,10 +74,7 @@ fn stop_users(draft: &mut Draft<'_>, volume: &str) {
 pub fn must_finish(state: &State, task: &Task) -> bool {
     let runs_once = |service: &Arc<Service>| {
         let is_removed_at_end = service.spec.mode == ServiceMode::Standalone { auto_remove: true };
-        service.is_job()
-            || service.is_one_off()
-            || is_removed_at_end
-            || slot::is_one_shot(state, service)
+        service.is_one_off() || is_removed_at_end || slot::runs_once(state, service)
     };
     task.status.state == TaskState::Running
         && task.desired == DesiredState::Running

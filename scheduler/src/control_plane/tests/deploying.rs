@@ -178,11 +178,12 @@ fn restarts_dependents_with_restart_true() {
 }
 
 #[test]
-fn up_starts_stopped_and_failed_containers_but_not_completed_ones() {
+fn up_starts_all_containers_that_have_ended_except_completed_migrations() {
     let mut world = World::new();
     world.fate("job", Fate::Exit(0));
     world.fate("bad", Fate::Exit(1));
-    let shorthand = "web v1\njob v1\nbad v1";
+    let shorthand = "web v1 needs job:completed\njob v1\nbad v1\nseed v1";
+    world.fate("seed", Fate::Exit(0));
     world.up(shorthand).unwrap();
     world.settle();
     let stop = Command::StopServices {
@@ -198,9 +199,10 @@ fn up_starts_stopped_and_failed_containers_but_not_completed_ones() {
     world.settle();
     let trace = world.take_trace();
     assert!(!trace.contains("job"), "{trace}");
+    assert!(trace.contains("start shop-seed-1"), "{trace}");
     assert_eq!(
         world.tasks(),
-        "bad.1 running, job.1 complete, web.1 running"
+        "bad.1 running, job.1 complete, seed.1 complete, web.1 running"
     );
 }
 

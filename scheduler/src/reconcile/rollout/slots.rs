@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::model::node::{Availability, Node, NodeStatus};
 use crate::model::rollout::{MIN_RUN, RolloutPhase};
-use crate::model::service::{RestartCondition, Service};
+use crate::model::service::Service;
 use crate::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use crate::model::time::Timestamp;
 use crate::reconcile::gate::{self, Gate, wave};
@@ -150,8 +150,8 @@ fn current<'a>(
         let has_completed = task.status.state == TaskState::Complete
             && (last.version > service.version || !service.rollout.is_unfinished_update())
             && is_kept(task)
-            && service.spec.restart.condition != RestartCondition::Always
-            && task.stop.is_none();
+            && task.stop.is_none()
+            && slot::runs_once(state, service);
         task.version == service.version && (runs || has_completed)
     });
     untouched.or_else(|| match mode {
