@@ -29,7 +29,7 @@ use crate::model::update_order::StopFirstReason;
 use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::survey;
-use crate::reconcile::{place, slot};
+use crate::reconcile::{place, rollout, slot};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn deploy(
@@ -63,6 +63,11 @@ pub(super) fn deploy_because(
         takeover::take_over(draft, &stack, &selected, options)?;
     }
     check::check(draft.state(), &stack, &selected, options)?;
+    for name in &selected {
+        if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
+            rollout::pause_if_stalled(draft, &service);
+        }
+    }
     record_stack(draft, &stack, options, cause);
     let used = if options.all_resources {
         check::Used::all(&stack)

@@ -8,8 +8,9 @@ use super::error::CommandError;
 use super::history::{self, HistoryEntry};
 use super::services::{self, RerunScope};
 use crate::model::deployment::DeploymentCause;
-use crate::model::service::{Service, ServiceMode};
+use crate::model::service::ServiceMode;
 use crate::model::task::StopRequest;
+use crate::reconcile::rollout;
 use crate::state::{Change, Draft};
 
 /// Stopped containers start again, as with a deployment.
@@ -27,13 +28,14 @@ pub(super) fn scale(
                 service: service.spec.name.clone(),
             });
         };
-        let mut scaled = Service::clone(&service);
+        let service = rollout::pause_if_stalled(draft, &service);
+        let mut scaled = service.clone();
         Arc::make_mut(&mut scaled.spec).mode = ServiceMode::Replicated { replicas };
         deploy::check_scale(draft.state(), &scaled)?;
         scaled.versions.insert(scaled.version, scaled.spec.clone());
         scaled.keep_scale();
         scaled.clear_stopped_slots();
-        if scaled != *service {
+        if scaled != service {
             scaled.stop = StopRequest::default();
             scaled.mark_updated(draft.now);
             draft.push(Change::SetService(Arc::new(scaled)));

@@ -385,6 +385,7 @@ fn restart_service(
         drain: Some(service.drain_timeout()),
         ..request.clone()
     };
+    let service = &rollout::pause_if_stalled(draft, service);
     update(draft, service, Service::resume_withdrawn_slots);
     let mut tasks = current_containers(draft.state(), service);
     if service.is_scheduled() {

@@ -13,6 +13,7 @@ mod order;
 mod outcome;
 mod progress;
 mod slots;
+mod stalled;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use self::outcome::RolloutOutcome;
 pub use self::progress::{RolloutProgress, progress};
 pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
+pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
@@ -85,6 +87,9 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
         };
         if let Some(reason) = reason_to_pause(draft.state(), &service) {
             pause(draft, &service, reason);
+            continue;
+        }
+        if stalled::pause_if_down(draft, &service) {
             continue;
         }
         let state = draft.state();

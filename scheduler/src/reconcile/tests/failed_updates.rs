@@ -41,6 +41,8 @@ const FAILURES: &[Fate] = &[
     Fate::Unhealthy,
 ];
 
+const UNPLACEABLE: &str = "web v2 on node.hostname==none";
+
 type Event = fn(&mut Case);
 
 const EVENTS: &[(&str, Event)] = &[
@@ -113,7 +115,7 @@ const EVENTS: &[(&str, Event)] = &[
         case.roll_back(&["db"]);
     }),
     ("the previous file and a changed network", |case| {
-        let mut stack = stack("shop", &case.file.replace("web v2", "web v1"));
+        let mut stack = stack("shop", &case.previous_file());
         let network = stack.networks.get_mut("default").unwrap();
         network.internal = true;
         let options = DeployOptions::default();
@@ -152,14 +154,14 @@ const EVENTS: &[(&str, Event)] = &[
         }
     }),
     ("the previous file", |case| {
-        case.fleet.up(&case.file.replace("web v2", "web v1"));
+        case.fleet.up(&case.previous_file());
     }),
     ("the previous file and another dependency", |case| {
-        let file = case.file.replace("web v2", "web v1");
+        let file = case.previous_file();
         case.fleet.up(&file.replace("db1", "db2"));
     }),
     ("a good update", |case| {
-        let file = case.file.replace("web v2", "web v1");
+        let file = case.previous_file();
         case.fleet.up(&file.replace("web v1", "web v3"));
     }),
 ];
@@ -193,13 +195,67 @@ fn the_previous_version_responds_like_a_service_that_was_never_updated() {
     assert!(compared > 1000, "only {compared} cases kept their version");
 }
 
+/// Before its deadline, and after it.
+#[test]
+fn an_update_that_no_node_can_run_changes_nothing() {
+    let mut differences = Vec::new();
+    for settings in SETTINGS {
+        for policy in RESTART_POLICIES {
+            let file = format!("db db1\nweb v1 needs db:started+restart {settings} {policy}");
+            for (name, event) in EVENTS {
+                let expected = Case::deployed(&file).result_of(*event);
+                for seconds in [30, 1200] {
+                    let mut case = Case::deployed(&file);
+                    case.file = file.replace("web v1", UNPLACEABLE);
+                    case.fleet.up(&case.file);
+                    case.fleet.run(seconds);
+                    let found = case.result_of(*event);
+                    if found != expected {
+                        differences.push(format!(
+                            "{name} [{settings} {policy}] {seconds} s: {found}, not {expected}"
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn a_server_that_has_exited_with_code_0_is_started_again() {
+    let up: Event = |case| case.fleet.up(&case.previous_file());
+    let scale: Event = |case| {
+        case.command(Command::ScaleServices {
+            stack: "shop".into(),
+            services: vec!["web".into()],
+            replicas: 1,
+            by: String::new(),
+        });
+    };
+    let deployed = Case::deployed("web v1");
+    let failed = deployed.clone().with_failed_update(Fate::Missing).unwrap();
+    let cases = [
+        (&deployed, up),
+        (&deployed, scale),
+        (&failed, up),
+        (&failed, |case| case.roll_back(&["web"])),
+    ];
+    for (number, (case, event)) in cases.into_iter().enumerate() {
+        let mut case = case.clone();
+        case.observe(|status| status.state = TaskState::Complete);
+        case.fleet.run(10);
+        assert_eq!(case.result_of(event), "1:v1 (1 new)", "case {number}");
+    }
+}
+
 #[test]
 fn a_successor_that_is_left_on_a_dead_node_changes_nothing() {
     let rolled_back: Event = |case| {
         case.begin_update(Fate::Hangs);
         case.wait_for_rollouts();
         case.fleet.down("n3");
-        case.file = case.file.replace("web v2", "web v1");
+        case.file = case.previous_file();
         case.fleet.up(&case.file);
     };
     let interrupted_move: Event = |case| {
@@ -606,6 +662,10 @@ impl Case {
         };
         case.node = case.serving()[0].node.as_ref().unwrap().to_string();
         case
+    }
+
+    fn previous_file(&self) -> String {
+        (self.file.replace(UNPLACEABLE, "web v1")).replace("web v2", "web v1")
     }
 
     /// `None` if the update does not keep all containers.
