@@ -20,6 +20,7 @@ pub mod history;
 mod network_replacement;
 pub mod node_claims;
 pub mod quorum;
+pub mod replacement;
 pub mod restore;
 
 mod balancers;
@@ -833,7 +834,8 @@ pub(crate) fn execute(draft: &mut Draft<'_>, command: Command) -> Result<Reply, 
             stack,
             spec,
             node,
-        } => container::create(draft, name, stack, spec, node),
+            anonymous_volumes,
+        } => container::create(draft, name, stack, spec, node, &anonymous_volumes),
         Command::StartContainer { container } => container::start(draft, &container),
         Command::StopContainer { container, request } => {
             container::stop(draft, &container, request)

@@ -18,7 +18,7 @@ services:
 volumes: {data: }
 ";
 
-fn program() -> String {
+pub(crate) fn program() -> String {
     let fetched = root().join("target/docker-compose/compose_go-2.40.3/src/compose/docker-compose");
     std::env::var("DOCKER_COMPOSE").unwrap_or(fetched.display().to_string())
 }
@@ -28,7 +28,7 @@ pub(crate) fn docker_compose(host: &Host, file: &Path, words: &str) {
     run_docker_compose(host, file, words).succeeds();
 }
 
-fn run_docker_compose(host: &Host, file: &Path, words: &str) -> Ran {
+pub(crate) fn run_docker_compose(host: &Host, file: &Path, words: &str) -> Ran {
     let mut line = format!("DOCKER_HOST={} {}", host.socket(), program());
     line += &format!(" -f {} {words}", file.display());
     host.shell(&line)

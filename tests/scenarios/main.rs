@@ -24,6 +24,7 @@ mod cycles;
 mod damage;
 mod data;
 mod docker_compose;
+mod docker_compose_volumes;
 mod dockerfiles;
 mod docs;
 mod down_nodes;

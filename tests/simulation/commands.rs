@@ -68,6 +68,7 @@ pub(crate) fn create_container(number: u64) -> Command {
     Command::CreateContainer {
         name: None,
         stack: None,
+        anonymous_volumes: [].into(),
         spec: ServiceSpec {
             container: Arc::new(ContainerSpec {
                 image: "busybox".to_owned(),

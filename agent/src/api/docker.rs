@@ -5,6 +5,7 @@
 //! | [`system`], [`events`], [`usage`] | ping, version, info; the event stream; disk usage |
 //! | [`webhooks`] | none: sends events to other servers |
 //! | [`containers`], [`lifecycle`] | list, inspect, create; start, stop, kill, rename, remove |
+//! | [`data_checks`] | none: refuses containers that would start without their data |
 //! | [`redefine`] | update; connecting containers to networks |
 //! | [`container_details`] | the part of a container's description that only its host knows |
 //! | [`attach`], [`exec`], [`logs`], [`wait`], [`process`] | streams; exit codes; top and stats |
@@ -25,6 +26,7 @@ pub mod config;
 pub(crate) mod container_details;
 pub(super) mod containers;
 pub(super) mod create;
+mod data_checks;
 pub(super) mod distribution;
 pub(crate) mod event_history;
 pub(super) mod events;

@@ -220,6 +220,11 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::DataNotLost { .. }
         | CommandError::DataNotAdopted { .. }
         | CommandError::VolumesNotTakenOver { .. }
+        | CommandError::UnfinishedReplacement { .. }
+        | CommandError::VolumesOnOtherNode { .. }
+        | CommandError::VolumesPending { .. }
+        | CommandError::VolumeNotPassedOn { .. }
+        | CommandError::ReplicaNotAdded { .. }
         | CommandError::CopyExpired { .. }
         | CommandError::ContentExists { .. }
         | CommandError::ServiceExists { .. }

@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | [`options`] | translates `driver_opts` to arguments of mount(2) | yes |
 //! | [`mounts`] | mounts and unmounts, by the kernel's mount table | |
+//! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
 //! | [`populate`] | fills a new volume from an image | |
 //! | [`staging`] | replaces the data of a volume in one step | |
 //!
@@ -36,12 +37,14 @@ use crate::system::tasks::blocking;
 use options::MountOptions;
 
 mod abandoned;
+mod by_name;
 mod mounts;
 mod options;
 mod populate;
 mod staging;
 
 pub use abandoned::Replica;
+pub use by_name::MountByName;
 pub(crate) use staging::{StagedVolume, install_restored};
 
 /// The record of a volume, as stored in `volume.json`.
@@ -50,6 +53,9 @@ pub struct StoredVolume {
     pub spec: VolumeSpec,
     /// `None` for a named volume.
     pub anonymous: Option<AnonymousOwner>,
+    /// Other containers that have mounted the anonymous volume by its name, the latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounted_by: Vec<MountByName>,
     pub created_at: Timestamp,
 }
 
@@ -63,6 +69,7 @@ impl StoredVolume {
         Self {
             spec,
             anonymous: Some(owner),
+            mounted_by: Vec::new(),
             created_at,
         }
     }
@@ -103,6 +110,15 @@ impl AnonymousOwner {
     /// The containers that had the volume, the latest first.
     fn former(&self) -> impl Iterator<Item = &ContainerId> {
         self.before.iter().chain(&self.earlier)
+    }
+
+    /// Makes this container the successor of the current owner.
+    fn after(self, current: &Self) -> Self {
+        Self {
+            before: Some(current.container.clone()),
+            earlier: current.former().take(MAX_EARLIER_OWNERS).cloned().collect(),
+            ..self
+        }
     }
 }
 
@@ -153,7 +169,7 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Creates a volume if it does not exist, and returns its data directory.
+    /// Creates a volume if it does not exist, and returns its data directory. An anonymous volume stays anonymous.
     ///
     /// # Errors
     ///
@@ -162,6 +178,7 @@ impl Volumes {
         let stored = StoredVolume {
             spec: spec.clone(),
             anonymous: None,
+            mounted_by: Vec::new(),
             created_at: now,
         };
         self.change(move |volumes| volumes.create(stored)).await
@@ -206,32 +223,6 @@ impl Volumes {
                 volumes.create_anonymous(owner, Some(replaced.clone()), now)?;
             }
             Ok(!targets.is_empty())
-        })
-        .await
-    }
-
-    /// Makes a named volume, or one with a damaged record, the anonymous one of a container at `target`.
-    /// One that belongs to a container stays as it is.
-    pub async fn make_anonymous(
-        &self,
-        name: &str,
-        container: &ContainerId,
-        target: &str,
-        now: Timestamp,
-    ) -> Result<(), VolumeError> {
-        let name = name.to_owned();
-        let owner = AnonymousOwner::new(container, target);
-        self.change(move |volumes| match volumes.read_or_restore(&name) {
-            Ok(stored) if stored.anonymous.is_none() => volumes.write(&StoredVolume {
-                anonymous: Some(owner),
-                ..stored
-            }),
-            // The container's own record says whose data this is.
-            Err(VolumeError::Damaged { .. }) => volumes
-                .create(StoredVolume::anonymous(name, owner, now))
-                .map(drop),
-            Ok(_) | Err(VolumeError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error),
         })
         .await
     }
@@ -388,6 +379,8 @@ impl Volumes {
             }
             Ok(existing) => {
                 stored.created_at = existing.created_at;
+                stored.anonymous = stored.anonymous.or_else(|| existing.anonymous.clone());
+                stored.mounted_by.clone_from(&existing.mounted_by);
                 if existing != stored {
                     self.write(&stored)?;
                 }
@@ -417,14 +410,8 @@ impl Volumes {
         let known = volume_of(&owner.container).or_else(|| volume_of(inherit.as_ref()?));
         if let Some((stored, holder)) = known {
             if holder.container != owner.container {
-                let before = Some(holder.container.clone());
-                let earlier = holder.former().take(MAX_EARLIER_OWNERS).cloned().collect();
                 self.write(&StoredVolume {
-                    anonymous: Some(AnonymousOwner {
-                        before,
-                        earlier,
-                        ..owner
-                    }),
+                    anonymous: Some(owner.after(holder)),
                     ..stored.clone()
                 })?;
             }

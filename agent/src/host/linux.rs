@@ -182,9 +182,7 @@ impl LinuxHost {
         }
         let all = drivers.volumes.list().await?;
         for (name, volume) in all {
-            if volume
-                .and_then(|volume| volume.anonymous)
-                .is_some_and(|owner| owner.container == *container)
+            if volume.is_some_and(|volume| self.is_last_holder(container, &volume))
                 && self.borrower(&name).await?.is_none()
             {
                 drivers.volumes.remove(&name).await?;
@@ -207,9 +205,10 @@ impl LinuxHost {
         }
         for (name, volume) in drivers.volumes.list().await? {
             let owner = volume.as_ref().and_then(|volume| volume.anonymous.as_ref());
-            let container = owner.and_then(|owner| observed.containers.get_mut(&owner.container));
-            if let Some(container) = container {
-                container.anonymous_volumes = true;
+            for (holder, _) in volume.iter().flat_map(|volume| volume.holders()) {
+                if let Some(container) = observed.containers.get_mut(holder) {
+                    container.anonymous_volumes = true;
+                }
             }
             if let Some(replica) = owner.and_then(|owner| owner.abandoned_by()) {
                 let latest = observed

@@ -131,6 +131,9 @@ pub enum Command {
         spec: ServiceSpec,
         /// The node for the container; any if absent.
         node: Option<NodeId>,
+        /// The anonymous volumes on that node that the container mounts by their names.
+        #[serde(default)]
+        anonymous_volumes: BTreeSet<String>,
     },
     StartContainer {
         container: ContainerId,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::command::{Reply, RunningContainers, Volumes};
 use super::deploy::ports_are_free;
-use super::{resource, services};
+use super::{replacement, resource, services};
 use crate::assignment::build::interfaces;
 use crate::control_plane::error::CommandError;
 use crate::model::container::{NetworkAttachment, NetworkMode};
@@ -21,7 +21,7 @@ use crate::model::service::{
     AnonymousVolumes, PROJECT_LABEL, SERVICE_LABEL, Service, ServiceMode, ServiceSpec,
 };
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
-use crate::model::volume::VolumeSpec;
+use crate::model::volume::{Volume, VolumeSpec};
 use crate::reconcile::allocate;
 use crate::reconcile::slot::{self, RerunCause};
 use crate::state::{Change, Draft, State};
@@ -37,6 +37,7 @@ pub(super) fn create(
     stack: Option<String>,
     mut spec: ServiceSpec,
     node: Option<NodeId>,
+    anonymous_volumes: &BTreeSet<String>,
 ) -> Result<Reply, CommandError> {
     if let Some(node) = node
         .as_ref()
@@ -63,7 +64,7 @@ pub(super) fn create(
     apply_host_binding(&mut spec.container, |name| {
         Some(&draft.state().network_named(name)?.spec)
     });
-    ensure_volumes(draft, &spec)?;
+    ensure_volumes(draft, &spec, anonymous_volumes);
 
     let spec = Arc::new(spec);
     let service = Service {
@@ -87,6 +88,7 @@ pub(super) fn create(
         updated_at: draft.now,
         revision: 0,
     };
+    replacement::check(draft.state(), &service, node.as_ref())?;
     draft.push(Change::SetService(Arc::new(service.clone())));
     let mut task = slot::make(draft, &service, SLOT, DesiredState::Ready, None, None);
     let id = task.container.clone();
@@ -225,8 +227,8 @@ fn check_address(
     }
 }
 
-/// Creates missing named volumes, as Docker does.
-fn ensure_volumes(draft: &mut Draft<'_>, spec: &ServiceSpec) -> Result<(), CommandError> {
+/// Creates missing named volumes, as Docker does, and adds rows for the `anonymous` ones.
+fn ensure_volumes(draft: &mut Draft<'_>, spec: &ServiceSpec, anonymous: &BTreeSet<String>) {
     for name in slot::volumes(&spec.container) {
         let is_own = spec.volume_templates.contains_key(name);
         if !is_own && !draft.state().volumes.contains_key(name) {
@@ -235,10 +237,12 @@ fn ensure_volumes(draft: &mut Draft<'_>, spec: &ServiceSpec) -> Result<(), Comma
                 driver: "local".to_owned(),
                 ..VolumeSpec::default()
             };
-            resource::create_volume(draft, volume)?;
+            draft.push(Change::SetVolume(Arc::new(Volume {
+                is_anonymous: anonymous.contains(name),
+                ..Volume::new(volume, None, draft.now)
+            })));
         }
     }
-    Ok(())
 }
 
 /// Checks that the container whose network is joined is running: the start would wait for it forever.
@@ -397,10 +401,12 @@ pub(super) fn remove(
     // It would keep the name from the next container.
     let state = draft.state();
     let is_left_over = |other: &&Arc<Task>| {
-        other.slot == task.slot && other.id != task.id && slot::is_rejected_successor(state, other)
+        other.slot == task.slot
+            && other.id != task.id
+            && slot::is_unprepared_successor(state, other)
     };
-    let rejected = state.service_tasks(&task.service).filter(is_left_over);
-    for other in rejected.cloned().collect::<Vec<_>>() {
+    let successors = state.service_tasks(&task.service).filter(is_left_over);
+    for other in successors.cloned().collect::<Vec<_>>() {
         draft.desire(&other, DesiredState::Remove, Some(&StopRequest::default()));
     }
     services::remove_task(draft, &task, running, volumes);

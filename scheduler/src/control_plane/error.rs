@@ -242,6 +242,27 @@ pub enum CommandError {
         "container {container}, which Docker Compose has created, cannot be taken over, and has data in anonymous volumes"
     )]
     VolumesNotTakenOver { container: String },
+    #[error(
+        "Docker Compose has not finished recreating a container, and has left {container} beside it"
+    )]
+    UnfinishedReplacement { container: String },
+    // Docker's clients show no hints, so the next four messages contain theirs.
+    #[error(
+        "the anonymous volumes of {container} are on node {node}: update its service with `wharfie up`, which keeps the container with its data"
+    )]
+    VolumesOnOtherNode { container: String, node: String },
+    #[error(
+        "{container} has not received the anonymous volumes of its predecessor yet: update its service with `wharfie up`"
+    )]
+    VolumesPending { container: String },
+    #[error(
+        "the replacement of {container} would start without the anonymous volume at {target}: run `docker compose up` or `wharfie up` first, or discard the data with `wharfie up --renew-anon-volumes`"
+    )]
+    VolumeNotPassedOn { container: String, target: String },
+    #[error(
+        "service `{service}` was created by `wharfie up`, and has anonymous volumes: add replicas with `wharfie scale`"
+    )]
+    ReplicaNotAdded { service: String },
     #[error("cannot adopt `{name}`: {reason}")]
     DataNotAdopted { name: String, reason: StaticText },
     #[error("the copy of volume `{volume}` has ended, since it was not renewed in time")]
@@ -383,6 +404,9 @@ impl CommandError {
             Self::VolumesNotTakenOver { container } => Some(format!(
                 "Copy the data that you need, and remove the container with `wharfie container rm -f {container}`."
             )),
+            Self::UnfinishedReplacement { container } => Some(format!(
+                "Remove it with `wharfie container rm -f {container}`; the volumes are kept."
+            )),
             Self::HostPath(error) => Some(error.hint()),
             Self::DataNotLost { lost, .. } => {
                 (!lost.is_empty()).then(|| format!("Lost data: {}.", lost.join(", ")))
@@ -448,6 +472,10 @@ impl CommandError {
             | Self::NotATerminatingSignal { .. }
             | Self::NoQuorum
             | Self::NotAManager { .. }
+            | Self::VolumesOnOtherNode { .. }
+            | Self::VolumesPending { .. }
+            | Self::VolumeNotPassedOn { .. }
+            | Self::ReplicaNotAdded { .. }
             | Self::Stopped { .. } => None,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
 use super::deploy::{migrations, ports_are_free, schedule_dependents};
 use super::history::HistoryEntry;
-use super::{container, history};
+use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
 use crate::dependency::{self, DependencyGraph};
 use crate::model::deployment::DeploymentCause;
@@ -223,7 +223,7 @@ pub(super) fn start(
     stack: &str,
     names: &[String],
 ) -> Result<Reply, CommandError> {
-    let chosen = find(draft.state(), stack, names)?;
+    let chosen = find_startable(draft.state(), stack, names)?;
     for service in &chosen {
         if let Some(container) = standalone_container(draft.state(), service) {
             container::start(draft, &container)?;
@@ -346,7 +346,7 @@ pub(super) fn restart(
         grace_seconds,
         ..StopRequest::default()
     };
-    let mut services = find(draft.state(), stack, names)?;
+    let mut services = find_startable(draft.state(), stack, names)?;
     services.retain(|service| service.spec.pre_start_of.is_none());
     let done: BTreeSet<String> = services
         .iter()
@@ -828,6 +828,17 @@ pub(super) fn find(
     let mut selected = known;
     selected.retain(|service| names.is_empty() || names.contains(&service.spec.name));
     Ok(selected)
+}
+
+/// As [`find`], without the unfinished replacements of Docker Compose.
+fn find_startable(
+    state: &State,
+    stack: &str,
+    names: &[String],
+) -> Result<Vec<Arc<Service>>, CommandError> {
+    let mut services = find(state, stack, names)?;
+    services.retain(|service| !replacement::is_unfinished(state, service));
+    Ok(services)
 }
 
 /// The error for an unknown service. It suggests the most similar name, if one is similar enough.

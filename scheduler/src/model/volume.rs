@@ -79,6 +79,9 @@ pub struct Volume {
     /// The part of `found_on` whose copies this cluster has used before. They are deleted with the volume.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_nodes: BTreeSet<NodeId>,
+    /// It is an anonymous volume that containers mount by its name. The row ends with the last of them; the data stays.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_anonymous: bool,
     /// A user has removed it; the row is removed when the node reports that the data is deleted.
     pub removing: bool,
     pub created_at: Timestamp,
@@ -115,6 +118,7 @@ impl Volume {
             lost_on: None,
             found_on: BTreeSet::new(),
             former_nodes: BTreeSet::new(),
+            is_anonymous: false,
             removing: false,
             created_at,
         }

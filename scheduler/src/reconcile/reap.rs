@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::allocate::lease;
 use super::data::host_paths;
-use super::{network_users, restart, rollout, slot};
+use super::{network_users, own_volumes, restart, rollout, slot};
 use crate::control_plane::history;
 use crate::model::deployment::Deployment;
 use crate::model::id::{NetworkId, ServiceId};
@@ -30,6 +30,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     stacks(draft);
     networks(draft);
     volumes(draft);
+    anonymous_volumes(draft);
 }
 
 /// Fast check of the usual case: one live container in each slot.
@@ -363,6 +364,24 @@ fn volumes(draft: &mut Draft<'_>) {
         .map(|volume| volume.spec.name.clone())
         .collect();
     for name in free {
+        draft.push(Change::RemoveVolume(name));
+    }
+}
+
+/// Drops the rows of anonymous volumes that no container mounts by name any more. Their nodes keep them for their owners.
+fn anonymous_volumes(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let is_mounted = |name: &String| {
+        let mut services = state.services.values();
+        services.any(|service| own_volumes::is_used_by(state, service, name))
+    };
+    let unused: Vec<String> = (state.volumes.values())
+        .filter(|volume| volume.is_anonymous && volume.stack.is_none())
+        .filter(|volume| !volume.removing && volume.copy.is_none())
+        .map(|volume| volume.spec.name.clone())
+        .filter(|name| !is_mounted(name))
+        .collect();
+    for name in unused {
         draft.push(Change::RemoveVolume(name));
     }
 }

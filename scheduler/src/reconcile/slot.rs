@@ -488,14 +488,16 @@ pub fn is_held_back(task: &Task) -> bool {
         && task.created_at == task.container_created_at
 }
 
-/// True for a successor that its node has rejected, for example without its image, beside the container that it was to
+/// True for a successor that no node has created, for example without its image, beside the container that it is to
 /// replace. It has the same name, but none of that container's volumes.
-pub fn is_rejected_successor(state: &State, task: &Task) -> bool {
+pub fn is_unprepared_successor(state: &State, task: &Task) -> bool {
     let is_predecessor = |other: &Arc<Task>| {
-        other.slot == task.slot && other.container != task.container && other.status.was_prepared()
+        other.slot == task.slot
+            && other.container != task.container
+            && other.status.was_prepared()
+            && other.status.state != TaskState::Orphaned
     };
-    task.status.state == TaskState::Rejected
-        && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
+    !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
         && state.service_tasks(&task.service).any(is_predecessor)
 }
 

@@ -20,6 +20,7 @@ fn batch(base: u64, name: &str) -> Batch {
         node: None,
         candidates: [].into(),
         also_on: BTreeSet::new(),
+        is_anonymous: false,
         is_created: false,
         lost_on: None,
         found_on: BTreeSet::new(),

@@ -182,12 +182,11 @@ async fn of_local(
     let written = disk_usage::of(layers).await;
     let mut details = DetailsByContainer::new();
     for container in containers {
-        let mut volumes = anonymous_volumes
-            .get(&container.id)
-            .cloned()
-            .unwrap_or_default();
-        for source in lookup::volumes_from(&context.state(), container) {
-            for (target, name) in anonymous_volumes.get(&source.id).into_iter().flatten() {
+        let mut volumes = BTreeMap::new();
+        let sources = lookup::volumes_from(&context.state(), container);
+        for holder in std::iter::once(*container).chain(&sources) {
+            let held = anonymous_volumes.get(&holder.id).into_iter().flatten();
+            for (target, name) in held.filter(|(target, _)| !has_other_mount(holder, target)) {
                 volumes
                     .entry(target.clone())
                     .or_insert_with(|| name.clone());
@@ -200,6 +199,13 @@ async fn of_local(
         details.insert(container.id.clone(), own_details);
     }
     details
+}
+
+/// True if the definition mounts something at this path, for example an anonymous volume by its name.
+fn has_other_mount(container: &ContainerRef, target: &str) -> bool {
+    container.definition.mounts.iter().any(|mount| {
+        mount.target == target && !matches!(mount.source, MountSource::Anonymous { .. })
+    })
 }
 
 async fn without_size(
@@ -271,9 +277,13 @@ async fn list_anonymous_volumes(
         tracing::warn!(%error, "showing containers without their anonymous volumes");
     });
     for (name, volume) in listed.into_iter().flatten() {
-        if let Some(owner) = volume.and_then(|volume| volume.anonymous) {
-            let volumes = by_container.entry(owner.container).or_default();
-            volumes.insert(owner.target, name);
+        let holders = volume.iter().flat_map(|volume| volume.holders());
+        for (index, (holder, target)) in holders.enumerate() {
+            let volumes = by_container.entry(holder.clone()).or_default();
+            // A container's own volume takes precedence over one that it had before.
+            if index == 0 || !volumes.contains_key(target) {
+                volumes.insert(target.to_owned(), name.clone());
+            }
         }
     }
     by_container

@@ -8,10 +8,8 @@ use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, Reply};
 use scheduler::log_driver;
 use scheduler::model::container::MountSource;
-use scheduler::model::service::PROJECT_LABEL;
 use scheduler::model::service::ServiceSpec;
-use scheduler::model::volume::is_generated_name;
-use scheduler::reconcile::data::{host_paths, standalone};
+use scheduler::reconcile::data::host_paths;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde_json::{Value, json};
@@ -19,6 +17,7 @@ use serde_json::{Value, json};
 use super::config::CreateBody;
 use super::container_details::{self, ContainerDetails, Sizes, phase_of};
 use super::create::{self, CreateEnv, service};
+use super::data_checks;
 use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
@@ -37,7 +36,6 @@ use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
 use crate::host::linux::is_docker_socket;
 use crate::system::clock::wall_time;
-use crate::system::host_paths::has_files;
 use crate::system::tasks;
 
 const FILTERS: [&str; 15] = [
@@ -65,7 +63,7 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
     let mut containers = lookup::containers(&state);
     // Only Docker Compose asks for this label. Of two containers for one replica, it may keep the one without the data.
     if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {
-        containers.retain(|container| !slot::is_rejected_successor(&state, &container.task));
+        containers.retain(|container| !slot::is_unprepared_successor(&state, &container.task));
     }
     let sizes = Sizes::requested(request);
     let details = container_details::of_all(context, &state, &containers, sizes).await;
@@ -290,8 +288,9 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
     };
     check_binds(&spec)?;
     check_cpus(&spec)?;
-    check_anonymous_volumes(context, &spec)?;
-    check_project_paths(context, &spec)?;
+    let anonymous_volumes = data_checks::anonymous_mounts(context, &spec).await?;
+    data_checks::check_replacement(context, name.as_deref(), &spec, &image).await?;
+    data_checks::check_project_paths(context, &spec)?;
     create_described_volumes(context, &body).await?;
     let mut warnings = create::warnings(&body.host_config);
     warnings.extend(log_receiver_warning(context, &spec).await);
@@ -306,6 +305,7 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
         stack: None,
         spec,
         node: Some(context.node.clone()),
+        anonymous_volumes,
     };
     let answer = context.command(command).await?;
     let Reply::ContainerCreated { id, .. } = answer.reply else {
@@ -363,37 +363,6 @@ fn check_cpus(spec: &ServiceSpec) -> Result<(), EngineError> {
     let problem =
         container::too_many_cpus(resources).or_else(|| container::unavailable_cpuset(resources));
     problem.map_or(Ok(()), |problem| Err(bad_request(problem)))
-}
-
-/// Docker Compose mounts the anonymous volumes of a container that it recreates by their generated names. If they are on
-/// another node, the new container would get empty ones.
-fn check_anonymous_volumes(context: &Context, spec: &ServiceSpec) -> Result<(), EngineError> {
-    let state = context.state();
-    if state.cluster.is_none() {
-        return Ok(());
-    }
-    for name in slot::volumes(&spec.container) {
-        if is_generated_name(name)
-            && !state.volumes.contains_key(name)
-            && !context.volumes.data_path(name).exists()
-        {
-            return Err(EngineError::Conflict(format!(
-                "anonymous volume {name} is not on this node: update its service with `wharfie up`, which keeps the container with its data"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Docker Compose can be run on any manager, but the files of its project are on one.
-fn check_project_paths(context: &Context, spec: &ServiceSpec) -> Result<(), EngineError> {
-    let (state, container) = (context.state(), &spec.container);
-    let refusal = container.labels.get(PROJECT_LABEL).and_then(|project| {
-        standalone::refusal(&state, project, container, &context.node, |path| {
-            has_files(path)
-        })
-    });
-    refusal.map_or(Ok(()), |reason| Err(EngineError::Conflict(reason)))
 }
 
 /// Checks that the sources of `--mount type=bind` exist.

@@ -26,6 +26,7 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
+use crate::drivers::volume::StoredVolume;
 use crate::host::linux::first_to_mount;
 use crate::system::time_format;
 
@@ -33,8 +34,8 @@ use crate::system::time_format;
 pub(super) struct VolumeRow {
     pub(super) spec: VolumeSpec,
     created_at: Timestamp,
-    /// The container that an anonymous volume was created for.
-    owner: Option<ContainerId>,
+    /// The containers that may use an anonymous volume of this host; empty for any other volume.
+    holders: Vec<ContainerId>,
 }
 
 /// Docker's label, with an empty value, for volumes that were created without a name.
@@ -45,12 +46,27 @@ impl VolumeRow {
         Self {
             spec: volume.spec.clone(),
             created_at: volume.created_at,
-            owner: None,
+            holders: Vec::new(),
         }
     }
 
+    fn stored(volume: StoredVolume) -> Self {
+        Self {
+            holders: volume.holders().map(|(id, _)| id.clone()).collect(),
+            spec: volume.spec,
+            created_at: volume.created_at,
+        }
+    }
+
+    /// True if the container has the anonymous volume, or is about to take it over.
+    fn is_held_by(&self, task: &Task) -> bool {
+        let predecessor = (task.replaces.iter()).filter(|_| !task.status.was_prepared());
+        let mut containers = predecessor.chain([&task.container]);
+        containers.any(|container| self.holders.contains(container))
+    }
+
     pub(super) fn is_anonymous(&self) -> bool {
-        self.owner.is_some()
+        !self.holders.is_empty()
             || self.spec.labels.contains_key(ANONYMOUS_LABEL)
             // Another container has mounted it by this name since.
             || is_generated_name(&self.spec.name)
@@ -87,21 +103,17 @@ pub(super) async fn all(
     state: &State,
 ) -> Result<BTreeMap<String, VolumeRow>, EngineError> {
     let stored = context.volumes.list().await?;
-    let anonymous = stored.into_iter().filter_map(|(name, volume)| {
-        // A volume with a damaged description is not listed: without its owner, `prune` might remove it.
-        let volume = volume?;
-        let row = VolumeRow {
-            spec: volume.spec,
-            created_at: volume.created_at,
-            owner: Some(volume.anonymous?.container),
-        };
-        Some((name, row))
+    // A volume with a damaged description is not listed: without its owner, `prune` might remove it.
+    let anonymous = (stored.into_iter()).filter_map(|(name, volume)| {
+        let volume = volume.filter(|volume| volume.anonymous.is_some())?;
+        Some((name, VolumeRow::stored(volume)))
     });
     let named = state
         .volumes
         .iter()
         .map(|(name, volume)| (name.clone(), VolumeRow::named(volume)));
-    Ok(anonymous.chain(named).collect())
+    // An anonymous volume that is mounted by its name is in both.
+    Ok(named.chain(anonymous).collect())
 }
 
 /// The number of containers, running or not, that have each volume.
@@ -111,12 +123,13 @@ pub(super) fn count_refs(
 ) -> BTreeMap<String, usize> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for container in lookup::containers(state) {
-        let named: BTreeSet<&str> = slot::volumes(&container.definition).collect();
+        let mut names: BTreeSet<&str> = slot::volumes(&container.definition).collect();
         let anonymous = rows
             .iter()
-            .filter(|(_, row)| row.owner.as_ref() == Some(&container.id))
+            .filter(|(_, row)| row.is_held_by(&container.task))
             .map(|(name, _)| name.as_str());
-        for name in named.into_iter().chain(anonymous) {
+        names.extend(anonymous);
+        for name in names {
             *counts.entry(name.to_owned()).or_default() += 1;
         }
     }
@@ -144,14 +157,14 @@ pub(super) fn describe(context: &Context, row: &VolumeRow) -> Value {
             json!(map)
         }
     };
-    let labels = match row.owner {
-        Some(_) => json!({ ANONYMOUS_LABEL: "" }),
-        None => null_if_empty(&spec.labels),
-    };
+    let mut labels = spec.labels.clone();
+    if !row.holders.is_empty() {
+        labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+    }
     json!({
         "CreatedAt": time_format::rfc3339_seconds(row.created_at),
         "Driver": "local",
-        "Labels": labels,
+        "Labels": null_if_empty(&labels),
         "Mountpoint": context.volumes.data_path(&spec.name).display().to_string(),
         "Name": spec.name,
         "Options": null_if_empty(&spec.driver_opts),
@@ -193,15 +206,11 @@ pub(in crate::api) async fn create(context: &Context, mut request: ApiRequest) -
         options: body.driver_opts,
     };
     ensure(context, &name, driver, labels).await?;
-    let state = context.state();
-    let volume = state
-        .volumes
+    let rows = all(context, &context.state()).await?;
+    let row = rows
         .get(&name)
         .ok_or_else(|| bad_request(format!("volume {name} was removed in the meantime")))?;
-    response::json_with_status(
-        StatusCode::CREATED,
-        &describe(context, &VolumeRow::named(volume)),
-    )
+    response::json_with_status(StatusCode::CREATED, &describe(context, row))
 }
 
 /// Refuses a name that no volume can have.
@@ -230,7 +239,7 @@ pub(super) async fn ensure(
         let text = format!("create {name}: invalid option: \"{option}\"");
         return Err(bad_request(text));
     }
-    if !context.state().volumes.contains_key(name) {
+    if !all(context, &context.state()).await?.contains_key(name) {
         let spec = VolumeSpec {
             name: name.to_owned(),
             driver: "local".into(),
@@ -259,8 +268,13 @@ pub(in crate::api) async fn delete(
 /// Removes a volume, and waits until its data is deleted.
 pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineError> {
     check_not_borrowed(context, name).await?;
+    let stored = context.volumes.list().await?.remove(name);
+    if let Some(Some(volume)) = &stored {
+        check_not_held(&context.state(), &VolumeRow::stored(volume.clone()))?;
+    }
     if !context.state().volumes.contains_key(name) {
-        return remove_anonymous(context, name).await;
+        stored.ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
+        return Ok(context.volumes.remove(name).await?);
     }
     let command = Command::RemoveVolume {
         name: name.to_owned(),
@@ -316,16 +330,12 @@ fn has_lost_volume_source(state: &State, task: &Task) -> bool {
         })
 }
 
-async fn remove_anonymous(context: &Context, name: &str) -> Result<(), EngineError> {
-    let stored = context.volumes.list().await?;
-    let volume = stored
-        .get(name)
-        .ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
-    if let Some(owner) = volume.as_ref().and_then(|volume| volume.anonymous.as_ref())
-        && context.state().container(&owner.container).is_some()
-    {
-        let text = format!("remove {name}: volume is in use - [{}]", owner.container);
-        return Err(EngineError::Conflict(text));
+fn check_not_held(state: &State, row: &VolumeRow) -> Result<(), EngineError> {
+    match state.tasks.values().find(|task| row.is_held_by(task)) {
+        Some(task) => Err(EngineError::Conflict(format!(
+            "remove {}: volume is in use - [{}]",
+            row.spec.name, task.container
+        ))),
+        None => Ok(()),
     }
-    Ok(context.volumes.remove(name).await?)
 }

@@ -66,6 +66,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     let command = Command::CreateContainer {
         name: Some(container_name),
         stack: Some(name.to_owned()),
+        anonymous_volumes: [].into(),
         spec: body.spec,
         node: Some(node),
     };

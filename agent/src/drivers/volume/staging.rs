@@ -128,6 +128,7 @@ fn new_record(name: &str, created_at: Timestamp) -> StoredVolume {
     StoredVolume {
         spec,
         anonymous: None,
+        mounted_by: Vec::new(),
         created_at,
     }
 }

@@ -203,8 +203,15 @@ fn an_anonymous_volume_that_was_mounted_by_its_name_is_inherited() {
         let name = volumes.name_of(&data).unwrap();
         assert_eq!(name, made);
         assert_eq!(volumes.name_of(&data.join("below")), None);
+        let mount = MountByName {
+            container: second.clone(),
+            target: "/data".into(),
+        };
+        assert!(volumes.record_mount(&name, mount).await.unwrap());
+        let kept = volumes.anonymous(&first, "/data", None, NOW).await;
+        assert_eq!(kept.unwrap(), name);
         for container in [&second, &third] {
-            // Only the first one gets it: it belongs to that from then on.
+            // Only the container that has mounted it gets it.
             let given = volumes.make_anonymous(&name, container, "/data", NOW).await;
             given.unwrap();
         }

@@ -69,6 +69,7 @@ impl LinuxHost {
         };
         self.write_bundle(run, &image).await?;
         has_taken_over |= self.take_over_volumes(run).await?;
+        has_taken_over |= self.record_mounts_by_name(run).await?;
         let anonymous_volumes = has_taken_over || has_anonymous_volumes(spec, &image);
         if let Some(replica) = replica.filter(|_| anonymous_volumes) {
             (self

@@ -7,15 +7,18 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path};
 
+use scheduler::model::container::MountSource;
 use scheduler::model::id::ContainerId;
 use scheduler::model::task::DesiredState;
 use scheduler::model::volume::is_generated_name;
+use scheduler::reconcile::slot;
 
 use super::LinuxHost;
 use crate::distribution::puller::ImageRequest;
 use crate::drivers::container::Containers;
 use crate::drivers::container::spec::{ResolvedMount, ResolvedSource, normalize_path};
 use crate::drivers::container::user::layers;
+use crate::drivers::volume::{MountByName, StoredVolume};
 use crate::host::{OpError, Run};
 use crate::system::error_chain::ErrorChain;
 
@@ -82,6 +85,37 @@ impl LinuxHost {
         let others = others.map(|task| task.container.clone()).collect();
         let data = self.drivers.volumes.data_path(volume);
         first_to_mount(&self.drivers.containers, others, &data).await
+    }
+
+    /// True if the container owns the anonymous volume, and no other container that uses it is to stay.
+    pub(super) fn is_last_holder(&self, id: &ContainerId, volume: &StoredVolume) -> bool {
+        let assignment = self.announced_tx.borrow();
+        let mut others = (assignment.tasks.iter())
+            .filter(|task| task.desired != DesiredState::Remove && task.container != *id);
+        (volume.anonymous.as_ref()).is_some_and(|owner| owner.container == *id)
+            && !others.any(|task| {
+                volume
+                    .holders()
+                    .any(|(holder, _)| *holder == task.container)
+                    || slot::volumes(&task.spec).any(|name| name == volume.spec.name)
+            })
+    }
+
+    /// Records the anonymous volumes that a container mounts by their names. Returns true if there are any.
+    pub(super) async fn record_mounts_by_name(&self, run: &Run) -> Result<bool, OpError> {
+        let mut has_any = false;
+        for mount in &run.task.spec.mounts {
+            if let MountSource::Volume { name, .. } = &mount.source
+                && is_generated_name(name)
+            {
+                let mount = MountByName {
+                    container: run.task.container.clone(),
+                    target: mount.target.clone(),
+                };
+                has_any |= self.drivers.volumes.record_mount(name, mount).await?;
+            }
+        }
+        Ok(has_any)
     }
 
     /// Gives a container the anonymous volume back that it has mounted by its generated name, as Docker Compose does it with

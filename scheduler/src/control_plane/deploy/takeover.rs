@@ -2,6 +2,7 @@
 //!
 //!     containers `shop-web-1`, `shop-web-2` ─► replicas 1 and 2 of the service `web`, which the deployment replaces like any other
 //!     more containers than the file asks for ─► the last ones are removed; their volumes stay
+//!     a replacement that an interrupted Docker Compose has left ─► it is removed; if it was started, the deployment is refused
 //!     a container with anonymous volumes that cannot become a replica ─► the deployment is refused
 //!
 //! The old container stops first where both would need the same, its anonymous volumes stay, and a rollback brings its
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use crate::control_plane::command::DeployOptions;
 use crate::control_plane::error::CommandError;
-use crate::control_plane::services;
+use crate::control_plane::{replacement, services};
 use crate::model::container::MountSource;
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
@@ -25,13 +26,15 @@ use crate::state::{Change, Draft, State};
 
 /// # Errors
 ///
-/// Returns [`CommandError::VolumesNotTakenOver`] for a container with anonymous volumes that cannot become a replica.
+/// Returns [`CommandError::VolumesNotTakenOver`] for a container with anonymous volumes that cannot become a replica, and
+/// [`CommandError::UnfinishedReplacement`] for a replacement that was started beside its original.
 pub(super) fn take_over(
     draft: &mut Draft<'_>,
     stack: &Stack,
     selected: &BTreeSet<String>,
     options: &DeployOptions,
 ) -> Result<(), CommandError> {
+    remove_unfinished_replacements(draft, stack, selected)?;
     let mut all = services::of_docker_compose(draft.state(), &stack.name);
     all.sort_by_key(|container| replica_number(stack, container).unwrap_or(u32::MAX));
     for (name, spec) in (stack.services.iter()).filter(|(name, _)| selected.contains(*name)) {
@@ -66,6 +69,27 @@ pub(super) fn take_over(
             }
         }
         become_service(draft, stack, &replicas);
+    }
+    Ok(())
+}
+
+fn remove_unfinished_replacements(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+) -> Result<(), CommandError> {
+    for container in services::of_docker_compose(draft.state(), &stack.name) {
+        let state = draft.state();
+        if !selected.contains(&container.spec.name)
+            || !replacement::is_unfinished(state, &container)
+        {
+            continue;
+        }
+        if has_begun(state, &container) {
+            let container = container.container_name(1);
+            return Err(CommandError::UnfinishedReplacement { container });
+        }
+        services::remove(draft, &container, StopRequest::default());
     }
     Ok(())
 }

@@ -34,6 +34,7 @@ fn create_on(
     let command = Command::CreateContainer {
         name: Some(name.into()),
         stack: None,
+        anonymous_volumes: [].into(),
         spec,
         node: None,
     };
@@ -200,6 +201,7 @@ fn a_created_container_needs_its_port_at_its_start() {
     let command = Command::CreateContainer {
         name: Some("one".into()),
         stack: None,
+        anonymous_volumes: [].into(),
         spec: ServiceSpec {
             container,
             ..ServiceSpec::default()
@@ -254,6 +256,7 @@ fn a_container_that_the_host_does_not_reach_leaves_its_port_free() {
         let command = Command::CreateContainer {
             name: Some(name.into()),
             stack: None,
+            anonymous_volumes: [].into(),
             spec: ServiceSpec {
                 container,
                 ..ServiceSpec::default()
@@ -554,6 +557,7 @@ fn a_container_that_never_could_be_started_is_not_tried_again() {
     let command = Command::CreateContainer {
         name: Some("one".into()),
         stack: None,
+        anonymous_volumes: [].into(),
         spec: ServiceSpec {
             container,
             restart,

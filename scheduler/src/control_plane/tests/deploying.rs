@@ -1189,6 +1189,7 @@ fn container_of_docker_compose(world: &mut World, name: &str, is_started: bool) 
     let command = Command::CreateContainer {
         name: Some(name.into()),
         stack: None,
+        anonymous_volumes: [].into(),
         spec,
         node: None,
     };

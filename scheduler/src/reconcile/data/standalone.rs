@@ -38,7 +38,7 @@ pub(crate) fn has_local_data(state: &State, task: &Task) -> bool {
 }
 
 /// True for a container of a service in a project of Docker Compose.
-pub(super) fn is_of_project(service: &Service) -> bool {
+pub(crate) fn is_of_project(service: &Service) -> bool {
     service.is_standalone() && service.stack.is_some() && !service.is_one_off()
 }
 
@@ -131,16 +131,17 @@ pub(super) fn records(state: &State, service: &Service, task: &Task) -> Vec<Data
     let is_restored = (state.restored_at).is_some_and(|at| task.container_created_at < at)
         && !(task.node.as_ref()).is_some_and(|node| state.restored_nodes.contains(node));
     let paths = paths(service).filter(|_| is_restored && service.stack.is_none());
-    let replaced = replaced_name(&task.name).filter(|_| is_of_project(service));
-    let data = paths.chain(replaced.map(unowned));
+    let replaced = replaced(&task.name).filter(|_| is_of_project(service));
+    let data = paths.chain(replaced.map(|(_, name)| unowned(name)));
     let records = data.filter_map(|data| state.data.get(&data.key()));
     records.map(|record| DataRecord::clone(record)).collect()
 }
 
-/// Docker Compose creates the replacement of `shop-db-1` as `0123456789ab_shop-db-1`.
-fn replaced_name(name: &str) -> Option<&str> {
+/// Docker Compose creates the replacement of `shop-db-1` as `0123456789ab_shop-db-1`. Returns that container's short id
+/// and its name.
+pub(crate) fn replaced(name: &str) -> Option<(&str, &str)> {
     let (id, name) = name.split_once('_')?;
-    (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(name)
+    (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some((id, name))
 }
 
 /// True if the record of a path without a stack still applies to some container.

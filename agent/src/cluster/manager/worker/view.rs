@@ -74,6 +74,7 @@ fn build(node: &Arc<Node>, assignment: &Assignment, statuses: &Statuses) -> Stat
             node: Some(node.id.clone()),
             candidates: [].into(),
             also_on: BTreeSet::new(),
+            is_anonymous: false,
             is_created: false,
             lost_on: None,
             found_on: BTreeSet::new(),

@@ -302,6 +302,7 @@ fn create(world: &mut World, name: &str) -> ContainerId {
     let command = Command::CreateContainer {
         name: Some(name.into()),
         stack: None,
+        anonymous_volumes: [].into(),
         spec: ServiceSpec {
             container,
             ..ServiceSpec::default()
