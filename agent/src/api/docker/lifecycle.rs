@@ -10,11 +10,11 @@ use http::StatusCode;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::{ContainerId, TaskId};
-use scheduler::model::node::NodeState;
+use scheduler::model::node::{Availability, NodeState};
 use scheduler::model::service::ServiceMode;
 use scheduler::model::task::{DesiredState, StopRequest, Task, TaskState};
 use scheduler::reconcile::place::unschedulable;
-use scheduler::reconcile::slot;
+use scheduler::reconcile::{data, slot};
 use scheduler::state::State;
 
 use super::container_details::phase;
@@ -38,6 +38,7 @@ pub(in crate::api) async fn start(context: &Context, id: &str) -> ApiResult {
     if phase(context, &state, &container).await.has_processes() {
         return Err(EngineError::NotModified);
     }
+    check_not_drained(&state, &container)?;
     let command = Command::StartContainer {
         container: container.id.clone(),
     };
@@ -111,6 +112,7 @@ pub(in crate::api) async fn restart(
     let stop = stop_request(request)?;
     let container = lookup::container(&context.state(), id)?;
     check_node(context, &context.state(), &container.id)?;
+    check_not_drained(&context.state(), &container)?;
     let command = Command::RestartContainer {
         container: container.id.clone(),
         request: stop,
@@ -260,6 +262,23 @@ pub(super) async fn remove(
 /// Fails if the container is on another node that does not respond: its state is not known, and cannot change.
 fn check_node(context: &Context, state: &State, id: &ContainerId) -> Result<(), EngineError> {
     node_error(context, state, id).map_or(Ok(()), Err)
+}
+
+/// Fails for a container of a service whose data is on a drained node: its start would wait for the end of the drain.
+fn check_not_drained(state: &State, container: &ContainerRef) -> Result<(), EngineError> {
+    let task = &container.task;
+    let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+    let Some(node) = node.filter(|node| node.availability == Availability::Drain) else {
+        return Ok(());
+    };
+    if container.service.is_standalone() || data::held_by(state, task).is_empty() {
+        return Ok(());
+    }
+    Err(EngineError::Conflict(format!(
+        "the data of container {} is on node {1}, which is drained: run `wharfie node update --availability active {1}`",
+        task.name,
+        node.name()
+    )))
 }
 
 fn node_error(context: &Context, state: &State, id: &ContainerId) -> Option<EngineError> {
