@@ -17,9 +17,9 @@ use scheduler::reconcile::place::unschedulable;
 use scheduler::reconcile::{data, slot};
 use scheduler::state::State;
 
-use super::container_details::phase;
+use super::container_details::{phase, phase_of};
 use super::lookup::{self, ContainerRef};
-use super::phase::Phase;
+use super::phase::{FreezerState, Phase};
 use crate::api::error::{EngineError, bad_request};
 use crate::api::request::ApiRequest;
 use crate::api::response;
@@ -215,6 +215,10 @@ pub(in crate::api) async fn delete(context: &Context, request: &ApiRequest, id: 
     }
     let state = context.state();
     let container = lookup::container(&state, id)?;
+    // Clients take a `dead` container for a stopped one, and remove it with force. It may be a running database.
+    if phase_of(&state, &container, FreezerState::Thawed).is_active() {
+        check_node(context, &state, &container.id)?;
+    }
     let running = if request.params.flag("force") {
         RunningContainers::Kill
     } else if phase(context, &state, &container).await.has_processes() {
