@@ -22,8 +22,8 @@ use crate::model::service::{
 };
 use crate::model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
 use crate::model::volume::{Volume, VolumeSpec};
-use crate::reconcile::allocate;
 use crate::reconcile::slot::{self, RerunCause};
+use crate::reconcile::{allocate, rollout};
 use crate::state::{Change, Draft, State};
 
 /// The only slot of a standalone container.
@@ -303,6 +303,7 @@ fn check_links(state: &State, service: &Service) -> Result<(), CommandError> {
 }
 
 pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, CommandError> {
+    pause_stalled_update(draft, id)?;
     let task = ignore_dependencies(draft, id)?;
     if services::is_up(&task) {
         return Ok(Reply::Done);
@@ -325,6 +326,16 @@ pub(super) fn start(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Reply, Co
         );
     }
     Ok(Reply::Done)
+}
+
+/// An old container cannot run again while an update waits for a node for its successor.
+fn pause_stalled_update(draft: &mut Draft<'_>, id: &ContainerId) -> Result<(), CommandError> {
+    let task = find(draft.state(), id)?;
+    let service = draft.state().service_of(&task).cloned();
+    if let Some(service) = service.filter(|service| service.version != task.version) {
+        rollout::pause_if_stalled(draft, &service);
+    }
+    Ok(())
 }
 
 /// Returns the last run of a container, which waits for no dependency from now on: as in Docker, a command about one
@@ -374,6 +385,7 @@ pub(super) fn restart(
     id: &ContainerId,
     request: &StopRequest,
 ) -> Result<Reply, CommandError> {
+    pause_stalled_update(draft, id)?;
     let task = ignore_dependencies(draft, id)?;
     let mut request = request.clone();
     if let Some(service) = draft.state().service_of(&task) {

@@ -243,6 +243,7 @@ pub(super) fn start(
         .collect();
     for service in services {
         ports_are_free(draft.state(), &service)?;
+        let service = rollout::pause_if_stalled(draft, &service);
         let named = chosen.iter().any(|chosen| chosen.id == service.id);
         let existing: BTreeSet<u32> = tasks(draft.state(), &service)
             .iter()
@@ -304,6 +305,7 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
     };
     let ended: Vec<Arc<Task>> = current_containers(draft.state(), service)
         .iter()
+        .map(|task| unreplaced(draft.state(), service, task).unwrap_or(task))
         .filter(|task| slot::has_ended_or_is_stopping(task))
         .filter(|task| task.version == service.version || has_ended)
         .filter(|task| task.status.state != TaskState::Complete || runs_completed())
@@ -313,6 +315,15 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         slot::run_again(draft, &task, WaitsFor::Dependencies, "started by the user");
     }
     skip_backoff(draft, service);
+}
+
+/// After a return to the previous version: the container that this one, which has never reached a node, was to replace.
+fn unreplaced<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Arc<Task>> {
+    if new.version == service.version || !slot::is_held_back(new) {
+        return None;
+    }
+    let mut tasks = state.service_tasks(&service.id);
+    tasks.rfind(|old| old.slot == new.slot && old.version == service.version)
 }
 
 /// Retries failed containers at once, without the backoff of their restart policy: the user may have fixed the cause,
@@ -631,7 +642,12 @@ pub(super) fn roll_back(
             });
         };
         changed.push(service.spec.name.clone());
-        draft.push(Change::SetService(Arc::new(back)));
+        let back = Arc::new(back);
+        draft.push(Change::SetService(back.clone()));
+        // A container that the update never replaced may have ended since.
+        if back.stopped_slots.is_empty() {
+            rerun_ended(draft, &back, RerunScope::ExceptOneShots);
+        }
     }
     let all = before.stack_services(stack);
     let all = all.map(|service| service.spec.name.clone()).collect();

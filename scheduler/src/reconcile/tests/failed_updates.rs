@@ -250,6 +250,46 @@ fn a_server_that_has_exited_with_code_0_is_started_again() {
 }
 
 #[test]
+fn a_container_that_had_ended_before_an_update_without_a_node_can_be_started() {
+    let roll_back: Event = |case| case.roll_back(&["web"]);
+    let start_container: Event = |case| {
+        let mut tasks = case.fleet.state.tasks.values();
+        let container = tasks
+            .find(|task| task.version == 1)
+            .unwrap()
+            .container
+            .clone();
+        drop(tasks);
+        case.command(Command::StartContainer { container });
+    };
+    let start_and_roll_back: Event = |case| {
+        case.start();
+        case.observe(|status| status.state = TaskState::Complete);
+        case.fleet.run(10);
+        case.roll_back(&["web"]);
+    };
+    let events = [Case::start, roll_back, start_container, start_and_roll_back];
+    for (number, event) in events.into_iter().enumerate() {
+        for (end, seconds) in [
+            (TaskState::Complete, 30),
+            (TaskState::Failed, 30),
+            (TaskState::Complete, 1200),
+        ] {
+            let mut case = Case::deployed("web v1");
+            case.observe(|status| status.state = end);
+            case.fleet.run(10);
+            case.fleet.up(UNPLACEABLE);
+            case.fleet.run(seconds);
+            assert_eq!(
+                case.result_of(event),
+                "1:v1 (1 new)",
+                "event {number}, {end:?}, {seconds} s"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_successor_that_is_left_on_a_dead_node_changes_nothing() {
     let rolled_back: Event = |case| {
         case.begin_update(Fate::Hangs);
