@@ -184,3 +184,36 @@ fn a_container_with_data_on_a_drained_node_is_refused_at_once() {
     }
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn up_does_not_take_over_a_container_with_data_on_a_drained_node() {
+    let cluster = Cluster::of(1, 0);
+    let host = cluster.host(0);
+    docker_compose(host, &host.project("app", &file(1)), "up -d");
+    write_data(host);
+    (host.wharfie("node update --availability drain node0")).succeeds();
+    (host.compose("app", &file(2), "up -d -t 0").fails_with(1)).says("which is drained");
+    assert_data(host);
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn docker_compose_rm_does_not_remove_a_running_container_whose_node_is_down() {
+    let mut cluster = Cluster::of(1, 1);
+    let placement = "deploy: {placement: {constraints: [node.role == worker]}}, volumes:";
+    let text = file(1).replace("volumes:", placement);
+    cluster.host(0).compose("app", &text, "up -d").succeeds();
+    write_data(cluster.host(0));
+    cluster.kill(1);
+    cluster.within(secs(60), "the node is down", || {
+        let nodes = cluster.host(0).wharfie("node ls").stdout;
+        nodes.contains("Down").then_some(()).ok_or(nodes)
+    });
+    let path = cluster.host(0).project("app", &text);
+    (run_docker_compose(cluster.host(0), &path, "rm -fv").fails_with(1)).says("node1");
+    cluster.start(1);
+    cluster.wait_until_ready();
+    cluster.host(0).compose("app", &text, "up -d").succeeds();
+    assert_data(cluster.host(0));
+    cluster.host(0).wharfie("-p app down -v -t 0").succeeds();
+}

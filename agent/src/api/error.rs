@@ -221,6 +221,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::DataNotAdopted { .. }
         | CommandError::VolumesNotTakenOver { .. }
         | CommandError::UnfinishedReplacement { .. }
+        | CommandError::DataOnDrainedNode { .. }
         | CommandError::VolumesOnOtherNode { .. }
         | CommandError::VolumesPending { .. }
         | CommandError::VolumeNotPassedOn { .. }

@@ -246,7 +246,11 @@ pub enum CommandError {
         "Docker Compose has not finished recreating a container, and has left {container} beside it"
     )]
     UnfinishedReplacement { container: String },
-    // Docker's clients show no hints, so the next four messages contain theirs.
+    // Docker's clients show no hints, so the next five messages contain theirs.
+    #[error(
+        "the data of container {container} is on node {node}, which is drained: run `wharfie node update --availability active {node}`"
+    )]
+    DataOnDrainedNode { container: String, node: String },
     #[error(
         "the anonymous volumes of {container} are on node {node}: update its service with `wharfie up`, which keeps the container with its data"
     )]
@@ -402,7 +406,7 @@ impl CommandError {
                 "Move the data first (`wharfie volume move`), or add `--force`: services then wait until it is restored (`wharfie volume restore`) or given up (`wharfie volume discard`). Containers of `docker run` are removed with the node.".into(),
             ),
             Self::VolumesNotTakenOver { container } => Some(format!(
-                "Copy the data that you need, and remove the container with `wharfie container rm -f {container}`."
+                "If it has never run, start it with `wharfie container start {container}` and try again. Otherwise copy the data that you need, and remove the container with `wharfie container rm -f {container}`."
             )),
             Self::UnfinishedReplacement { container } => Some(format!(
                 "Remove it with `wharfie container rm -f {container}`; the volumes are kept."
@@ -472,6 +476,7 @@ impl CommandError {
             | Self::NotATerminatingSignal { .. }
             | Self::NoQuorum
             | Self::NotAManager { .. }
+            | Self::DataOnDrainedNode { .. }
             | Self::VolumesOnOtherNode { .. }
             | Self::VolumesPending { .. }
             | Self::VolumeNotPassedOn { .. }

@@ -18,12 +18,26 @@ pub fn original<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     let (id, _) = standalone::replaced(name)?;
     let mut runs = state.tasks.values().rev();
     let last = runs.find(|task| task.container.as_str().starts_with(id))?;
-    (last.desired != DesiredState::Remove).then_some(last)
+    (!is_being_removed(state, last)).then_some(last)
 }
 
-/// True for a replacement whose original still exists. It has the same volumes, and must not run beside it.
+/// True for a replacement whose original still exists, or has a successor from `up`. It has the same volumes, and must not run
+/// beside that container.
 pub(super) fn is_unfinished(state: &State, container: &Service) -> bool {
-    standalone::is_of_project(container) && original(state, &container.container_name(1)).is_some()
+    let name = container.container_name(1);
+    let replaced = standalone::replaced(&name).filter(|_| standalone::is_of_project(container));
+    replaced.is_some_and(|(id, _)| {
+        state.tasks.values().any(|task| {
+            let mut containers = task.replaces.iter().chain([&task.container]);
+            containers.any(|container| container.as_str().starts_with(id))
+                && !is_being_removed(state, task)
+        })
+    })
+}
+
+fn is_being_removed(state: &State, task: &Task) -> bool {
+    let last = state.container(&task.container);
+    last.is_none_or(|last| last.desired == DesiredState::Remove)
 }
 
 /// Checks that a new container on this node does not take the place of one with anonymous volumes without getting them.

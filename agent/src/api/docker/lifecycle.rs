@@ -278,11 +278,10 @@ fn check_not_drained(state: &State, container: &ContainerRef) -> Result<(), Engi
     if container.service.is_standalone() || data::held_by(state, task).is_empty() {
         return Ok(());
     }
-    Err(EngineError::Conflict(format!(
-        "the data of container {} is on node {1}, which is drained: run `wharfie node update --availability active {1}`",
-        task.name,
-        node.name()
-    )))
+    Err(EngineError::Refused(CommandError::DataOnDrainedNode {
+        container: task.name.clone(),
+        node: node.name().to_owned(),
+    }))
 }
 
 fn node_error(context: &Context, state: &State, id: &ContainerId) -> Option<EngineError> {

@@ -16,18 +16,20 @@ use crate::control_plane::command::DeployOptions;
 use crate::control_plane::error::CommandError;
 use crate::control_plane::{replacement, services};
 use crate::model::container::MountSource;
+use crate::model::node::Availability;
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::volume::is_generated_name;
 use crate::reconcile::allocate::lease;
-use crate::reconcile::{own_volumes, slot};
+use crate::reconcile::{data, own_volumes, slot};
 use crate::state::{Change, Draft, State};
 
 /// # Errors
 ///
-/// Returns [`CommandError::VolumesNotTakenOver`] for a container with anonymous volumes that cannot become a replica, and
-/// [`CommandError::UnfinishedReplacement`] for a replacement that was started beside its original.
+/// Returns [`CommandError::VolumesNotTakenOver`] for a container with anonymous volumes that cannot become a replica,
+/// [`CommandError::UnfinishedReplacement`] for a replacement that was started beside its original, and
+/// [`CommandError::DataOnDrainedNode`] for a container whose successor could not start.
 pub(super) fn take_over(
     draft: &mut Draft<'_>,
     stack: &Stack,
@@ -56,6 +58,7 @@ pub(super) fn take_over(
             let state = draft.state();
             match slots.find(|slot| !replicas.contains_key(slot)) {
                 Some(slot) if !has_service && has_begun(state, container) => {
+                    check_not_drained(state, container)?;
                     replicas.insert(slot, container);
                 }
                 Some(_)
@@ -122,6 +125,21 @@ fn has_anonymous_data(state: &State, stack: &Stack, container: &Service) -> bool
     let mut volumes = slot::volumes(&container.spec.container);
     runs.any(|run| run.status.anonymous_volumes)
         || volumes.any(|name| is_inherited(state, stack, container, name))
+}
+
+/// A standalone container keeps running on a drained node. As a replica with data there, it would be stopped.
+fn check_not_drained(state: &State, container: &Service) -> Result<(), CommandError> {
+    let last = state.service_tasks(&container.id).next_back();
+    let with_data =
+        last.filter(|task| services::is_up(task) && !data::held_by(state, task).is_empty());
+    let node = with_data.and_then(|task| state.nodes.get(task.node.as_ref()?));
+    match node.filter(|node| node.availability == Availability::Drain) {
+        Some(node) => Err(CommandError::DataOnDrainedNode {
+            container: container.container_name(1),
+            node: node.name().to_owned(),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// True if the container has been started.
