@@ -726,6 +726,29 @@ fn a_restart_warns_that_other_nodes_have_an_earlier_copy_of_a_file() {
 }
 
 #[test]
+fn up_and_rollback_name_a_node_whose_own_files_differ_from_the_deployed_ones() {
+    let cluster = Cluster::of(1, 1);
+    let directory = hide_project(&cluster);
+    let write = |host: usize, text: &str| {
+        (cluster
+            .host(host)
+            .shell(&format!("echo {text} >{directory}/log")))
+        .succeeds();
+    };
+    let file = format!(
+        "services: {{web: {{image: busybox:1.35, {SLEEP}, volumes: ['./log:/data/log:ro'], deploy: {{mode: global}}}}}}"
+    );
+    let compose = |words: &str| cluster.host(0).compose("app", &file, words).succeeds();
+    write(0, "one");
+    write(1, "one");
+    compose("up -d").never_says("differs");
+    write(0, "two");
+    (compose("up -d").says("log on node1 differs")).never_says("on node0 differs");
+    (compose("rollback web").says("log on node0 differs")).never_says("on node1 differs");
+    compose("down -t 0");
+}
+
+#[test]
 fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let cluster = Cluster::of(1, 2);
     let first = cluster.host(0);

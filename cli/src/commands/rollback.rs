@@ -68,6 +68,7 @@ pub(super) async fn change_versions(
         },
     );
     let (convergence, status) = deploy::interruptible(converging).await?;
+    deploy::print_new_warnings(&before, &status);
     versions.check(&convergence, &status)?;
     deploy::finish(&client, &convergence, &status).await
 }

@@ -180,7 +180,10 @@ impl LinuxHost {
             })
             .filter_map(|part| layer_of(&layers_root, part));
         let built = spec::build(&input)?;
-        let socket_notice = drivers.api_sockets.notice(&spec.mounts);
+        let assignment = self.announced_tx.borrow().clone();
+        let mut warnings = built.warnings;
+        warnings.extend(drivers.api_sockets.notice(&spec.mounts));
+        warnings.extend(bind_copy::differences(run, &assignment).await?);
         let mut spec_of_bundle = built.spec;
         spec::remap_users(
             &mut spec_of_bundle,
@@ -196,7 +199,7 @@ impl LinuxHost {
             }),
             layers,
             mounted_layers: mounted_layers.collect(),
-            warnings: built.warnings.into_iter().chain(socket_notice).collect(),
+            warnings,
             stop_signal,
             init: spec.init,
             log: logging::options(&run.task, image)?,

@@ -397,7 +397,7 @@ pub(super) fn data(stack: &str, path: &str) -> Data {
 }
 
 /// True if one path is the other, or contains it.
-pub(super) fn overlaps(one: &str, other: &str) -> bool {
+pub fn overlaps(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }
 
