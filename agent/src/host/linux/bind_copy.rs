@@ -16,6 +16,7 @@ use scheduler::model::container::{BindCopy, ContainerSpec};
 use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
 
 use crate::host::{OpError, Run};
+use crate::system::error_chain::ErrorChain;
 use crate::system::host_paths::has_files;
 use crate::system::tasks::blocking;
 
@@ -46,7 +47,7 @@ pub(super) async fn place(
         .join(number.unwrap_or_default().to_string());
     let unpacked = blocking(move || unpack(&content, &directory)).await;
     let root = unpacked.map_err(|error: io::Error| OpError {
-        reason: format!("cannot unpack the copy of {path}: {error}"),
+        reason: format!("cannot unpack the copy of {path}: {}", ErrorChain(&error)),
         exit_code: Some(125),
     })?;
     Ok(Some(root))
