@@ -749,6 +749,35 @@ fn up_and_rollback_name_a_node_whose_own_files_differ_from_the_deployed_ones() {
 }
 
 #[test]
+fn all_replicas_see_a_read_only_directory_as_it_fills_and_outgrows_its_copy() {
+    let cluster = Cluster::of(1, 1);
+    let (first, directory) = (cluster.host(0), hide_project(&cluster));
+    let file = format!(
+        "services: {{web: {{image: busybox:1.35, {SLEEP}, volumes: ['./html:/data:ro'], deploy: {{replicas: 2}}}}}}"
+    );
+    let compose = |words: &str| first.compose("app", &file, words).succeeds();
+    let change = |line: &str| first.shell(&format!("cd {directory} && {line}")).succeeds();
+    let all_see = |expected: &str| {
+        for replica in 1..=2 {
+            let listed = first.wharfie(&format!("container exec app-web-{replica} ls /data"));
+            assert_eq!(listed.succeeds().stdout, expected, "replica {replica}");
+        }
+    };
+    change("mkdir html");
+    compose("up -d");
+    compose("ps").says("node0").says("node1");
+    change("touch html/index");
+    compose("up -d");
+    all_see("index\n");
+    change("head -c 2000000 /dev/zero >html/large");
+    compose("up -d").says("has grown beyond 1 MiB");
+    all_see("index\nlarge\n");
+    compose("restart -t 0");
+    all_see("index\nlarge\n");
+    compose("down -t 0");
+}
+
+#[test]
 fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let cluster = Cluster::of(1, 2);
     let first = cluster.host(0);

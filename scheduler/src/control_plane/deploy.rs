@@ -28,6 +28,7 @@ use crate::model::task::{DesiredState, StopRequest, Task};
 use crate::model::update_order::StopFirstReason;
 use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
+use crate::reconcile::data::host_paths::bind_mounts;
 use crate::reconcile::data::survey;
 use crate::reconcile::{place, rollout, slot};
 use crate::state::{Change, Draft, State};
@@ -760,9 +761,36 @@ fn must_recreate(
     old.spec.force_update < spec.force_update
         || old.spec.container.recreate_spec() != spec.container.recreate_spec()
         || spec.container.has_changed_copy(&old.spec.container)
+        || gains_or_loses_copy(state, old, spec, options)
         || old.spec.container_name != spec.container_name
         || old.spec.content_digest != spec.content_digest
         || images::differ(state, old, &spec.container)
+}
+
+/// True if a read-only path is now copied, or no longer is, and a container runs on a node without the path: it has an
+/// empty directory, or would get one at its next start.
+fn gains_or_loses_copy(
+    state: &State,
+    old: &Service,
+    spec: &ServiceSpec,
+    options: &DeployOptions,
+) -> bool {
+    let survey = options.host_paths.as_ref();
+    let mounts = bind_mounts(&old.spec.container).zip(bind_mounts(&spec.container));
+    let mut changed =
+        mounts.filter(|(before, now)| !now.is_writable && before.has_copy != now.has_copy);
+    changed.any(|(before, _)| {
+        let tasks = state.service_tasks(&old.id);
+        let tasks = tasks.filter(|task| task.version == old.version);
+        // A node that has not responded may depend on the copy.
+        tasks.filter_map(|task| task.node.as_ref()).any(|node| {
+            if before.has_copy {
+                survey.is_none_or(|survey| !survey.has_files(node, &before.path))
+            } else {
+                survey.is_some_and(|survey| !survey.may_have_files(node, &before.path))
+            }
+        })
+    })
 }
 
 /// The specs that are still needed: the current one, the rollback target, and those of existing

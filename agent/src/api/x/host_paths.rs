@@ -219,10 +219,19 @@ fn warning(
     let holders = survey.holders(path);
     let is_global = service.mode.is_on_each_node();
     let is_lacking = holders.is_empty() || is_global && holders.len() < state.nodes.len();
+    let was_copied = || {
+        let deployed = state.service_named(&stack.name, &service.name);
+        deployed.is_some_and(|deployed| deployed.spec.container.bind_copies.contains_key(path))
+    };
     match service.container.bind_copies.get(path) {
         Some(BindCopy::TooLarge) if is_lacking => {
             return Some(format!(
                 "{path} is larger than 1 MiB, and is not copied to nodes that lack it. Use a volume or an image for these files."
+            ));
+        }
+        Some(BindCopy::TooLarge) if was_copied() => {
+            return Some(format!(
+                "{path} has grown beyond 1 MiB, and is no longer copied. Its containers now run only on the nodes that have it."
             ));
         }
         Some(BindCopy::Content { .. }) if is_lacking && mount.is_writable => {
