@@ -778,6 +778,37 @@ fn all_replicas_see_a_read_only_directory_as_it_fills_and_outgrows_its_copy() {
 }
 
 #[test]
+fn run_on_another_node_reads_the_current_files_or_fails() {
+    let cluster = Cluster::of(1, 1);
+    let directory = hide_project(&cluster);
+    let write = |host: usize, text: &str| {
+        (cluster
+            .host(host)
+            .shell(&format!("echo {text} >{directory}/log")))
+        .succeeds();
+    };
+    let file = format!(
+        "services: {{web: {{image: busybox:1.35, {SLEEP}, volumes: ['./log:/data/log:ro'], deploy: {{placement: {{constraints: [node.role == worker]}}}}}}}}"
+    );
+    let compose = |words: &str| cluster.host(0).compose("app", &file, words);
+    let read = || compose("run --rm -T web cat /data/log");
+    write(0, "one");
+    assert_eq!(read().succeeds().stdout, "one\n");
+    compose("up -d").succeeds();
+    write(0, "two");
+    assert_eq!(read().succeeds().stdout, "two\n");
+    // The service keeps its version until the next `up`.
+    compose("restart -t 0").succeeds();
+    has_data(&cluster, 0, "web", "one\n");
+    compose("up -d").succeeds();
+    has_data(&cluster, 0, "web", "two\n");
+    write(1, "old");
+    let refused = read().says("log on node1 differs");
+    assert!(refused.code != 0 && refused.stdout.is_empty(), "{refused}");
+    compose("down -t 0").succeeds();
+}
+
+#[test]
 fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let cluster = Cluster::of(1, 2);
     let first = cluster.host(0);

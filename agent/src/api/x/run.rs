@@ -59,6 +59,7 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
     let accepted = deploy_dependencies(context, &body, stack, logins, by).await?;
     ensure_resources(context, &body).await?;
     let node = choose_node(context, &body, &survey)?;
+    drop_copies_of_own_files(context, &mut body, &survey, &node);
     let container_name = body
         .name
         .take()
@@ -141,6 +142,22 @@ fn choose_node(
             "Run this command on {name}, or copy the files there."
         )),
     })
+}
+
+/// The node's files are the right ones if it is the user's host, or has their data. Other files must match the copies.
+fn drop_copies_of_own_files(
+    context: &Context,
+    body: &mut RunRequest,
+    survey: &Survey,
+    node: &NodeId,
+) {
+    let (state, here) = (context.state(), Location::Node(node.clone()));
+    let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
+    copies.retain(|path, _| {
+        let is_own =
+            *node == context.node || location(&state, &body.stack.name, path) == Some(&here);
+        !(is_own && survey.has_files(node, path))
+    });
 }
 
 fn dependencies(body: &RunRequest) -> Vec<String> {

@@ -38,9 +38,10 @@ pub(super) async fn place(
     let Some(BindCopy::Content { config, .. }) = spec.bind_copies.get(path) else {
         return Ok(None);
     };
-    let Some(content) = configs.get(config).cloned() else {
-        return Ok(None);
-    };
+    let content = configs.get(config).cloned().ok_or_else(|| OpError {
+        reason: format!("the copy of {path} has not reached this node: run `wharfie up` again"),
+        exit_code: Some(125),
+    })?;
     let number = spec.bind_copies.keys().position(|known| known == path);
     let directory = container
         .join("binds")
@@ -55,6 +56,10 @@ pub(super) async fn place(
 
 /// Warnings about the node's own files that a container reads instead of the deployed ones, such as an older checkout of the
 /// project. Files that a container of this node writes are expected to differ.
+///
+/// # Errors
+///
+/// Returns the first difference for a container of `run`: it would have done its work before a user could react.
 pub(super) async fn differences(
     run: &Run,
     assignment: &Assignment,
@@ -78,12 +83,18 @@ pub(super) async fn differences(
         if blocking::<_, io::Error>(differs).await? {
             let host = nix::unistd::gethostname().map_err(io::Error::from)?;
             warnings.push(format!(
-                "{path} on {0} differs from the deployed content, and containers on {0} use it as it is: update it there, or remove it so that {0} gets a copy",
+                "{path} on {0} differs from the deployed content, and takes precedence there: update it, or remove it so that {0} gets a copy",
                 host.display()
             ));
         }
     }
-    Ok(warnings)
+    match warnings.first() {
+        Some(reason) if run.task.is_standalone => Err(OpError {
+            reason: reason.clone(),
+            exit_code: Some(125),
+        }),
+        Some(_) | None => Ok(warnings),
+    }
 }
 
 /// True if a file or directory has the names, contents and links of a copy. Owners and modes differ between checkouts.
@@ -149,6 +160,31 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_failure_to_unpack_names_the_system_error() {
+        let mut archive = tar::Builder::new(Vec::new());
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        let too_long = "a".repeat(300);
+        archive
+            .append_data(&mut header, too_long, io::empty())
+            .unwrap();
+        let (config, digest) = ("copy".to_owned(), String::new());
+        let configs = BTreeMap::from([(config.clone(), archive.into_inner().unwrap().into())]);
+        let spec = ContainerSpec {
+            bind_copies: [(
+                "/missing/file".to_owned(),
+                BindCopy::Content { config, digest },
+            )]
+            .into(),
+            ..ContainerSpec::default()
+        };
+        let container = tempfile::tempdir().unwrap();
+        let placed = place(&spec, &configs, "/missing/file", container.path()).await;
+        let reason = placed.unwrap_err().reason;
+        assert!(reason.contains("File name too long"), "{reason}");
+    }
 
     #[test]
     fn each_difference_from_the_copy_is_found() {

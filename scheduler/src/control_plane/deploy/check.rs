@@ -69,8 +69,7 @@ impl Used {
                 .extend(container.secrets.iter().map(|grant| grant.source.clone()));
             let of_routes = spec.routes.iter().flat_map(HttpRoute::secrets);
             used.secrets.extend(of_routes.cloned());
-            used.configs
-                .extend(container.configs.iter().map(|grant| grant.source.clone()));
+            used.configs.extend(container.config_names().cloned());
         }
         used
     }
