@@ -215,11 +215,15 @@ pub(crate) async fn forward_signals(client: &Client, container: &str) -> CliErro
                 "The container ignores them and keeps running; `wharfie container stop {container}` ends it."
             ));
         }
-        let path = format!("/containers/{}/kill", escape(container));
-        // The container may have ended just now, which the caller notices.
-        let _ = client
-            .call(hyper::Method::POST, &url(&path, &[("signal", name)]))
-            .await;
+        let send = async |action: &str| {
+            let path = format!("/containers/{}/{action}", escape(container));
+            (client.call(hyper::Method::POST, &url(&path, &[("signal", name)]))).await
+        };
+        // A container that is not running may be waiting for its start, which must not happen later.
+        if send("kill").await.is_err() && matches!(name, "SIGINT" | "SIGTERM" | "SIGHUP") {
+            // It may also have ended just now, which the caller notices.
+            let _ = send("stop").await;
+        }
     }
 }
 

@@ -809,6 +809,60 @@ fn run_on_another_node_reads_the_current_files_or_fails() {
 }
 
 #[test]
+fn run_fails_while_the_node_of_a_dependency_is_down_and_does_not_run_later() {
+    let mut cluster = Cluster::of(1, 1);
+    let directory = hide_project(&cluster);
+    let file = format!(
+        "services:
+  db: {{image: busybox:1.35, {SLEEP}, volumes: [/data], deploy: {{placement: {{constraints: [node.role == worker]}}}}}}
+  migrate: {{image: busybox:1.35, profiles: [tools], depends_on: [db], volumes: ['./out:/out']}}"
+    );
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    cluster.kill(1);
+    cluster.within(secs(60), "the node is down", || {
+        let nodes = cluster.host(0).wharfie("node ls").stdout;
+        nodes.contains("Down").then_some(()).ok_or(nodes)
+    });
+    let first = cluster.host(0);
+    (first.compose("app", &file, "run --rm -T migrate touch /out/early"))
+        .fails_with(1)
+        .says("node1");
+    cluster.start(1);
+    cluster.wait_until_ready();
+    let first = cluster.host(0);
+    (first.compose("app", &file, "run --rm -T migrate touch /out/late")).succeeds();
+    assert_eq!(first.shell(&format!("ls {directory}/out")).stdout, "late\n");
+    first.compose("app", &file, "down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_stop_cancels_a_start_that_is_pending() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db: {{image: busybox:1.35, {SLEEP}}}
+  web: {{image: busybox:1.35, {SLEEP}, depends_on: {{db: {{condition: service_completed_successfully}}}}}}"
+    );
+    let path = host.project("app", &file);
+    host.compose("app", &file, "create").succeeds();
+    // The start of `web` waits for ever.
+    let (wharfie, path) = (binary(), path.display());
+    let started = host.shell(&format!(
+        "{wharfie} -f {path} start >/dev/null 2>&1 & echo $!"
+    ));
+    eventually("db is running", || {
+        let names = host.wharfie("container ls").stdout;
+        names.contains("app-db-1").then_some(()).ok_or(names)
+    });
+    host.shell(&format!("kill -KILL {}", started.stdout))
+        .succeeds();
+    host.wharfie("container stop app-web-1").succeeds();
+    let why = host.compose("app", &file, "why web");
+    why.says("no containers wanted");
+    host.compose("app", &file, "down -t 0").succeeds();
+}
+
+#[test]
 fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let cluster = Cluster::of(1, 2);
     let first = cluster.host(0);

@@ -496,6 +496,13 @@ fn condition_failure(service: &ServiceStatus, condition: DependencyCondition) ->
     if service.phase == ServicePhase::Failed {
         return Some(service.reason.clone());
     }
+    let mut replicas = service
+        .containers
+        .iter()
+        .filter(|container| !container.one_off);
+    if let Some(reason) = replicas.find_map(|container| container.waits_for_node.as_ref()) {
+        return Some(format!("it waits {reason}"));
+    }
     if condition == DependencyCondition::ServiceStarted {
         return None;
     }
@@ -530,12 +537,11 @@ fn meets(service: &ServiceStatus, condition: DependencyCondition) -> bool {
         let health = container.health.as_ref();
         health.is_some_and(|health| health.status == HealthStatus::Healthy)
     };
-    let mut containers = service
-        .containers
-        .iter()
-        .filter(|container| !container.one_off)
-        .peekable();
-    containers.peek().is_some()
+    let mut containers = (service.containers.iter()).filter(|container| !container.one_off);
+    // A completion stays true when its node goes down.
+    let is_known =
+        |container: &ContainerStatus| !container.is_stale || container.state == TaskState::Complete;
+    containers.clone().any(is_known)
         && containers.all(|container| match condition {
             // A container that has exited was started; a rejected one was not.
             DependencyCondition::ServiceStarted => {

@@ -342,7 +342,11 @@ fn pause_stalled_update(draft: &mut Draft<'_>, id: &ContainerId) -> Result<(), C
 /// container knows nothing of `depends_on`.
 fn ignore_dependencies(draft: &mut Draft<'_>, id: &ContainerId) -> Result<Arc<Task>, CommandError> {
     let task = find(draft.state(), id)?;
-    if task.status.state < TaskState::Assigned && task.waits_for != WaitsFor::Nothing {
+    let service = draft.state().service_of(&task);
+    let is_only_created = task.desired == DesiredState::Ready
+        && service.is_some_and(|service| service.stopped_slots.contains(&task.slot));
+    let is_waiting = task.status.state < TaskState::Assigned || is_only_created;
+    if is_waiting && task.waits_for != WaitsFor::Nothing {
         draft.set_task(Task {
             waits_for: WaitsFor::Nothing,
             ..(*task).clone()

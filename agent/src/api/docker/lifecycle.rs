@@ -68,10 +68,20 @@ pub(in crate::api) async fn stop(context: &Context, request: &ApiRequest, id: &s
         Phase::Running | Phase::Restarting => {}
         // A frozen process cannot handle a signal.
         Phase::Paused => thaw(context, &state, &container).await?,
+        Phase::Created if is_start_pending(&state, &container) => {}
         Phase::Created | Phase::Exited | Phase::Removing => return Err(EngineError::NotModified),
     }
     stop_and_wait(context, &container.id, stop).await?;
     response::empty(StatusCode::NO_CONTENT)
+}
+
+/// True if a container that has never run will start by itself. The successor in an update is left to that update.
+fn is_start_pending(state: &State, container: &ContainerRef) -> bool {
+    let (task, service) = (&container.task, &container.service);
+    let mut tasks = state.service_tasks(&service.id);
+    !task.status.state.is_terminal()
+        && !service.stopped_slots.contains(&task.slot)
+        && tasks.all(|other| other.slot != task.slot || other.container == task.container)
 }
 
 async fn thaw(
