@@ -64,7 +64,6 @@ impl CopyLease {
         let manager = &context.manager;
         // A command would wait long for a leader.
         manager.read_index().await?;
-        manager.command(command(CopyStep::Begin { to })).await?;
         let lost = CancellationToken::new();
         let (progress_tx, progress_rx) = watch::channel(None);
         let renewal = tasks::spawn(keep(
@@ -82,6 +81,16 @@ impl CopyLease {
             progress_tx,
             is_finished: false,
         };
+        // The request may be cancelled while the command is under way. The lease must outlive the command, so that its
+        // abort comes afterwards.
+        let beginning = tasks::spawn(async move {
+            let begin = lease.command(CopyStep::Begin { to });
+            let answer = lease.context.manager.command(begin).await;
+            answer.map(|_| lease)
+        });
+        let lease = beginning
+            .await
+            .map_err(|error| EngineError::internal(&error))??;
         let has_stopped = wait_for_state(context, |state| {
             let users = volume_copies::users(state, volume);
             let is_used = users
