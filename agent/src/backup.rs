@@ -43,8 +43,9 @@ pub fn store(input: impl Read, output: impl Write, passphrase: Option<&str>) -> 
 ///
 /// # Errors
 ///
-/// As [`store`]; the file is then as before.
+/// As [`store`], or if another backup is being written to this file. The file is then as before.
 pub fn store_file(input: impl Read, path: &Path, passphrase: Option<&str>) -> io::Result<()> {
+    let _lock = durable::lock_replacement(path)?;
     durable::replace_with(path, Durability::Synced, |file| {
         store(input, file, passphrase)
     })
@@ -100,5 +101,31 @@ pub fn read_passphrase(path: &Path) -> io::Result<String> {
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
         _ => Err(io::Error::other(format!("{} is empty", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Begins a second backup to the same file at its first read.
+    struct Overlapping<'a>(&'a Path);
+
+    impl Read for Overlapping<'_> {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            let refused = store_file(&b"second"[..], self.0, None).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::ResourceBusy);
+            Ok(0)
+        }
+    }
+
+    #[test]
+    fn a_second_backup_to_the_same_file_is_refused_and_does_not_damage_the_first() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        let input = b"fi".chain(Overlapping(&path)).chain(&b"rst"[..]);
+        store_file(input, &path, None).unwrap();
+        let stored = flate2::read::GzDecoder::new(std::fs::File::open(&path).unwrap());
+        assert_eq!(io::read_to_string(stored).unwrap(), "first");
     }
 }

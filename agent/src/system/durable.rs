@@ -5,10 +5,10 @@
 //!     NAME        the record
 //!     NAME.copy   its copy, from which [`restore`] replaces a missing or damaged record
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -67,6 +67,30 @@ pub(crate) fn replace_with(
         File::open(directory)?.sync_all()?;
     }
     Ok(())
+}
+
+/// Makes this process the one writer of a file that others may also replace, until the result is dropped.
+///
+/// # Errors
+///
+/// Returns [`io::ErrorKind::ResourceBusy`] if another process is replacing the file, or the error of creating its successor.
+pub(crate) fn lock_replacement(path: &Path) -> io::Result<File> {
+    let new = with_suffix(path, ".new");
+    let file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&new)?;
+    // Some network file systems have no locks.
+    let is_locked = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    let own = file.metadata()?.ino();
+    // The other writer may have renamed the file since it was opened.
+    if is_locked || !fs::metadata(&new).is_ok_and(|current| current.ino() == own) {
+        let reason = "another process is writing to this file";
+        return Err(io::Error::new(io::ErrorKind::ResourceBusy, reason));
+    }
+    Ok(file)
 }
 
 /// From this size on, [`start_writeback`] is worth its system call.
