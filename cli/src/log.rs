@@ -349,6 +349,8 @@ pub(crate) struct LogPrinter {
     /// Lines for one stream that are not printed yet.
     queued: Vec<u8>,
     queued_stream: StdStream,
+    /// A container's standard error goes to this process's, too.
+    keeps_streams: bool,
 }
 
 /// One write for each line would take longer than all the rest.
@@ -366,6 +368,15 @@ impl LogPrinter {
             prefixes: BTreeMap::new(),
             queued: Vec::new(),
             queued_stream: StdStream::Stdout,
+            keeps_streams: false,
+        }
+    }
+
+    /// Keeps the two streams apart, as Docker Compose 5.5.1 does in an attached `up`. Its `logs` prints both to standard output.
+    pub(crate) fn keeping_streams(self) -> Self {
+        Self {
+            keeps_streams: true,
+            ..self
         }
     }
 
@@ -394,10 +405,15 @@ impl LogPrinter {
     pub(crate) fn queue(&mut self, name: &str, lines: &[LogLine]) {
         let prefix = self.prefix(name);
         for line in lines {
-            if self.queued_stream != line.stream || self.queued.len() >= QUEUE_BYTES {
+            let stream = if self.keeps_streams {
+                line.stream
+            } else {
+                StdStream::Stdout
+            };
+            if self.queued_stream != stream || self.queued.len() >= QUEUE_BYTES {
                 self.flush();
             }
-            self.queued_stream = line.stream;
+            self.queued_stream = stream;
             self.queued.extend_from_slice(&prefix);
             if self.style.timestamps == Timestamps::Shown {
                 // Writing to memory cannot fail.

@@ -61,6 +61,23 @@ fn docker_compose_takes_over_a_stack_and_removes_it() {
 }
 
 #[test]
+fn logs_prints_both_streams_to_standard_output_and_up_does_not() {
+    let host = Host::new();
+    let text = "services: {app: {image: busybox:1.35, command: sh -c 'echo oops >&2'}}";
+    let attached = host.compose("app", text, "up").succeeds();
+    assert!(
+        attached.stderr.contains("oops") && !attached.stdout.contains("oops"),
+        "{attached}"
+    );
+    let words = "logs --no-log-prefix";
+    let peer = run_docker_compose(&host, &host.project("app", text), words);
+    for ran in [peer, host.compose("app", text, words)] {
+        assert_eq!(ran.succeeds().stdout, "oops\n");
+    }
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
 fn containers_of_docker_compose_stop_before_their_dependencies() {
     let mut host = Host::new();
     let text = "services:

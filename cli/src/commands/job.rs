@@ -356,7 +356,7 @@ impl FollowedRun<'_> {
                             name == self.service && is_of_run(run, container)
                         });
                         let style = style(self.context, run, self.timestamps);
-                        printer.get_or_insert_with(|| LogPrinter::new(style));
+                        printer.get_or_insert_with(|| LogPrinter::new(style).keeping_streams());
                         ended = run.outcome.clone().map(|outcome| EndedRun {
                             outcome,
                             start_error: start_error(service, run).map(str::to_owned),

@@ -65,7 +65,7 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
         status_diff,
         progress: Progress::plain(),
         logs: LogFollower::new(deployment.client.clone(), Some(started)),
-        printer: LogPrinter::new(log_style(args, context)),
+        printer: LogPrinter::new(log_style(args, context)).keeping_streams(),
         labels: BTreeMap::new(),
         reported_exits: BTreeMap::new(),
         shutdown: None,
