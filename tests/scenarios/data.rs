@@ -770,7 +770,7 @@ fn all_replicas_see_a_read_only_directory_as_it_fills_and_outgrows_its_copy() {
     compose("up -d");
     all_see("index\n");
     change("head -c 2000000 /dev/zero >html/large");
-    compose("up -d").says("has grown beyond 1 MiB");
+    compose("up -d").says("is now too large to be copied");
     all_see("index\nlarge\n");
     compose("restart -t 0");
     all_see("index\nlarge\n");

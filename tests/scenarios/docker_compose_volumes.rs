@@ -1,4 +1,5 @@
-//! Anonymous volumes keep their data when Docker Compose recreates a container, is interrupted, or is refused.
+//! Anonymous volumes keep their data when Docker Compose recreates a container, is interrupted, or is refused,
+//! and when their node is drained or down.
 
 use crate::docker_compose::{docker_compose, program, run_docker_compose};
 use crate::support::cluster::{Cluster, secs};

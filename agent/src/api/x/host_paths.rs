@@ -231,7 +231,7 @@ fn warning(
         }
         Some(BindCopy::TooLarge) if was_copied() => {
             return Some(format!(
-                "{path} has grown beyond 1 MiB, and is no longer copied. Its containers now run only on the nodes that have it."
+                "{path} is now too large to be copied (1 MiB for a path, 8 MiB in all). Its containers now run only on the nodes that have it."
             ));
         }
         Some(BindCopy::Content { .. }) if is_lacking && mount.is_writable => {

@@ -3,7 +3,7 @@
 //!     containers/<id>/binds/<n>/root    the file or directory
 //!
 //! They are mounted read-only, and removed with the container. The sender packs them (`cli/src/deploy/bind_copy.rs`).
-//! A node that has the path mounts its own files, and warns if they differ from the copy.
+//! A node that has the path mounts its own files, and warns if they differ from the copy; a container of `run` fails then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

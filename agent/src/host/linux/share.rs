@@ -1,4 +1,5 @@
-//! Mounts that belong to other objects: volumes of another container (`volumes_from`), and files of an image.
+//! Mounts that belong to other objects: volumes of another container (`volumes_from`, or an anonymous volume by its name),
+//! and files of an image.
 //!
 //! Each container's volumes and bind mounts are recorded beside its bundle, so that other containers can mount
 //! them, and the next one can take them over. The records also tell whether a volume is still borrowed.
