@@ -205,7 +205,8 @@ pub struct TaskStatus {
     pub stale_namespace: bool,
     /// Chosen host ports, by [`PublishedPort::key`](super::container::PublishedPort::key).
     pub ports: BTreeMap<String, u16>,
-    /// Settings that the node cannot apply, a sentence each: limits that its kernel does not support.
+    /// Settings that the node cannot apply, a sentence each: limits that its kernel does not support, or deployed files in
+    /// whose place it has others.
     #[serde(default, skip_serializing_if = "<[String]>::is_empty")]
     pub warnings: Box<[String]>,
 }

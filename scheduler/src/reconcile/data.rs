@@ -28,6 +28,7 @@ use crate::content_template::is_template;
 use crate::model::container::{ContainerSpec, VOLUMES_OF};
 use crate::model::data::{Data, DataRecord, Location};
 use crate::model::id::NodeId;
+use crate::model::node::{Availability, Node};
 use crate::model::service::{Service, ServiceSpec};
 use crate::model::task::{DesiredState, Task};
 use crate::state::{Draft, State, is_on_node};
@@ -142,6 +143,12 @@ fn each_requirement(
 /// The data that a container has on its node: by itself, or through `volumes_from`.
 pub fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
     held_within(state, task, MAX_SHARING_DEPTH)
+}
+
+/// The container's node, if it is drained and the container has data there: a replica then waits for the end of the drain.
+pub fn drained_node<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
+    let node = state.nodes.get(task.node.as_ref()?)?;
+    (node.availability == Availability::Drain && !held_by(state, task).is_empty()).then_some(node)
 }
 
 /// True if a container that shares a namespace with this one has data: it could not follow to another node.

@@ -10,7 +10,7 @@ use http::StatusCode;
 use scheduler::control_plane::command::{RunningContainers, Volumes};
 use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::{ContainerId, TaskId};
-use scheduler::model::node::{Availability, NodeState};
+use scheduler::model::node::NodeState;
 use scheduler::model::service::ServiceMode;
 use scheduler::model::task::{DesiredState, StopRequest, Task, TaskState};
 use scheduler::reconcile::place::unschedulable;
@@ -281,13 +281,10 @@ fn check_node(context: &Context, state: &State, id: &ContainerId) -> Result<(), 
 /// Fails for a container of a service whose data is on a drained node: its start would wait for the end of the drain.
 fn check_not_drained(state: &State, container: &ContainerRef) -> Result<(), EngineError> {
     let task = &container.task;
-    let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
-    let Some(node) = node.filter(|node| node.availability == Availability::Drain) else {
+    let node = data::drained_node(state, task);
+    let Some(node) = node.filter(|_| !container.service.is_standalone()) else {
         return Ok(());
     };
-    if container.service.is_standalone() || data::held_by(state, task).is_empty() {
-        return Ok(());
-    }
     Err(EngineError::Refused(CommandError::DataOnDrainedNode {
         container: task.name.clone(),
         node: node.name().to_owned(),

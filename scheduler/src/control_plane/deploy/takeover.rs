@@ -16,7 +16,6 @@ use crate::control_plane::command::DeployOptions;
 use crate::control_plane::error::CommandError;
 use crate::control_plane::{replacement, services};
 use crate::model::container::MountSource;
-use crate::model::node::Availability;
 use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use crate::model::stack::Stack;
 use crate::model::task::{DesiredState, StopRequest, Task};
@@ -130,10 +129,8 @@ fn has_anonymous_data(state: &State, stack: &Stack, container: &Service) -> bool
 /// A standalone container keeps running on a drained node. As a replica with data there, it would be stopped.
 fn check_not_drained(state: &State, container: &Service) -> Result<(), CommandError> {
     let last = state.service_tasks(&container.id).next_back();
-    let with_data =
-        last.filter(|task| services::is_up(task) && !data::held_by(state, task).is_empty());
-    let node = with_data.and_then(|task| state.nodes.get(task.node.as_ref()?));
-    match node.filter(|node| node.availability == Availability::Drain) {
+    let running = last.filter(|task| services::is_up(task));
+    match running.and_then(|task| data::drained_node(state, task)) {
         Some(node) => Err(CommandError::DataOnDrainedNode {
             container: container.container_name(1),
             node: node.name().to_owned(),
