@@ -131,6 +131,7 @@ pub(crate) struct LogReader {
     demultiplexer: Option<Demultiplexer>,
     stdout: ByteLines,
     stderr: ByteLines,
+    system: ByteLines,
     newest: Timestamp,
     stamp: LastStamp,
 }
@@ -203,6 +204,7 @@ impl LogReader {
             demultiplexer: (framing == Framing::Multiplexed).then(Demultiplexer::default),
             stdout: ByteLines::default(),
             stderr: ByteLines::default(),
+            system: ByteLines::default(),
             newest: query.since.unwrap_or(Timestamp::UNIX_EPOCH),
             stamp: LastStamp::default(),
         })
@@ -219,6 +221,7 @@ impl LogReader {
         let unfinished = [
             (StdStream::Stdout, self.stdout.finish()),
             (StdStream::Stderr, self.stderr.finish()),
+            (StdStream::System, self.system.finish()),
         ];
         let mut lines = Vec::new();
         for (stream, text) in unfinished {
@@ -253,6 +256,7 @@ impl LogReader {
             let splitter = match stream {
                 StdStream::Stdout => &mut self.stdout,
                 StdStream::Stderr => &mut self.stderr,
+                StdStream::System => &mut self.system,
             };
             while let Some(text) = splitter.next_line(&mut part) {
                 let line = parse_line(stream, text, self.newest, &mut self.stamp);
@@ -405,10 +409,9 @@ impl LogPrinter {
     pub(crate) fn queue(&mut self, name: &str, lines: &[LogLine]) {
         let prefix = self.prefix(name);
         for line in lines {
-            let stream = if self.keeps_streams {
-                line.stream
-            } else {
-                StdStream::Stdout
+            let stream = match line.stream {
+                StdStream::Stderr if !self.keeps_streams => StdStream::Stdout,
+                stream => stream,
             };
             if self.queued_stream != stream || self.queued.len() >= QUEUE_BYTES {
                 self.flush();
@@ -428,7 +431,7 @@ impl LogPrinter {
         match self.queued_stream {
             _ if self.queued.is_empty() => {}
             StdStream::Stdout => output::raw_stdout(&self.queued),
-            StdStream::Stderr => output::raw_stderr(&self.queued),
+            StdStream::Stderr | StdStream::System => output::raw_stderr(&self.queued),
         }
         self.queued.clear();
     }

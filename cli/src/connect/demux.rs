@@ -8,6 +8,8 @@ use crate::output;
 pub(crate) enum StdStream {
     Stdout,
     Stderr,
+    /// An error of the node, not output of the process.
+    System,
 }
 
 /// The encoding of a process's output on a connection.
@@ -51,7 +53,7 @@ impl Demultiplexer {
         while let Some((stream, part)) = self.next_part(&mut chunk) {
             match stream {
                 StdStream::Stdout => output::raw_stdout(part),
-                StdStream::Stderr => output::raw_stderr(part),
+                StdStream::Stderr | StdStream::System => output::raw_stderr(part),
             }
         }
     }
@@ -67,10 +69,10 @@ impl Demultiplexer {
         };
         self.header.clear();
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        let stream = if stream == 1 {
-            StdStream::Stdout
-        } else {
-            StdStream::Stderr
+        let stream = match stream {
+            1 => StdStream::Stdout,
+            2 => StdStream::Stderr,
+            _ => StdStream::System,
         };
         self.current = (length > 0).then_some((stream, length));
     }
