@@ -30,7 +30,7 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::Mutex;
 
 use crate::system::durable;
 use crate::system::tasks::blocking;
@@ -129,8 +129,11 @@ pub struct Volumes {
     /// Serializes the changes of records, which are rare and short.
     change_lock: Arc<Mutex<()>>,
     /// Serializes the work on the data of each volume, which may wait for a server. Taken before `change_lock`.
-    data_locks: Arc<Mutex<BTreeMap<String, Weak<Mutex<()>>>>>,
+    data_locks: Arc<Mutex<BTreeMap<String, Weak<DataLock>>>>,
 }
+
+/// Counts how often the volume is attached while someone has a reference to this lock.
+type DataLock = Mutex<u64>;
 
 impl Volumes {
     /// Opens the directory, finishes interrupted removals, and restores damaged records from their copies.
@@ -233,6 +236,7 @@ impl Volumes {
     /// `subpath` must exist in the volume, and its links must not lead out of the volume.
     pub async fn attach(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
         let subpath = subpath.map(str::to_owned);
+        *self.data_lock(name).await.lock().await += 1;
         self.with_data(name, move |volumes, name| {
             let stored = {
                 let _lock = volumes.change_lock.blocking_lock();
@@ -333,9 +337,14 @@ impl Volumes {
         &self,
         work: impl FnOnce(&Self) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, VolumeError> {
-        let _lock = self.change_lock.lock().await;
+        let lock = self.change_lock.clone().lock_owned().await;
         let volumes = self.clone();
-        blocking(move || work(&volumes)).await
+        blocking(move || {
+            // The work goes on if its caller is cancelled.
+            let _lock = lock;
+            work(&volumes)
+        })
+        .await
     }
 
     /// Runs work on the data of one volume. Other volumes do not wait for it.
@@ -345,7 +354,7 @@ impl Volumes {
         work: impl FnOnce(&Self, &str) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, VolumeError> {
         let (volumes, name) = (self.clone(), checked(name)?.to_owned());
-        let lock = self.lock_data(&name).await;
+        let lock = self.data_lock(&name).await.lock_owned().await;
         blocking(move || {
             // The work goes on if its caller is cancelled.
             let _lock = lock;
@@ -354,14 +363,13 @@ impl Volumes {
         .await
     }
 
-    async fn lock_data(&self, name: &str) -> OwnedMutexGuard<()> {
+    async fn data_lock(&self, name: &str) -> Arc<DataLock> {
         let mut locks = self.data_locks.lock().await;
         locks.retain(|_, lock| lock.strong_count() > 0);
         let in_use = locks.get(name).and_then(Weak::upgrade);
         let lock = in_use.unwrap_or_default();
         locks.insert(name.to_owned(), Arc::downgrade(&lock));
-        drop(locks);
-        lock.lock_owned().await
+        lock
     }
 
     fn create(&self, mut stored: StoredVolume) -> Result<PathBuf, VolumeError> {
@@ -574,6 +582,8 @@ pub enum VolumeError {
         "the data of volume `{name}` is where its driver options say, and cannot be replaced here"
     )]
     Mounted { name: String },
+    #[error("volume `{name}` was used during the copy, and keeps its data")]
+    UsedMeanwhile { name: String },
     #[error("{path} has data from an earlier use of this host: move it away, or delete it")]
     Leftover { path: PathBuf },
     #[error("cannot {action} {path}")]

@@ -9,6 +9,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
@@ -17,7 +18,9 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use tokio::runtime::Handle;
 
-use super::{RECORD, StoredVolume, VolumeError, Volumes, checked, delete, io_error, mounts};
+use super::{
+    DataLock, RECORD, StoredVolume, VolumeError, Volumes, checked, delete, io_error, mounts,
+};
 use crate::system::durable;
 use crate::system::tasks;
 
@@ -31,7 +34,26 @@ pub(crate) struct StagedVolume {
     path: PathBuf,
 }
 
+/// A volume that no container uses, and whose data may be replaced until one does.
+pub(crate) struct UnusedVolume {
+    name: String,
+    lock: Arc<DataLock>,
+    attachments: u64,
+}
+
 impl Volumes {
+    /// The caller makes sure that no container uses the volume now. It need not exist.
+    pub(crate) async fn unused(&self, name: &str) -> Result<UnusedVolume, VolumeError> {
+        let name = checked(name)?.to_owned();
+        let lock = self.data_lock(&name).await;
+        let attachments = *lock.lock().await;
+        Ok(UnusedVolume {
+            name,
+            lock,
+            attachments,
+        })
+    }
+
     pub(crate) async fn stage(&self) -> Result<StagedVolume, VolumeError> {
         self.change(|volumes| {
             let name = format!("{COPY}{}", hex::encode(rand::random::<[u8; 8]>()));
@@ -54,13 +76,26 @@ impl StagedVolume {
     }
 
     /// Makes this the data of a volume, which is created if it does not exist. After a power cut the volume has its former
-    /// data or the new one. The caller makes sure that no container uses it.
-    pub(crate) async fn replace(self, name: &str, now: Timestamp) -> Result<(), VolumeError> {
-        let name = checked(name)?.to_owned();
-        let volumes = self.volumes.clone();
-        let _lock = volumes.lock_data(&name).await;
+    /// data or the new one.
+    ///
+    /// # Errors
+    ///
+    /// [`VolumeError::UsedMeanwhile`] if a container has started with the volume, as it does when a copy is given up.
+    pub(crate) async fn replace(
+        self,
+        volume: UnusedVolume,
+        now: Timestamp,
+    ) -> Result<(), VolumeError> {
+        let staged = self.synced().await?;
+        let name = volume.name;
+        let attachments = volume.lock.lock_owned().await;
+        let volumes = staged.volumes.clone();
         volumes
             .change(move |volumes| {
+                // The closure owns the lock: no container starts until the exchange has ended.
+                if *attachments != volume.attachments {
+                    return Err(VolumeError::UsedMeanwhile { name });
+                }
                 let stored = match volumes.read_or_restore(&name) {
                     Ok(stored) if !stored.spec.is_plain() => {
                         return Err(VolumeError::Mounted { name });
@@ -71,10 +106,12 @@ impl StagedVolume {
                     }
                     Err(error) => return Err(error),
                 };
-                self.write_record(&stored)?;
+                staged.write_record(&stored)?;
                 let target = volumes.root.join(&name);
                 mounts::unmount_below(&target)?;
-                self.exchange(&target).map_err(io_error("replace", &target))
+                staged
+                    .exchange(&target)
+                    .map_err(io_error("replace", &target))
             })
             .await
     }
@@ -86,26 +123,37 @@ impl StagedVolume {
         now: Timestamp,
     ) -> Result<(), VolumeError> {
         let name = checked(name)?.to_owned();
-        let volumes = self.volumes.clone();
+        let staged = self.synced().await?;
+        let volumes = staged.volumes.clone();
         volumes
             .change(move |volumes| {
                 let former = volumes.root.join(&name);
                 if former.exists() {
                     return Err(VolumeError::Leftover { path: former });
                 }
-                self.write_record(&new_record(&name, now))?;
+                staged.write_record(&new_record(&name, now))?;
                 let target = volumes.root.join(format!("{RESTORED}{name}"));
-                self.exchange(&target).map_err(io_error("create", &target))
+                staged
+                    .exchange(&target)
+                    .map_err(io_error("create", &target))
             })
             .await
     }
 
+    /// Writes the data to the disk. That may take minutes, so it holds no lock.
+    async fn synced(self) -> Result<Self, VolumeError> {
+        tasks::blocking(move || {
+            // One call for all files: each on its own would take milliseconds.
+            let synced = File::open(&self.path).and_then(|directory| Ok(syncfs(&directory)?));
+            synced.map_err(io_error("write", &self.path))?;
+            Ok(self)
+        })
+        .await
+    }
+
     fn write_record(&self, stored: &StoredVolume) -> Result<(), VolumeError> {
         let path = self.path.join(RECORD);
-        durable::write(&path, stored).map_err(io_error("write", &path))?;
-        // One call for all files: each on its own would take milliseconds.
-        let synced = File::open(&self.path).and_then(|directory| Ok(syncfs(&directory)?));
-        synced.map_err(io_error("write", &self.path))
+        durable::write(&path, stored).map_err(io_error("write", &path))
     }
 
     /// Exchanges the directory with another one, or renames it if there is none.

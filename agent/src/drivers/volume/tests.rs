@@ -454,6 +454,22 @@ fn a_damaged_record_affects_neither_the_data_nor_other_volumes() {
 }
 
 #[test]
+fn a_copy_never_replaces_data_that_a_container_has_started_with() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root).unwrap();
+        let data = volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
+        let inode = || fs::metadata(&data).unwrap().ino();
+        let unused = volumes.unused("data").await.unwrap();
+        let staged = volumes.stage().await.unwrap();
+        volumes.attach("data", None).await.unwrap();
+        let mounted = inode();
+        let late = staged.replace(unused, NOW).await;
+        assert!(matches!(late, Err(VolumeError::UsedMeanwhile { .. })));
+        assert_eq!(inode(), mounted);
+    });
+}
+
+#[test]
 fn a_copy_replaces_the_data_when_it_is_complete_and_is_deleted_otherwise() {
     in_namespace(|root| async move {
         let volumes = Volumes::open(&root).unwrap();
@@ -465,7 +481,8 @@ fn a_copy_replaces_the_data_when_it_is_complete_and_is_deleted_otherwise() {
         assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "old");
         let staged = volumes.stage().await.unwrap();
         fs::write(staged.data().join("file"), "new").unwrap();
-        staged.replace("data", NOW).await.unwrap();
+        let unused = volumes.unused("data").await.unwrap();
+        staged.replace(unused, NOW).await.unwrap();
         assert_eq!(fs::read_to_string(data.join("file")).unwrap(), "new");
 
         let restored = volumes.stage().await.unwrap();

@@ -112,6 +112,7 @@ pub(super) async fn read(
 
 /// Replaces the data of a volume. Until the whole archive is on the disk, the volume has its former data.
 pub(super) async fn write(context: &Context, name: &str, data: Body) -> Result<(), EngineError> {
+    let unused = context.volumes.unused(name).await?;
     let staged = context.volumes.stage().await?;
     let input = SyncIoBridge::new(Upload::new(data));
     // The directory goes to the thread and back: if the client disconnects, it is deleted after the last write.
@@ -122,7 +123,7 @@ pub(super) async fn write(context: &Context, name: &str, data: Body) -> Result<(
     let staged = unpacked
         .await?
         .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
-    staged.replace(name, wall_time()).await?;
+    staged.replace(unused, wall_time()).await?;
     Ok(())
 }
 
