@@ -80,6 +80,8 @@ pub async fn serve(
     let publisher =
         tasks::spawn((events.clone()).publish_changes(context.watch(), versions, shutdown.clone()));
     let webhooks = tasks::spawn(webhooks::run(context.clone()));
+    let cleanup = (context.membership.role() != Some(Role::Worker))
+        .then(|| tasks::spawn(x::volumes::abort_leftovers(context.clone())));
     let saver = tasks::spawn(events.save(shutdown.clone()));
     tokio::select! {
         () = startup::wait_for_first_report(&context) => {}
@@ -96,6 +98,9 @@ pub async fn serve(
     futures::future::join4(join_all(servers), join_all(remote), ui, readers).await;
     publisher.abort();
     webhooks.abort();
+    if let Some(cleanup) = cleanup {
+        cleanup.abort();
+    }
     // It ends after a last write. Errors are panics.
     let _ = saver.await;
 }

@@ -862,26 +862,6 @@ fn a_stop_cancels_a_start_that_is_pending() {
     host.compose("app", &file, "down -t 0").succeeds();
 }
 
-/// The lease of a copy that nobody ends lasts for a minute.
-#[test]
-fn a_backup_that_is_interrupted_at_its_beginning_releases_the_volume() {
-    let cluster = Cluster::of(3, 0);
-    let host = cluster.host(0);
-    let file = format!(
-        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
-    );
-    host.compose("app", &file, "up -d").succeeds();
-    let backup = format!("{} volume backup app_data - >/dev/null", binary());
-    for milliseconds in (10..=150).step_by(10) {
-        host.shell(&format!("timeout -s KILL {milliseconds}e-3 {backup}"));
-        cluster.within(secs(45), "the next backup succeeds", || {
-            let ran = host.shell(&backup);
-            (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
-        });
-    }
-    host.compose("app", &file, "down -v -t 0").succeeds();
-}
-
 #[test]
 fn a_volume_that_binds_a_directory_is_placed_with_its_files() {
     let cluster = Cluster::of(1, 2);

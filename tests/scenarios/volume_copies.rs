@@ -1,9 +1,11 @@
 //! A backup or a restore of a volume harms neither its data nor the containers that use it.
 
 use std::fs;
+use std::io::Read as _;
 use std::process::Stdio;
 
 use super::data::SLEEP;
+use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, binary, eventually};
 
 fn with_volume(more: &str) -> String {
@@ -135,4 +137,50 @@ fn commands_that_would_part_a_container_from_its_volume_are_refused_at_once() {
     first.compose("app", &file("manager"), "up -d").succeeds();
     super::data::has_data(&cluster, 0, "db", "kept\n");
     first.wharfie("-p app down -v -t 0").succeeds();
+}
+
+/// The lease of a copy that nobody ends lasts for a minute.
+#[test]
+fn a_backup_that_is_interrupted_at_its_beginning_releases_the_volume() {
+    let cluster = Cluster::of(3, 0);
+    let host = cluster.host(0);
+    let file = with_volume("");
+    host.compose("app", &file, "up -d").succeeds();
+    let backup = format!("{} volume backup app_data - >/dev/null", binary());
+    for milliseconds in (10..=150).step_by(10) {
+        host.shell(&format!("timeout -s KILL {milliseconds}e-3 {backup}"));
+        cluster.within(secs(45), "the next backup succeeds", || {
+            let ran = host.shell(&backup);
+            (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+        });
+    }
+    host.compose("app", &file, "down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_manager_that_has_crashed_during_a_copy_ends_it_when_it_is_back() {
+    let mut cluster = Cluster::of(1, 0);
+    let host = cluster.host(0);
+    let file = with_volume("");
+    host.compose("app", &file, "up -d").succeeds();
+    let fill = "dd if=/dev/urandom of=/data/blob bs=1M count=32";
+    host.exec("app", "db", fill).succeeds();
+    // Nothing reads the archive, so the copy does not end.
+    let mut backup = host.command(binary());
+    backup.args(["volume", "backup", "app_data", "-"]);
+    let mut backup = backup.stdout(Stdio::piped()).spawn().unwrap();
+    let archive = backup.stdout.as_mut().unwrap();
+    archive.read_exact(&mut [0; 4096]).unwrap();
+    cluster.kill(0);
+    backup.kill().unwrap();
+    backup.wait().unwrap();
+
+    cluster.start(0);
+    let host = cluster.host(0);
+    // Less than the lease, of which at least 50 s are left.
+    cluster.within(secs(40), "the container runs again", || {
+        let ran = host.exec("app", "db", "test -s /data/blob");
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    host.compose("app", &file, "down -v -t 0").succeeds();
 }

@@ -51,6 +51,7 @@ use crate::system::body::Body;
 use crate::system::error_chain::ErrorChain;
 
 pub(in crate::api) use self::host::resume_paused;
+pub(in crate::api) use self::lease::abort_leftovers;
 
 /// A node deletes an old copy as soon as it gets the assignment.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);

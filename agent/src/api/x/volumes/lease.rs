@@ -3,16 +3,18 @@
 //!     begin ─► renewed every 10 s ─► finish: the volume is where the data is now
 //!                   └─ dropped, no manager answers, or no data moves ─► the volume is as before
 //!
-//! If this process dies, the leader ends the copy after [`COPY_LEASE`].
+//! If this process dies, the next one on this node ends the copy ([`abort_leftovers`]), or the leader does after
+//! [`COPY_LEASE`].
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use scheduler::control_plane::command::CopyStep;
 use scheduler::control_plane::{Command, CommandError};
 use scheduler::model::id::NodeId;
+use scheduler::model::volume::VolumeCopy;
 use scheduler::reconcile::slot;
 use scheduler::reconcile::volume_copies::{self, COPY_LEASE};
 use scheduler::state::State;
@@ -21,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 
 use super::Chunks;
 use super::users::VolumeUsers;
@@ -31,10 +34,14 @@ use crate::cluster::manager::ManagerHandle;
 use crate::system::tasks;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Databases may need minutes to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 /// A client that takes no data for so long must not keep containers stopped.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The id of a copy is `NODE/PROCESS/RANDOM`.
+static PROCESS: LazyLock<String> = LazyLock::new(random_id);
 
 pub(super) struct CopyLease {
     context: Arc<Context>,
@@ -55,7 +62,7 @@ impl CopyLease {
         volume: &str,
         to: Option<NodeId>,
     ) -> Result<Self, EngineError> {
-        let copy = hex::encode(rand::random::<[u8; 16]>());
+        let copy = format!("{}/{}/{}", context.node, *PROCESS, random_id());
         let command = |step| Command::CopyVolume {
             volume: volume.to_owned(),
             copy: copy.clone(),
@@ -198,6 +205,40 @@ impl Drop for CopyLease {
             // Without an answer, the leader ends it when the lease is over.
             let _ = manager.command(abort).await;
         });
+    }
+}
+
+fn random_id() -> String {
+    hex::encode(rand::random::<[u8; 16]>())
+}
+
+/// Ends the copies that an earlier process on this node has begun, so that their containers start again.
+pub(in crate::api) async fn abort_leftovers(context: Arc<Context>) {
+    let manager = &context.manager;
+    let is_current = async {
+        while manager.read_index().await.is_err() {
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    if timeout(COPY_LEASE, is_current).await.is_err() {
+        return;
+    }
+    let is_leftover = |copy: &&VolumeCopy| {
+        let mut parts = copy.id.split('/');
+        parts.next() == Some(context.node.as_str()) && parts.next() != Some(PROCESS.as_str())
+    };
+    for (name, volume) in &context.state().volumes {
+        let Some(copy) = volume.copy.as_ref().filter(is_leftover) else {
+            continue;
+        };
+        let abort = Command::CopyVolume {
+            volume: name.clone(),
+            copy: copy.id.clone(),
+            step: CopyStep::Abort,
+        };
+        if let Err(error) = manager.command(abort).await {
+            warn!(%error, volume = name, "cannot end an interrupted copy before its lease expires");
+        }
     }
 }
 
