@@ -221,8 +221,14 @@ pub(crate) async fn forward_signals(client: &Client, container: &str) -> CliErro
         };
         // A container that is not running may be waiting for its start, which must not happen later.
         if send("kill").await.is_err() && matches!(name, "SIGINT" | "SIGTERM" | "SIGHUP") {
-            // It may also have ended just now, which the caller notices.
-            let _ = send("stop").await;
+            match send("stop").await {
+                // It has ended just now, which the caller notices.
+                Err(error) if error.status() == Some(404) => {}
+                Err(error) => output::note(format!(
+                    "warning: cannot stop the container, which may still run: {error}"
+                )),
+                Ok(()) => {}
+            }
         }
     }
 }
