@@ -162,6 +162,7 @@ impl ServiceAction {
         if only_stops {
             overtaken::check(&convergence, &status, &services)?;
         } else {
+            print_new_warnings(&before, &status);
             wanted.check(
                 &convergence,
                 &overtaken::wanted(&status, &services),

@@ -338,6 +338,7 @@ impl Args {
             // The caller removes the container.
             _ = tokio::signal::ctrl_c() => return Err(CliError::silent(INTERRUPTED)),
         };
+        deploy::print_new_warnings(before, &status);
         let Convergence::Failed(_) = convergence else {
             return Ok(());
         };
