@@ -2,6 +2,7 @@
 
 mod baseline;
 pub(crate) mod overtaken;
+mod paused;
 mod versions;
 mod wait;
 
@@ -18,6 +19,7 @@ use crate::connect::{ApiError, Client, JsonLines, escape};
 use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
+pub(crate) use paused::refuse_paused;
 pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;
 

@@ -144,6 +144,7 @@ impl ServiceAction {
             before: &before,
             revision: accepted.revision,
             scope: &services,
+            starts: matches!(self.intent, Intent::Up | Intent::UpAndWait),
             confirms: self.intent == Intent::UpAndWait,
             timeout: self.timeout,
         };

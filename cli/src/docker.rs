@@ -117,6 +117,10 @@ impl Container {
         self.state == "running" || self.is_stale()
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.state == "paused"
+    }
+
     /// True if it was running when its node stopped responding.
     pub(crate) fn is_stale(&self) -> bool {
         self.state == "dead"
@@ -295,7 +299,7 @@ pub(crate) async fn list_containers(
 }
 
 /// Finds the running container of a service with the number, or the lowest one without a number. A
-/// container of `run` is taken only if there is no other, as in Docker Compose.
+/// container of `run` is taken only if there is no other, as in Docker Compose, and so is a paused one.
 pub(crate) async fn running_container(
     client: &Client,
     project: &str,
@@ -314,9 +318,10 @@ pub(crate) async fn running_container(
     let found = containers
         .into_iter()
         .filter(|container| {
-            container.is_running() && container.service() == service && has_number(container)
+            let is_up = container.is_running() || container.is_paused();
+            is_up && container.service() == service && has_number(container)
         })
-        .min_by_key(Container::is_one_off);
+        .min_by_key(|container| (container.is_one_off(), container.is_paused()));
     match found {
         Some(container) => Ok(container),
         None => {

@@ -383,12 +383,22 @@ fn an_up_that_another_command_stops_is_no_success() {
 }
 
 #[test]
-fn a_wait_does_not_take_a_paused_container_for_running() {
+fn a_paused_container_is_not_taken_for_a_running_one() {
     let host = Host::new();
     let file = format!("services:\n  db:\n{SLEEP}  web:\n{SLEEP}    depends_on: [db]\n");
     host.compose("app", &file, "up -d").succeeds();
     host.wharfie("-p app pause db").succeeds();
-    (host.compose("app", &file, "up -d --wait").fails_with(1)).says("`wharfie unpause db`");
+    for command in ["up -d --wait", "up -d", "up", "up -d web", "start"] {
+        (host.compose("app", &file, command).fails_with(1)).says("`wharfie unpause db`");
+    }
+    (host.exec("app", "db", "true").fails_with(1)).says("is paused");
+    for command in [
+        "create",
+        "up -d --no-deps web",
+        "up -d --force-recreate -t0",
+    ] {
+        host.compose("app", &file, command).succeeds();
+    }
     host.wharfie("-p app stop -t0").succeeds();
     (host.wharfie("-p app start web").succeeds()).says("app-db-1 Started");
     host.wharfie("-p app stop -t0").succeeds();

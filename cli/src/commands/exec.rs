@@ -88,6 +88,7 @@ impl Args {
                     "service \"{service}\" is not running"
                 )));
             }
+            Err(error) if container.is_paused() => return Err(error.into()),
             created => created.map_err(exec_error)?,
         };
         if self.detach {

@@ -505,6 +505,7 @@ impl Args {
             before: &deployment.before,
             revision: deployment.revision,
             scope: &deployment.scope,
+            starts: goal != Goal::Created,
             confirms: goal == Goal::Healthy,
             timeout: self.wait_timeout.filter(|_| self.wait),
         };

@@ -3,8 +3,6 @@
 //!     converge ─► reached ─► new containers without a health check? ─► a second look ─► still up? ─► done
 //!        ▲                                                                  │ restarted
 //!        └──────────────────────────────────────────────────────────────────┘
-//!
-//! `--wait` also fails if a container is paused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,9 +11,8 @@ use scheduler::model::task::TaskState;
 use scheduler::status::{ServiceStatus, StackStatus};
 
 use super::baseline::has_long_restart_delay;
-use super::{Convergence, Goal, converge, reached, status};
+use super::{Convergence, Goal, converge, reached, refuse_paused, status};
 use crate::connect::Client;
-use crate::docker::{self, Container};
 use crate::error::CliError;
 use crate::progress::{Progress, StatusDiff};
 
@@ -32,6 +29,8 @@ pub(crate) struct Wait<'a> {
     pub(crate) revision: u64,
     /// The services of the request; empty for all.
     pub(crate) scope: &'a [String],
+    /// The command starts containers, so a paused one is a failure.
+    pub(crate) starts: bool,
     /// `--wait`: new containers without a health check have to stay up for [`CONFIRMATION_DELAY`].
     pub(crate) confirms: bool,
     /// `--wait-timeout`, in seconds.
@@ -50,29 +49,19 @@ impl Wait<'_> {
         progress: &mut Progress,
         goal: impl Fn(&StackStatus) -> Convergence,
     ) -> Result<(Convergence, StackStatus), CliError> {
-        let confirming = self.confirm(status_diff, progress, &goal);
+        let confirming = async {
+            let confirming = self.confirm(status_diff, progress, &goal);
+            if self.starts {
+                refuse_paused(self.client, self.before, self.scope, confirming).await
+            } else {
+                confirming.await
+            }
+        };
         let Some(seconds) = self.timeout.filter(|seconds| *seconds > 0) else {
             return confirming.await;
         };
         let limited = tokio::time::timeout(Duration::from_secs(seconds), confirming).await;
         limited.map_err(|_| CliError::new(format!("application not healthy after {seconds}s")))?
-    }
-
-    /// The status of a stack knows a pause only from a health check.
-    async fn check_none_is_paused(&self) -> Result<(), CliError> {
-        let containers = docker::list_containers(self.client, &self.before.name).await?;
-        let is_paused = |container: &&Container| {
-            let is_meant = self.scope.iter().any(|name| name == container.service());
-            container.state == "paused" && (is_meant || self.scope.is_empty())
-        };
-        let Some(paused) = containers.iter().find(is_paused) else {
-            return Ok(());
-        };
-        let (service, name) = (paused.service(), paused.name());
-        let error = CliError::new(format!(
-            "service {service} failed: container {name} is paused"
-        ));
-        Err(error.hint(format!("`wharfie unpause {service}` lets it go on.")))
     }
 
     async fn confirm(
@@ -89,7 +78,6 @@ impl Wait<'_> {
             if !self.confirms || convergence != Convergence::Reached {
                 return Ok((convergence, first));
             }
-            self.check_none_is_paused().await?;
             if !has_new_unchecked_containers(self.scope, self.before, &first) {
                 return Ok((convergence, first));
             }

@@ -52,6 +52,12 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
         &mut progress,
         |stack: &StackStatus| readiness(stack, &deployment.scope),
     );
+    let converging = converge::refuse_paused(
+        &deployment.client,
+        &deployment.before,
+        &deployment.scope,
+        async { Ok(converging.await?) },
+    );
     let status = tokio::select! {
         biased;
         () = interrupts.pending_or_next() => None,
