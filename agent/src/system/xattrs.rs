@@ -69,6 +69,31 @@ pub(crate) fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) ->
     Ok(())
 }
 
+/// A name as part of a PAX key, which ends at the first `=`. GNU tar 1.34 uses these escapes; image layers have none.
+pub(crate) fn escape_name(name: &[u8]) -> Vec<u8> {
+    let escaped = name.iter().flat_map(|byte| match byte {
+        b'%' => b"%25",
+        b'=' => b"%3D",
+        byte => std::slice::from_ref(byte),
+    });
+    escaped.copied().collect()
+}
+
+/// Undoes [`escape_name`]. Any other `%` stays.
+pub(crate) fn unescape_name(mut escaped: &[u8]) -> Vec<u8> {
+    let mut name = Vec::new();
+    loop {
+        let (byte, rest) = match escaped {
+            [b'%', b'2', b'5', rest @ ..] => (b'%', rest),
+            [b'%', b'3', b'D', rest @ ..] => (b'=', rest),
+            [byte, rest @ ..] => (*byte, rest),
+            [] => return name,
+        };
+        name.push(byte);
+        escaped = rest;
+    }
+}
+
 /// `None` on a file system without extended attributes.
 pub(crate) fn if_supported<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {

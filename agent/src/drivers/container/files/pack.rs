@@ -26,7 +26,7 @@ use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
 use crate::drivers::container::user_namespace::IdMap;
-use crate::system::xattrs::{CAPABILITY, belongs_to_volume, if_supported};
+use crate::system::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
 /// One descriptor stays open for each level.
 const MAX_DEPTH: usize = 256;
@@ -148,6 +148,14 @@ impl<W: Write> Packer<W> {
             Attributes::Basic => capabilities(file, &stat)?,
             Attributes::All => extended_attributes(file, &stat)?,
         };
+        if stat.st_nlink > 1 && !matches!(file_type(&stat), SFlag::S_IFDIR | SFlag::S_IFSOCK) {
+            let key = (stat.st_dev, stat.st_ino);
+            if let Some(first) = self.hard_links.get(&key).cloned() {
+                self.note(name, &stat, None);
+                return self.header(&stat, name, EntryType::Link, 0, &first);
+            }
+            self.hard_links.insert(key, name.to_vec());
+        }
         match file_type(&stat) {
             SFlag::S_IFDIR => self.directory(file, &stat, name, depth),
             SFlag::S_IFREG => self.file(file, &stat, name),
@@ -206,14 +214,6 @@ impl<W: Write> Packer<W> {
     }
 
     fn file(&mut self, file: &OwnedFd, stat: &FileStat, name: &[u8]) -> io::Result<()> {
-        let key = (stat.st_dev, stat.st_ino);
-        if stat.st_nlink > 1 {
-            if let Some(first) = self.hard_links.get(&key).cloned() {
-                self.note(name, stat, None);
-                return self.header(stat, name, EntryType::Link, 0, &first);
-            }
-            self.hard_links.insert(key, name.to_vec());
-        }
         if self.attributes == Attributes::All {
             return self.file_with_holes(file, stat, name);
         }
@@ -379,10 +379,10 @@ fn changed(name: &[u8]) -> io::Error {
     journal::changed(Path::new(OsStr::from_bytes(name)))
 }
 
-/// The extended attributes of a file or directory, as PAX records.
+/// The extended attributes of anything but a symlink, as PAX records.
 fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
-    if !matches!(file_type(stat), SFlag::S_IFREG | SFlag::S_IFDIR) {
+    if matches!(file_type(stat), SFlag::S_IFLNK | SFlag::S_IFSOCK) {
         return Ok(records);
     }
     // A descriptor with O_PATH has no attributes itself.
@@ -394,7 +394,7 @@ fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
     };
     for name in names.filter(|name| belongs_to_volume(name.as_bytes())) {
         if let Some(value) = xattr::get_deref(&path, &name)? {
-            let key = [&b"SCHILY.xattr."[..], name.as_bytes()].concat();
+            let key = [&b"SCHILY.xattr."[..], &escape_name(name.as_bytes())].concat();
             add_record(&mut records, &key, &value);
         }
     }

@@ -108,3 +108,46 @@ fn an_exact_archive_restores_owners_modes_attributes_times_links_and_holes() {
     assert_eq!(sparse.modified().unwrap(), time);
     assert!(fs::read(from("sparse")).unwrap() == fs::read(to("sparse")).unwrap());
 }
+
+#[test]
+fn an_exact_copy_keeps_any_attribute_name_and_the_links_of_special_files() {
+    let (source, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = |name: &str| source.path().join(name);
+    let names = ["user.a=b", "user.%3D", "user.100%"];
+    fs::write(from("file"), "").unwrap();
+    for name in names {
+        xattr::set(from("file"), name, name.as_bytes()).unwrap();
+    }
+    nix::unistd::mkfifo(&from("fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    // Version 2, then tag, permissions and id: the owner, user 70, the group, the mask, others. See acl(5).
+    let entries = [
+        (1u16, u32::MAX),
+        (2, 70),
+        (4, u32::MAX),
+        (16, u32::MAX),
+        (32, u32::MAX),
+    ];
+    let entries =
+        entries.map(|(tag, id)| [&tag.to_le_bytes()[..], &[6, 0], &id.to_le_bytes()].concat());
+    let acl = [vec![2, 0, 0, 0], entries.concat()].concat();
+    xattr::set(from("fifo"), "system.posix_acl_access", &acl).unwrap();
+    symlink("file", from("link")).unwrap();
+    for name in ["fifo", "link"] {
+        fs::hard_link(from(name), from(&format!("{name}2"))).unwrap();
+    }
+
+    let mut archive = Vec::new();
+    pack_exactly(&Root::of_host(source.path()).unwrap(), ".", &mut archive).unwrap();
+    let root = Root::of_host(target.path()).unwrap();
+    unpack_exactly(&root, Tarball::new(archive.as_slice())).unwrap();
+
+    let to = |name: &str| target.path().join(name);
+    for name in names {
+        assert_eq!(xattr::get(to("file"), name).unwrap(), Some(name.into()));
+    }
+    let restored = xattr::get(to("fifo"), "system.posix_acl_access").unwrap();
+    assert_eq!(restored, Some(acl));
+    for name in ["fifo", "link"] {
+        assert_eq!(fs::symlink_metadata(to(name)).unwrap().nlink(), 2, "{name}");
+    }
+}

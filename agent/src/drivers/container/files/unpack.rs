@@ -28,7 +28,7 @@ use super::Root;
 use super::path::{ContainerPath, file_name, file_type};
 use crate::system::namespace::is_mapped;
 use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node};
+use crate::system::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node, unescape_name};
 
 /// An error while unpacking. Earlier entries of the archive stay in the container.
 #[derive(Debug, Error)]
@@ -194,6 +194,10 @@ pub(crate) fn unpack_with(
         if let Some((uid, gid)) = options.owner {
             (entry.uid, entry.gid) = (uid.into(), gid.into());
         }
+        if options.is_exact {
+            let xattrs = std::mem::take(&mut entry.xattrs).into_iter();
+            entry.xattrs = (xattrs.map(|(name, value)| (unescape_name(&name), value))).collect();
+        }
         if options.sets_layer_xattrs {
             entry.xattrs.retain(|name, _| belongs_to_layer(name));
         }
@@ -282,7 +286,7 @@ fn unpack_entry(
             Some(gid),
             AtFlags::AT_SYMLINK_NOFOLLOW,
         )?;
-        if options.sets_layer_xattrs {
+        if options.is_exact || options.sets_layer_xattrs {
             set_on_node(parent, name, &entry.xattrs)
                 .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
         }
