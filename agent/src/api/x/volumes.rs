@@ -29,6 +29,7 @@ use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
 use scheduler::model::data::Data;
 use scheduler::model::id::NodeId;
+use scheduler::model::node::NodeStatus;
 use scheduler::model::task::TaskState;
 use scheduler::model::volume::Volume;
 use scheduler::reconcile::data::survey::Contents;
@@ -385,12 +386,13 @@ fn no_data(volume: &Volume) -> EngineError {
     })
 }
 
-/// Waits until a node has deleted an old copy of the volume. If it takes too long, the next step says so.
+/// Waits until a node has deleted an old copy of the volume. If it is down or takes too long, the next step says so.
 async fn wait_for_cleanup(context: &Context, name: &str, node: &NodeId) {
     let is_clean = wait_for_state(context, |state| {
         let volume = state.volumes.get(name);
         let is_clean = volume.is_none_or(|volume| !volume.obsolete_on.contains(node));
-        is_clean.then_some(())
+        let responds = (state.nodes.get(node)).is_some_and(|node| node.status == NodeStatus::Ready);
+        (is_clean || !responds).then_some(())
     });
     let _ = tokio::time::timeout(CLEANUP_TIMEOUT, is_clean).await;
 }

@@ -22,7 +22,10 @@ use crate::api::error::EngineError;
 /// A container that needs longer, or has no place, starts in the background.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct VolumeUsers(BTreeMap<ContainerId, User>);
+pub(super) struct VolumeUsers {
+    volumes: Vec<String>,
+    users: BTreeMap<ContainerId, User>,
+}
 
 struct User {
     run: TaskId,
@@ -49,16 +52,19 @@ impl VolumeUsers {
             let run = task.id.clone();
             users.insert(task.container.clone(), User { run, is_paused });
         }
-        Self(users)
+        Self {
+            volumes: volumes.to_vec(),
+            users,
+        }
     }
 
     pub(super) fn is_paused(&self, container: &ContainerId) -> bool {
-        self.0.get(container).is_some_and(|user| user.is_paused)
+        self.users.get(container).is_some_and(|user| user.is_paused)
     }
 
     /// True if there are containers, and none can change the data.
     pub(super) fn are_paused(&self) -> bool {
-        !self.0.is_empty() && self.0.values().all(|user| user.is_paused)
+        !self.users.is_empty() && self.users.values().all(|user| user.is_paused)
     }
 
     /// Refuses to stop containers on a node where they may not start again.
@@ -68,7 +74,7 @@ impl VolumeUsers {
         volume: &str,
         node: &NodeId,
     ) -> Result<(), EngineError> {
-        let node = state.nodes.get(node).filter(|_| !self.0.is_empty());
+        let node = state.nodes.get(node).filter(|_| !self.users.is_empty());
         let Some(node) = node.filter(|node| node.health.host.disk.is_some()) else {
             return Ok(());
         };
@@ -87,15 +93,19 @@ impl VolumeUsers {
     /// Waits until the containers run again that a copy has stopped, and pauses those that were paused.
     pub(super) async fn resume(self, context: &Context) {
         let have_started = wait_for_state(context, |state| {
-            let mut containers = self.0.keys();
-            containers
-                .all(|container| has_started(state, container) || stays_stopped(state, container))
-                .then_some(())
+            let mut volumes = self
+                .volumes
+                .iter()
+                .filter_map(|name| state.volumes.get(name));
+            let is_settled = |id| has_started(state, id) || stays_stopped(state, id);
+            (self.users.keys().all(is_settled)
+                || volumes.any(|volume| volume_copies::is_unreachable(state, volume)))
+            .then_some(())
         });
         // A container that does not start is no failure of the copy: the client warns about it.
         let _ = timeout(RESTART_TIMEOUT, have_started).await;
         let state = context.state();
-        for (id, user) in &self.0 {
+        for (id, user) in &self.users {
             if !user.is_paused {
                 continue;
             }
