@@ -337,7 +337,9 @@ pub(super) fn roll_back(
     deploy::deploy_because(draft, target.definition.clone(), &options, cause)?;
     Ok(Reply::RolledBack {
         deployment: target.number,
-        has_changed: !specs(&before, stack).eq(specs(draft.state(), stack)),
+        // The certificate of a host name is in a secret, whose content no definition of a service has.
+        has_changed: !specs(&before, stack).eq(specs(draft.state(), stack))
+            || !before.secrets.values().eq(draft.state().secrets.values()),
     })
 }
 
