@@ -368,6 +368,12 @@ fn a_host_name_gets_a_certificate_and_https() {
         ran => Err(ran.to_string()),
     });
     assert_eq!(before, after);
+    // It is no longer renewed now, so it must not be served even in place of an expired one.
+    write_certificate(&host, "app", 2001);
+    let own = file.replace("port: 80", "port: 80, tls: {certificate: cert, key: key}")
+        + "secrets: {cert: {file: own.pem}, key: {file: own.key}}";
+    host.compose("app", &own, "up -d").succeeds();
+    serves(&host, "app.example.org", 2001);
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
@@ -477,5 +483,64 @@ secrets: {cert: {file: own.pem}, key: {file: own.key}}
     });
     assert_eq!(page, "page\n");
     host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+/// Writes `own.pem` and `own.key` for `z.test` to the directory of a project. Its subject is the year in which it expires.
+fn write_certificate(host: &Host, project: &str, year: i32) {
+    let mut params = rcgen::CertificateParams::new(["z.test".to_owned()]).unwrap();
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
+    (params.distinguished_name).push(rcgen::DnType::CommonName, format!("until {year}"));
+    let key = rcgen::KeyPair::generate().unwrap();
+    let file = host.project(project, "");
+    let certificate = params.self_signed(&key).unwrap();
+    std::fs::write(file.with_file_name("own.pem"), certificate.pem()).unwrap();
+    std::fs::write(file.with_file_name("own.key"), key.serialize_pem()).unwrap();
+}
+
+#[track_caller]
+fn serves(host: &Host, name: &str, year: i32) {
+    eventually("the certificate is served", || {
+        let ran = host.shell(&format!(
+            "curl -skv --resolve {name}:443:127.0.0.1 https://{name}/"
+        ));
+        let is_served = ran.stderr.contains(&format!("until {year}"));
+        is_served.then_some(()).ok_or_else(|| ran.to_string())
+    });
+}
+
+#[test]
+fn a_name_with_several_certificates_gets_the_one_that_expires_last() {
+    let host = Host::new();
+    let up = |project: &str, year| {
+        write_certificate(&host, project, year);
+        let file = format!(
+            "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: httpd -f
+    x-wharfie: {{ingress: [{{host: z.test, path: /{project}, port: 80, tls: {{certificate: cert, key: key}}}}]}}
+secrets: {{cert: {{file: own.pem}}, key: {{file: own.key}}}}"
+        );
+        host.compose(project, &file, "up -d").succeeds()
+    };
+    up("front", 2001).says("it has expired");
+    up("front", 2101).never_says("warning");
+    up("back", 2002).says("is not served: service front_web");
+    serves(&host, "z.test", 2101);
+    host.wharfie("ingress ls")
+        .says("from the secrets of front_web");
+    for (project, year) in [("back", 2102), ("front", 2103)] {
+        up(project, year).never_says("warning");
+        serves(&host, "z.test", year);
+    }
+    let back = host.wharfie("-p front rollback").succeeds();
+    back.says("Rolling back")
+        .says("is not served: service back_web");
+    serves(&host, "z.test", 2102);
+    for project in ["front", "back"] {
+        host.wharfie(&format!("-p {project} down")).succeeds();
+    }
     host.leaves_nothing();
 }

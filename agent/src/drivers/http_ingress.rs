@@ -41,8 +41,8 @@ pub use driver::{IngressError, IngressProcess};
 pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
-pub(crate) use tls::ACME_TLS;
 pub use tls::is_for_other_hosts;
+pub(crate) use tls::{ACME_TLS, preference, validity};
 
 /// The `argv[0]` by which the program knows that it is the ingress.
 const NAME: &str = "wharfie-ingress";

@@ -69,7 +69,13 @@ fn certificate(status: &CertificateStatus, now: Timestamp) -> String {
     };
     match status {
         CertificateStatus::Off => "none (plain HTTP)".to_owned(),
-        CertificateStatus::Given => "from the stack's secrets".to_owned(),
+        CertificateStatus::Given { not_after } => {
+            format!(
+                "from the stack's secrets, valid for {} days",
+                seconds_until(*not_after) / 86_400
+            )
+        }
+        CertificateStatus::Superseded { by } => format!("from the secrets of {by}"),
         CertificateStatus::Unusable(reason) => format!("unusable: {reason}"),
         CertificateStatus::Pending => "ordered".to_owned(),
         CertificateStatus::Valid { not_after } => {

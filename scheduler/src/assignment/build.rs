@@ -19,6 +19,7 @@ mod publisher;
 pub use dirty::DirtyNodes;
 pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
+pub use http::given_certificates;
 pub(crate) use labels::COMPOSE_VERSION;
 pub use labels::labels;
 pub use overlay::ingress_networks;

@@ -213,7 +213,14 @@ impl Prepared {
             warnings.extend(of_service.map(|warning| format!("service `{name}`: {warning}")));
         }
         let keeps_orphans = options.orphans == Orphans::Keep;
+        let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
+        let name = stack.name.clone();
         let answer = context.command(Command::Deploy { stack, options }).await?;
+        if has_routes {
+            warnings.extend(
+                super::ingress::certificate_warnings(context, &name, answer.revision).await?,
+            );
+        }
         let mut notes = Vec::new();
         if let Reply::Deployed {
             orphans,

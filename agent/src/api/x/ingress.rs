@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scheduler::assignment::build::ingress_networks;
+use scheduler::assignment::build::{given_certificates, ingress_networks};
 use scheduler::model::http_route::{HttpRoute, RouteTls};
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::task::Task;
@@ -14,10 +14,13 @@ use serde::{Deserialize, Serialize};
 use super::cluster;
 use crate::api::Context;
 use crate::api::docker::container_details::{self, Sizes};
+use crate::api::docker::lifecycle::wait_for_state;
 use crate::api::docker::lookup;
 use crate::api::docker::phase::FreezerState;
+use crate::api::error::EngineError;
 use crate::api::response::{self, ApiResult};
-use crate::drivers::http_ingress::check_certificate;
+use crate::drivers::http_ingress::{check_certificate, preference, validity};
+use crate::system::clock::wall_time;
 
 /// The host names of all stacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,9 +52,15 @@ pub enum CertificateStatus {
     /// Plain HTTP.
     Off,
     /// From secrets of the stack.
-    Given,
+    Given {
+        not_after: Timestamp,
+    },
     /// The same, but it cannot be used, for this reason.
     Unusable(String),
+    /// The ingress serves another certificate for the name: the one in the secrets of this service (`stack_service`).
+    Superseded {
+        by: String,
+    },
     Pending,
     Valid {
         not_after: Timestamp,
@@ -87,7 +96,7 @@ pub(super) async fn status(context: &Context) -> ApiResult {
             service: service.full_name(),
             port: route.port,
             serving,
-            certificate: certificate(&state, route),
+            certificate: certificate(&state, route, wall_time()),
         }));
     }
     routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
@@ -110,24 +119,94 @@ async fn paused(context: &Context, state: &State) -> BTreeSet<ContainerId> {
         .collect()
 }
 
-/// A certificate stays valid while its renewal fails.
-fn certificate(state: &State, route: &HttpRoute) -> CertificateStatus {
-    let known = match &route.tls {
-        RouteTls::Off => return CertificateStatus::Off,
-        RouteTls::Secrets { certificate, key } => {
-            let text = |name: &String| {
-                let secret = state.secrets.get(name);
-                let content = secret.and_then(|secret| secret.spec.content.clone());
-                String::from_utf8(content.unwrap_or_default()).unwrap_or_default()
-            };
-            return match check_certificate(&text(certificate), &text(key)) {
-                Ok(()) => CertificateStatus::Given,
-                Err(reason) => CertificateStatus::Unusable(reason),
-            };
+/// Warnings about the certificates of a stack that clients will not get, or not accept, once `revision` is applied.
+pub(super) async fn certificate_warnings(
+    context: &Context,
+    stack: &str,
+    revision: u64,
+) -> Result<Vec<String>, EngineError> {
+    wait_for_state(context, |state| {
+        (state.version >= revision).then(|| warnings(state, stack, wall_time()))
+    })
+    .await
+}
+
+fn warnings(state: &State, stack: &str, now: Timestamp) -> Vec<String> {
+    let services = state.stack_services(stack);
+    let mut warnings = Vec::new();
+    for service in services.filter(|service| service.removal.is_none()) {
+        for route in &service.spec.routes {
+            let (name, host) = (&service.spec.name, &route.host);
+            match certificate(state, route, now) {
+                CertificateStatus::Unusable(reason) => {
+                    warnings.push(format!("{name}: the certificate of {host} is unusable: {reason}"));
+                }
+                CertificateStatus::Superseded { by } if route.tls != RouteTls::Acme => warnings.push(format!(
+                    "{name}: the certificate of {host} is not served: service {by} has another one for this name, which takes precedence"
+                )),
+                _ => {}
+            }
         }
-        RouteTls::Acme => state.certificates.get(&route.host),
+    }
+    warnings.dedup();
+    warnings
+}
+
+/// The chain from secrets that the ingress serves for a host name, with its service.
+fn served(state: &State, host: &str) -> Option<(String, String)> {
+    let services = state.services.values();
+    let mut given = Vec::new();
+    for service in services.filter(|service| service.removal.is_none()) {
+        for each in given_certificates(state, service) {
+            if each.host == host && check_certificate(&each.chain, each.key.reveal()).is_ok() {
+                given.push((each.chain, service.full_name()));
+            }
+        }
+    }
+    (given.into_iter())
+        .max_by(|(one, _), (other, _)| preference(one, host).cmp(&preference(other, host)))
+}
+
+fn certificate(state: &State, route: &HttpRoute, now: Timestamp) -> CertificateStatus {
+    match &route.tls {
+        RouteTls::Off => CertificateStatus::Off,
+        RouteTls::Secrets { certificate, key } => {
+            given(state, &route.host, [certificate, key], now)
+        }
+        RouteTls::Acme => match served(state, &route.host) {
+            Some((_, by)) => CertificateStatus::Superseded { by },
+            None => issued(state, &route.host),
+        },
+    }
+}
+
+/// The status of the certificate in two secrets: the chain and its key.
+fn given(state: &State, host: &str, secrets: [&String; 2], now: Timestamp) -> CertificateStatus {
+    let text = |name: &String| {
+        let content = state.secrets.get(name)?.spec.content.as_ref()?;
+        std::str::from_utf8(content).ok()
     };
-    let Some(known) = known else {
+    let unusable = |reason: &str| CertificateStatus::Unusable(reason.to_owned());
+    let [Some(chain), Some(key)] = secrets.map(text) else {
+        return unusable("a secret is missing, or is not text");
+    };
+    if let Err(reason) = check_certificate(chain, key) {
+        return CertificateStatus::Unusable(reason);
+    }
+    if let Some((_, by)) = served(state, host).filter(|(other, _)| other != chain) {
+        return CertificateStatus::Superseded { by };
+    }
+    match validity(chain) {
+        None => unusable("its dates cannot be read"),
+        Some((not_before, _)) if now < not_before => unusable("it is not valid yet"),
+        Some((_, not_after)) if not_after < now => unusable("it has expired"),
+        Some((_, not_after)) => CertificateStatus::Given { not_after },
+    }
+}
+
+/// A certificate stays valid while its renewal fails.
+fn issued(state: &State, host: &str) -> CertificateStatus {
+    let Some(known) = state.certificates.get(host) else {
         return CertificateStatus::Pending;
     };
     match &known.failure {

@@ -184,8 +184,16 @@ fn command(
 }
 
 /// Responds when the command is committed; the client watches the stack for its effects.
-async fn execute(context: &Context, command: Command, warnings: Vec<String>) -> ApiResult {
+async fn execute(context: &Context, command: Command, mut warnings: Vec<String>) -> ApiResult {
+    let rolled_back = match &command {
+        Command::RollBack { stack, .. } => Some(stack.clone()),
+        _ => None,
+    };
     let answer = context.command(command).await?;
+    if let Some(stack) = rolled_back {
+        warnings
+            .extend(super::ingress::certificate_warnings(context, &stack, answer.revision).await?);
+    }
     response::json(&Accepted {
         revision: answer.revision,
         warnings,

@@ -13,14 +13,13 @@ use scheduler::model::cluster::Secret;
 use scheduler::model::http_route::{
     AcmeAccount, AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate,
 };
-use scheduler::model::time::Timestamp;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::any_certificate::AnyCertificate;
 use super::{AcmeConfig, renewal};
 use crate::cluster::manager::ManagerHandle;
-use crate::drivers::http_ingress::ACME_TLS;
+use crate::drivers::http_ingress::{ACME_TLS, validity};
 
 /// For this host to reach the name, while all nodes learn the challenge.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -265,16 +264,4 @@ async fn refusal(order: &mut Order) -> String {
         }
     }
     "it says no reason".to_owned()
-}
-
-/// The time in which the first certificate of a chain is valid.
-fn validity(chain: &str) -> Option<(Timestamp, Timestamp)> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
-    let certificate = pem.parse_x509().ok()?;
-    let time = |time: x509_parser::time::ASN1Time| {
-        let seconds = u64::try_from(time.timestamp()).ok()?;
-        Some(Timestamp::EPOCH.plus(Duration::from_secs(seconds)))
-    };
-    let validity = certificate.validity();
-    Some((time(validity.not_before)?, time(validity.not_after)?))
 }

@@ -51,7 +51,9 @@ impl RouteTable {
             routes.sort_by_key(|route| std::cmp::Reverse(route.path.len()));
         }
         let mut problems = Vec::new();
-        for certificate in &http.certificates {
+        let mut certificates = Vec::from_iter(&http.certificates);
+        certificates.sort_by_cached_key(|each| tls::preference(&each.chain, &each.host));
+        for certificate in certificates {
             match tls::certified_key(&certificate.chain, certificate.key.reveal()) {
                 Ok(key) => {
                     (table.certificates).insert(certificate.host.clone(), Arc::new(key));

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::ServerConfig;
@@ -11,6 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use scheduler::model::time::Timestamp;
 use scheduler::sha256::Sha256;
 use tokio::sync::watch;
 
@@ -38,6 +40,25 @@ pub fn is_for_other_hosts(chain: &str, host: &str) -> bool {
         (Ok(leaf), Ok(name)) => verify_server_name(&leaf, &name).is_err(),
         _ => false,
     }
+}
+
+/// The time in which the first certificate of a chain is valid; `None` if it cannot be read.
+pub(crate) fn validity(chain: &str) -> Option<(Timestamp, Timestamp)> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let time = |time: x509_parser::time::ASN1Time| {
+        let seconds = u64::try_from(time.timestamp()).ok()?;
+        Some(Timestamp::EPOCH.plus(Duration::from_secs(seconds)))
+    };
+    let validity = certificate.validity();
+    Some((time(validity.not_before)?, time(validity.not_after)?))
+}
+
+/// Orders the certificates of one host name; the greatest is served. That is the one that expires last, among those that
+/// cover the name. Every node chooses the same, whatever its clock says.
+pub(crate) fn preference<'a>(chain: &'a str, host: &str) -> impl Ord + use<'a> {
+    let not_after = validity(chain).map(|(_, not_after)| not_after);
+    (!is_for_other_hosts(chain, host), not_after, chain)
 }
 
 fn parse(chain: &str, key: &str) -> Result<CertifiedKey, String> {

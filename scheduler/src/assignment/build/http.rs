@@ -22,10 +22,16 @@ pub(super) fn ingress<'a>(
             .extend(service.certificates().iter().cloned());
     }
     http.routes.sort();
-    // Without a route, a certificate is only kept for the next deployment.
-    let is_used = |host: &str| http.routes.iter().any(|route| route.host == host);
-    for certificate in issued.iter().filter(|row| is_used(&row.host)) {
-        if !certificate.chain.is_empty() {
+    // A certificate that no route asks for is not renewed, and only kept for a later deployment.
+    let has_route = |host: &str, https| {
+        (http.routes.iter()).any(|route| route.host == host && route.https == https)
+    };
+    for certificate in issued {
+        if !has_route(&certificate.host, HttpsPolicy::WhenCertified) {
+            continue;
+        }
+        let is_given = (http.certificates.iter()).any(|given| given.host == certificate.host);
+        if !certificate.chain.is_empty() && !is_given {
             http.certificates.push(AssignedCertificate {
                 host: certificate.host.clone(),
                 chain: certificate.chain.clone(),
@@ -81,7 +87,7 @@ pub(super) fn routes(
 
 /// The certificates of a service's routes that the stack's secrets contain. Missing secrets, and those that are no
 /// text, are left out.
-pub(super) fn certificates(state: &State, service: &Service) -> Vec<AssignedCertificate> {
+pub fn given_certificates(state: &State, service: &Service) -> Vec<AssignedCertificate> {
     if !service.has_routes() {
         return Vec::new();
     }

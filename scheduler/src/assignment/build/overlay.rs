@@ -259,7 +259,7 @@ impl IngressService {
             service: service.clone(),
             network: network.clone(),
             has_ports,
-            certificates: http::certificates(state, service),
+            certificates: http::given_certificates(state, service),
             serving,
             reachable,
         })
