@@ -281,7 +281,10 @@ impl Request<'_> {
             ("POST", ["containers", _, _] | ["images", _, .., "tag"]) => {
                 Precondition::Exists(vec![format!("{parent}/json")])
             }
-            ("POST", ["networks", _, _]) => Precondition::Exists(vec![parent.to_owned()]),
+            ("POST", ["networks", _, _]) => {
+                let container = format!("/containers/{}/json", escape(&self.field("Container")));
+                Precondition::Exists(vec![parent.to_owned(), container])
+            }
             ("POST", ["x", "volumes", "move" | "adopt"]) => {
                 let volumes = self.field("volumes");
                 let volumes = volumes.split_whitespace();
