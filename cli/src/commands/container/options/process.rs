@@ -86,6 +86,8 @@ impl ProcessOptions {
         config.stop_signal = self.stop_signal.clone().unwrap_or_default();
         config.stop_timeout = self.stop_timeout;
         let mut labels = file_lines(&self.label_file, env)?;
+        // Docker's client leaves out a name without a value in a file, but not in `--label`.
+        labels.retain(|line| line.contains('='));
         labels.extend(self.label.iter().cloned());
         if let Some(label) = labels.iter().find(|label| label.starts_with('=')) {
             return Err(format!("invalid label '{label}': empty name"));
