@@ -134,6 +134,7 @@ fn up_without_a_change_reports_running_containers() {
             ("GET /x/stacks/shop", vec![all_running()]),
             ("PUT /x/stacks/shop", accepted(3)),
             ("GET /x/stacks/shop/watch", vec![all_running()]),
+            ("GET /containers/json", vec!["[]".to_owned()]),
         ],
     );
     assert_snapshot!(project.run("up -d"), @r#"
