@@ -62,6 +62,8 @@ impl IngressPorts {
     pub(super) fn update_proxies(&mut self) {
         for port in &self.ports {
             for held in self.held.get_mut(&key(port)).into_iter().flatten() {
+                // An update may have changed it since the port was bound.
+                held.port.target = port.target;
                 held.proxy_to(&port.backends);
             }
         }
