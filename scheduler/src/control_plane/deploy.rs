@@ -17,7 +17,6 @@ use super::history::HistoryEntry;
 use super::resource::{self, ContentKind};
 use super::{former_content, history, services};
 use crate::control_plane::error::CommandError;
-use crate::model::container::NetworkMode;
 use crate::model::deployment::DeploymentCause;
 use crate::model::id::NetworkId;
 use crate::model::network_options::bind_ports;
@@ -477,7 +476,6 @@ fn set_service(
         service.begin_version(draft.phase_start());
         service.anonymous_volumes = options.anonymous_volumes;
         service.stop = stop_request(options);
-        drop_unused_addresses(draft.state(), &mut service);
     } else if service.rollout.phase == RolloutPhase::Canary {
         check_canaries(draft.state(), &service)?;
         // Other canaries than before, or none: the update goes on.
@@ -491,6 +489,7 @@ fn set_service(
         service.restart = None;
     }
     service.versions = versions(draft.state(), &service);
+    drop_unused_addresses(draft.state(), &mut service);
     if options.scale.contains_key(&service.spec.name) {
         service.keep_scale();
     }
@@ -618,20 +617,14 @@ fn has_failed_everywhere(state: &State, service: &Service) -> bool {
     rollout.is_partial_success() && !state.service_tasks(&service.id).any(is_current)
 }
 
-/// Releases the virtual IPs on networks that the service does not use any more.
+/// Releases the virtual IPs on networks that no version of the service uses: old containers still serve, and a rollback
+/// returns to the addresses that clients know.
 fn drop_unused_addresses(state: &State, service: &mut Service) {
-    let NetworkMode::Attached(requested) = &service.spec.container.network else {
-        service.virtual_addresses.clear();
-        service.virtual_addresses_ipv6.clear();
-        return;
-    };
-    let stays = |id: &NetworkId| {
-        let network = state.networks.get(id);
-        network.is_some_and(|network| {
-            let mut requested = requested.iter();
-            requested.any(|request| request.network == network.spec.name)
-        })
-    };
+    let used: BTreeSet<&NetworkId> = (service.versions.values())
+        .flat_map(|spec| spec.container.requested_networks())
+        .filter_map(|request| Some(&state.network_named(&request.network)?.id))
+        .collect();
+    let stays = |id: &NetworkId| used.contains(id);
     service.virtual_addresses.retain(|id, _| stays(id));
     service.virtual_addresses_ipv6.retain(|id, _| stays(id));
 }

@@ -121,6 +121,17 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// The networks that the container requests; none if it shares the network of the host or of another container.
+    pub fn requested_networks(&self) -> &[NetworkAttachment] {
+        match &self.network {
+            NetworkMode::Attached(requested) => requested,
+            NetworkMode::Host
+            | NetworkMode::None
+            | NetworkMode::Container(_)
+            | NetworkMode::Service(_) => &[],
+        }
+    }
+
     /// The parts of the spec whose change requires a new container: all but the pull policy and the
     /// resolved images. For copies of host paths, see [`Self::has_changed_copy`].
     pub fn recreate_spec(&self) -> Cow<'_, Self> {

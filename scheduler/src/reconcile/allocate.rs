@@ -20,7 +20,7 @@ pub mod virtual_ip;
 
 use std::sync::Arc;
 
-use crate::model::container::{NetworkAttachment, NetworkMode};
+use crate::model::container::NetworkAttachment;
 use crate::model::network::{Attachment, Network, mac_of};
 use crate::model::service::Service;
 use crate::model::task::{DesiredState, Task};
@@ -182,13 +182,7 @@ fn new_attachment(
 }
 
 fn requested_attachments(service: &Service) -> &[NetworkAttachment] {
-    match &service.spec.container.network {
-        NetworkMode::Attached(requested) => requested,
-        NetworkMode::Host
-        | NetworkMode::None
-        | NetworkMode::Container(_)
-        | NetworkMode::Service(_) => &[],
-    }
+    service.spec.container.requested_networks()
 }
 
 fn networks(state: &State, requested: &[NetworkAttachment]) -> Result<Vec<Arc<Network>>, String> {

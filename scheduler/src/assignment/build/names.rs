@@ -7,7 +7,7 @@
 //! | container, short id, a `hostname` with a template | the container's address | the same |
 //!
 //! The name of a service with a virtual IP also resolves while the service waits for a container, unless a running container
-//! has the same name. As in Docker, the name of a single container that has stopped does not resolve.
+//! has the same name, or the service runs on other networks only. As in Docker, the name of a single container that has stopped does not resolve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -84,7 +84,10 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             }
         }
     }
-    for id in service.virtual_addresses.keys() {
+    // A client on two networks must not get an address without containers while the other one has some.
+    let runs = members.values().any(|members| !members.running.is_empty());
+    let requested = service.virtual_addresses.keys();
+    for id in requested.filter(|id| request(state, &service.spec, id).is_some()) {
         let members = members.entry(id).or_default();
         if members.running.is_empty() {
             members.aliases.extend(aliases(state, &service.spec, id));
@@ -92,7 +95,9 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
     }
     for (id, members) in members {
         let table = tables.entry(id.clone()).or_default();
-        table.add_names(state, service, id, &members);
+        if !runs || !members.running.is_empty() {
+            table.add_names(state, service, id, &members);
+        }
         table.add_virtual_addresses(state, service, id, &members);
     }
     let leaving = (state.service_tasks(&service.id))
