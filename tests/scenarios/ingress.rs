@@ -152,6 +152,7 @@ fn requests_reach_the_service_of_their_host_name_and_path() {
     echo(b"last");
 
     host.wharfie("-p app pause api").succeeds();
+    host.wharfie("ingress ls").says(" paused)");
     host.wharfie("ingress ls --format json")
         .succeeds()
         .says(r#""Path":"/api","Service":"app_api","Port":8000,"Serving":0"#);

@@ -83,6 +83,7 @@ mod true_status;
 mod ui;
 mod updates;
 mod user_namespaces;
+mod version_skew;
 mod view;
 mod volume_copies;
 mod volume_isolation;

@@ -55,7 +55,10 @@ fn table(routes: &[RouteStatus], now: Timestamp) -> String {
             format!("{}{}", route.host, path.unwrap_or_default()),
             route.service.clone(),
             route.port.map_or_else(String::new, |port| port.to_string()),
-            route.serving.to_string(),
+            match route.paused {
+                0 => route.serving.to_string(),
+                paused => format!("{} (+{paused} paused)", route.serving),
+            },
             certificate(&route.certificate, now),
         ]);
     }

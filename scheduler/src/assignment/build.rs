@@ -14,18 +14,20 @@ mod labels;
 mod names;
 mod overlay;
 mod placeholders;
+mod published;
 mod publisher;
 
 pub use dirty::DirtyNodes;
 pub use publisher::{AssignmentPublisher, PublishedAssignments};
 
-pub use http::given_certificates;
+pub use http::given_certificate;
 pub(crate) use labels::COMPOSE_VERSION;
 pub use labels::labels;
-pub use overlay::ingress_networks;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
 pub use placeholders::{filled_container, filled_for_slot};
+pub use published::{ServedRoute, served_routes};
+pub(crate) use published::{ingress_networks, is_published};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -175,7 +177,7 @@ impl AssignmentInputs {
     /// The ports that a node publishes for services.
     fn published(&self, node: &NodeId) -> Vec<super::IngressPort> {
         let services = self.shared.ingress_services.values();
-        overlay::published(services.map(|service| &**service), node)
+        published::ports(services.map(|service| &**service), node)
     }
 }
 
@@ -205,7 +207,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
         spec: with_resources(&placeholders::with_contents(state, spec, task), task),
         desired: task.desired,
         stop: task.stop.as_deref().cloned(),
-        uses_ingress: overlay::uses_ingress(state, service),
+        uses_ingress: published::uses_ingress(state, service, spec),
         resources: task.resources.clone(),
         interfaces: interfaces(state, &spec.container, &task.attachments),
         virtual_addresses: virtual_addresses(service, task),

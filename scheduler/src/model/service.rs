@@ -286,6 +286,23 @@ pub struct Placement {
     pub platforms: Vec<String>,
 }
 
+impl ServiceSpec {
+    /// True if the nodes publish the ports through the ingress network, not each container on its own host: several
+    /// containers cannot bind the same port. A single one does not bind it either, so that the port never changes hands
+    /// when the service is scaled or updated.
+    pub fn uses_ingress(&self) -> bool {
+        let mut ports = self.container.ports.iter();
+        match self.mode {
+            ServiceMode::Replicated { .. } | ServiceMode::Global => {
+                ports.any(PublishedPort::is_ingress)
+            }
+            ServiceMode::ReplicatedJob { .. }
+            | ServiceMode::GlobalJob
+            | ServiceMode::Standalone { .. } => false,
+        }
+    }
+}
+
 /// A service in the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Service {
@@ -453,19 +470,9 @@ impl Service {
         self.spec.mode.is_on_each_node()
     }
 
-    /// True if the nodes publish the ports through the ingress network, not each container on its own host: several
-    /// containers cannot bind the same port. A single one does not bind it either, so that the port never changes hands
-    /// when the service is scaled or updated.
+    /// See [`ServiceSpec::uses_ingress`].
     pub fn uses_ingress(&self) -> bool {
-        let mut ports = self.spec.container.ports.iter();
-        match self.spec.mode {
-            ServiceMode::Replicated { .. } | ServiceMode::Global => {
-                ports.any(PublishedPort::is_ingress)
-            }
-            ServiceMode::ReplicatedJob { .. }
-            | ServiceMode::GlobalJob
-            | ServiceMode::Standalone { .. } => false,
-        }
+        self.spec.uses_ingress()
     }
 
     /// True if host names lead to it. A container of `run` has none, although its definition has.

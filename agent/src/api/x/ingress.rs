@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use scheduler::assignment::build::{given_certificates, ingress_networks};
+use scheduler::assignment::build::{ServedRoute, given_certificate, served_routes};
 use scheduler::model::http_route::{HttpRoute, RouteTls};
-use scheduler::model::id::{ContainerId, NetworkId};
+use scheduler::model::id::ContainerId;
 use scheduler::model::task::Task;
 use scheduler::model::time::Timestamp;
 use scheduler::reconcile::slot;
@@ -43,6 +43,9 @@ pub struct RouteStatus {
     pub port: Option<u16>,
     /// The containers that get requests, on a network on which the host reaches them.
     pub serving: usize,
+    /// Further containers that get requests, but are paused: their requests wait.
+    #[serde(default)]
+    pub paused: usize,
     pub certificate: CertificateStatus,
 }
 
@@ -77,27 +80,24 @@ pub(super) async fn status(context: &Context) -> ApiResult {
     let paused = paused(context, &state).await;
     let mut routes = Vec::new();
     for service in state.services.values() {
-        if service.removal.is_some() || !service.has_routes() {
-            continue;
+        for ServedRoute { route, containers } in served_routes(&state, service) {
+            let is_paused = |task: &Task| paused.contains(&task.container);
+            routes.push(RouteStatus {
+                host: route.host.clone(),
+                path: route.path.clone(),
+                service: service.full_name(),
+                port: containers.first().map_or(route.port, |(_, own)| own.port),
+                serving: containers
+                    .iter()
+                    .filter(|(task, _)| !is_paused(task))
+                    .count(),
+                paused: containers
+                    .iter()
+                    .filter(|(task, _)| is_paused(task))
+                    .count(),
+                certificate: certificate(&state, route, wall_time()),
+            });
         }
-        let networks: Vec<&NetworkId> = ingress_networks(&state, service).collect();
-        let is_reached = |task: &Task| {
-            let mut attachments = task.attachments.iter();
-            attachments.any(|attachment| networks.contains(&&attachment.network))
-        };
-        let tasks = state.service_tasks(&service.id);
-        let serving = tasks.filter(|task| {
-            slot::is_serving(task) && is_reached(task) && !paused.contains(&task.container)
-        });
-        let serving = serving.count();
-        routes.extend(service.spec.routes.iter().map(|route| RouteStatus {
-            host: route.host.clone(),
-            path: route.path.clone(),
-            service: service.full_name(),
-            port: route.port,
-            serving,
-            certificate: certificate(&state, route, wall_time()),
-        }));
     }
     routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
     response::json(&IngressStatus {
@@ -154,11 +154,14 @@ fn warnings(state: &State, stack: &str, now: Timestamp) -> Vec<String> {
 
 /// The chain from secrets that the ingress serves for a host name, with its service.
 fn served(state: &State, host: &str) -> Option<(String, String)> {
-    let services = state.services.values();
     let mut given = Vec::new();
-    for service in services.filter(|service| service.removal.is_none()) {
-        for each in given_certificates(state, service) {
-            if each.host == host && check_certificate(&each.chain, each.key.reveal()).is_ok() {
+    for service in state.services.values() {
+        let routes = served_routes(state, service)
+            .into_iter()
+            .map(|served| served.route);
+        let routes = routes.filter(|route| route.host == host);
+        for each in routes.filter_map(|route| given_certificate(state, route)) {
+            if check_certificate(&each.chain, each.key.reveal()).is_ok() {
                 given.push((each.chain, service.full_name()));
             }
         }

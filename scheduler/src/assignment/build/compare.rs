@@ -169,7 +169,7 @@ impl<'a> Comparison<'a> {
         };
         let routes = |inputs: &AssignmentInputs, id: &ServiceId| {
             let service = inputs.shared.ingress_services.get(id);
-            service.map(|service| (service.routes(), service.certificates().to_vec()))
+            service.map(|service| (service.routes().to_vec(), service.certificates().to_vec()))
         };
         let is_other = |id: &&ServiceId| {
             before.shared.ingress_services.get(*id) != after.shared.ingress_services.get(*id)

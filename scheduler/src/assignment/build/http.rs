@@ -1,12 +1,12 @@
 //! The HTTP ingress of the nodes: host names with the containers behind them, certificates, and challenges.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::overlay::IngressService;
+use super::published::IngressService;
 use crate::assignment::{AssignedCertificate, AssignedRoute, HttpIngress, HttpsPolicy};
 use crate::model::cluster::Secret;
-use crate::model::http_route::{ChallengeKind, HostCertificate, RouteTls};
+use crate::model::http_route::{ChallengeKind, HostCertificate, HttpRoute, RouteTls};
 use crate::model::id::NetworkId;
 use crate::model::service::Service;
 use crate::state::State;
@@ -17,11 +17,13 @@ pub(super) fn ingress<'a>(
 ) -> HttpIngress {
     let mut http = HttpIngress::default();
     for service in services {
-        http.routes.extend(service.routes());
+        http.routes.extend_from_slice(service.routes());
         http.certificates
             .extend(service.certificates().iter().cloned());
     }
     http.routes.sort();
+    // The old containers of two services may have had one route in turn.
+    (http.routes).dedup_by(|one, other| one.host == other.host && one.path == other.path);
     // A certificate that no route asks for is not renewed, and only kept for a later deployment.
     let has_route = |host: &str, https| {
         (http.routes.iter()).any(|route| route.host == host && route.https == https)
@@ -51,59 +53,45 @@ pub(super) fn ingress<'a>(
     http
 }
 
-/// The routes of a service to the serving containers with these addresses.
-pub(super) fn routes(
+/// A route of a service to these containers.
+pub(super) fn route(
     service: &Service,
+    route: &HttpRoute,
     network: &NetworkId,
-    serving: &[IpAddr],
-) -> Vec<AssignedRoute> {
+    mut backends: Vec<SocketAddr>,
+) -> AssignedRoute {
     // A container on a dual-stack network has two addresses: one is enough.
-    let has_ipv4 = serving.iter().any(IpAddr::is_ipv4);
-    let addresses = || {
-        serving
-            .iter()
-            .filter(|address| address.is_ipv4() == has_ipv4)
-    };
-    let routes = service.spec.routes.iter();
-    routes
-        .map(|route| AssignedRoute {
-            host: route.host.clone(),
-            path: route.path.clone(),
-            service: service.full_name(),
-            stack: service.stack.clone(),
-            network: network.clone(),
-            protocol: route.protocol,
-            https: match &route.tls {
-                RouteTls::Off => HttpsPolicy::Never,
-                RouteTls::Acme => HttpsPolicy::WhenCertified,
-                RouteTls::Secrets { .. } => HttpsPolicy::Always,
-            },
-            backends: (route.port.into_iter())
-                .flat_map(|port| addresses().map(move |address| SocketAddr::new(*address, port)))
-                .collect(),
-        })
-        .collect()
+    let has_ipv4 = backends.iter().any(SocketAddr::is_ipv4);
+    backends.retain(|address| address.is_ipv4() == has_ipv4);
+    backends.sort();
+    AssignedRoute {
+        host: route.host.clone(),
+        path: route.path.clone(),
+        service: service.full_name(),
+        stack: service.stack.clone(),
+        network: network.clone(),
+        protocol: route.protocol,
+        https: match &route.tls {
+            RouteTls::Off => HttpsPolicy::Never,
+            RouteTls::Acme => HttpsPolicy::WhenCertified,
+            RouteTls::Secrets { .. } => HttpsPolicy::Always,
+        },
+        backends,
+    }
 }
 
-/// The certificates of a service's routes that the stack's secrets contain. Missing secrets, and those that are no
-/// text, are left out.
-pub fn given_certificates(state: &State, service: &Service) -> Vec<AssignedCertificate> {
-    if !service.has_routes() {
-        return Vec::new();
-    }
+/// The certificate of a route from the stack's secrets; `None` if it has none, or a secret is missing or not text.
+pub fn given_certificate(state: &State, route: &HttpRoute) -> Option<AssignedCertificate> {
+    let RouteTls::Secrets { certificate, key } = &route.tls else {
+        return None;
+    };
     let text = |name: &String| {
         let content = state.secrets.get(name)?.spec.content.clone()?;
         String::from_utf8(content).ok()
     };
-    let routes = service.spec.routes.iter();
-    routes
-        .filter_map(|route| match &route.tls {
-            RouteTls::Secrets { certificate, key } => Some(AssignedCertificate {
-                host: route.host.clone(),
-                chain: text(certificate)?,
-                key: Secret::new(text(key)?),
-            }),
-            RouteTls::Off | RouteTls::Acme => None,
-        })
-        .collect()
+    Some(AssignedCertificate {
+        host: route.host.clone(),
+        chain: text(certificate)?,
+        key: Secret::new(text(key)?),
+    })
 }

@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::names::{self, DnsRecords};
-use super::overlay::{self, EndpointOnNode, IngressService, TargetsByNode};
+use super::overlay::{self, EndpointOnNode, TargetsByNode};
+use super::published::{self, IngressService};
 use crate::assignment::AssignedVolume;
 use crate::model::http_route::HostCertificate;
 use crate::model::id::{NetworkId, NodeId, ServiceId};
@@ -48,6 +49,8 @@ pub(super) struct ServiceParts {
     on_networks: BTreeMap<NetworkId, BTreeSet<ServiceId>>,
     /// Services whose containers share namespaces or volumes with others.
     joining: BTreeSet<ServiceId>,
+    /// Services whose published ports and host names [depend on others](published::depends_on_others).
+    updating: BTreeSet<ServiceId>,
 }
 
 /// The contribution of one service.
@@ -108,8 +111,19 @@ impl ServiceParts {
     ) -> ChangedInputs {
         let mut changed = ChangedInputs::default();
         let mut affected = networks.clone();
+        for id in self.updating.difference(services) {
+            let row = state.services.get(id);
+            if shared.set_entrance(id, row.and_then(|row| IngressService::of(state, row))) {
+                changed.ingress_services.insert(id.clone());
+            }
+        }
         for id in services {
             let row = state.services.get(id);
+            if row.is_some_and(|row| published::depends_on_others(state, row)) {
+                self.updating.insert(id.clone());
+            } else {
+                self.updating.remove(id);
+            }
             if shared.set_entrance(id, row.and_then(|row| IngressService::of(state, row))) {
                 changed.ingress_services.insert(id.clone());
             }

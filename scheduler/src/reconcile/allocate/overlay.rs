@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Pool;
-use crate::assignment::build::{ingress_networks, spans_nodes};
-use crate::model::container::PublishedPort;
+use crate::assignment::build::{ingress_networks, is_published, spans_nodes};
 use crate::model::id::{NetworkId, NodeId};
 use crate::model::network::Network;
 use crate::state::{Change, Draft, State};
@@ -53,12 +52,10 @@ pub(super) fn pass(draft: &mut Draft<'_>, pool: &mut Pool) {
 
 /// Networks that ingress ports are forwarded on.
 fn forwarding(state: &State) -> BTreeSet<NetworkId> {
-    let is_published = |ports: &[PublishedPort]| ports.iter().any(PublishedPort::is_ingress);
     state
         .services
         .values()
-        .filter(|service| !service.is_standalone())
-        .filter(|service| is_published(&service.spec.container.ports) || service.has_routes())
+        .filter(|service| is_published(service))
         .flat_map(|service| ingress_networks(state, service).cloned())
         .collect()
 }

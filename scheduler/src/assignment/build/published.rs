@@ -1,0 +1,392 @@
+//! The published ports and host names of a service, and the containers behind them.
+//!
+//! Each container is reached as its own version says. So during an update, and after one that has failed, old containers get
+//! connections on their old container port. A host port or host name that only they have stays until they are gone, or
+//! until a current definition claims it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use super::overlay::spans_nodes;
+use super::{gateway_order, http, spec_of};
+use crate::assignment::{AssignedCertificate, AssignedRoute, IngressPort};
+use crate::model::container::{NetworkMode, Protocol, PublishedPort};
+use crate::model::http_route::{HttpRoute, INGRESS_PORTS};
+use crate::model::id::{NetworkId, NodeId};
+use crate::model::node::{Node, NodeStatus};
+use crate::model::service::{Service, ServiceMode, ServiceSpec};
+use crate::model::task::{DesiredState, Task, TaskState};
+use crate::reconcile::slot;
+use crate::state::State;
+
+/// True if the nodes publish the ports of a service. In a cluster they do so for every service: even a
+/// single container may run on any node, and may move. A container that was started before the cluster
+/// existed keeps its port, and its node leaves the port to it.
+pub(super) fn uses_ingress(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    let in_cluster = || state.cluster.is_some() || spans_nodes(state);
+    !service.is_standalone() && (service.uses_ingress() || spec.uses_ingress() || in_cluster())
+}
+
+/// A service with ingress ports or host names.
+#[derive(Debug, PartialEq)]
+pub(super) struct IngressService {
+    network: NetworkId,
+    /// Each port without its backends, and their addresses and nodes.
+    ports: Vec<(IngressPort, Vec<(IpAddr, NodeId)>)>,
+    /// With all serving containers: the ingress tells them the client's address, so that none has to be on the node of the
+    /// client's choice.
+    routes: Vec<AssignedRoute>,
+    /// Those that the stack's secrets contain.
+    certificates: Vec<AssignedCertificate>,
+}
+
+/// A host name and path, and the containers that get its requests.
+#[derive(Debug)]
+pub struct ServedRoute<'a> {
+    pub route: &'a HttpRoute,
+    /// With the route of their own version, which has their port.
+    pub containers: Vec<(&'a Task, &'a HttpRoute)>,
+}
+
+/// A running container that is not being stopped.
+#[derive(Clone, Copy)]
+struct Backend<'a> {
+    task: &'a Task,
+    node: &'a NodeId,
+    spec: &'a ServiceSpec,
+}
+
+/// The backends of a service on the network that connections are forwarded on.
+struct Backends<'a> {
+    state: &'a State,
+    service: &'a Service,
+    network: &'a NetworkId,
+    all: Vec<Backend<'a>>,
+}
+
+/// The ingress ports of one node.
+pub(super) fn ports<'a>(
+    ingress_services: impl Iterator<Item = &'a IngressService>,
+    node: &NodeId,
+) -> Vec<IngressPort> {
+    let mut published: Vec<IngressPort> = ingress_services
+        .flat_map(|service| service.ports(node))
+        .collect();
+    published.sort();
+    // The old containers of two services may have had one port in turn.
+    let mut known = BTreeSet::new();
+    published.retain(|port| known.insert((port.host_ip, port.port, port.protocol)));
+    published
+}
+
+/// The host names of a service, those of earlier versions included.
+pub fn served_routes<'a>(state: &'a State, service: &'a Service) -> Vec<ServedRoute<'a>> {
+    if service.removal.is_some() || !is_published(service) {
+        return Vec::new();
+    }
+    match Backends::of(state, service) {
+        Some(backends) => backends.routes(),
+        None => (service.spec.routes.iter())
+            .map(|route| ServedRoute {
+                route,
+                containers: Vec::new(),
+            })
+            .collect(),
+    }
+}
+
+/// True if a version of the service has ingress ports or host names.
+pub(crate) fn is_published(service: &Service) -> bool {
+    let mut specs = service.versions.values().chain([&service.spec]);
+    !service.is_standalone()
+        && specs.any(|spec| {
+            !spec.routes.is_empty() || spec.container.ports.iter().any(PublishedPort::is_ingress)
+        })
+}
+
+/// True if an old container may have a port or host name that the current version lacks. Whether it is published depends
+/// on all other services.
+pub(super) fn depends_on_others(state: &State, service: &Service) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    is_published(service) && tasks.any(|task| task.version != service.version && is_running(task))
+}
+
+impl IngressService {
+    /// `None` without ingress ports and host names, or without a network to reach the containers.
+    pub(super) fn of(state: &State, service: &Service) -> Option<Self> {
+        if service.removal.is_some() || !is_published(service) {
+            return None;
+        }
+        let backends = Backends::of(state, service)?;
+        let (ports, routes) = (backends.ports(), backends.routes());
+        let assigned = |served: &ServedRoute<'_>| {
+            let mut addresses: Vec<SocketAddr> = Vec::new();
+            for (task, own) in &served.containers {
+                let with_port = |address| Some(SocketAddr::new(address, own.port?));
+                addresses.extend(addresses_on(backends.network, task).filter_map(with_port));
+            }
+            let protocol = served.containers.first().map(|(_, own)| own.protocol);
+            AssignedRoute {
+                protocol: protocol.unwrap_or(served.route.protocol),
+                ..http::route(service, served.route, backends.network, addresses)
+            }
+        };
+        (!ports.is_empty() || !routes.is_empty()).then(|| Self {
+            network: backends.network.clone(),
+            ports,
+            routes: routes.iter().map(assigned).collect(),
+            certificates: (routes.iter())
+                .filter_map(|served| http::given_certificate(state, served.route))
+                .collect(),
+        })
+    }
+
+    pub(super) fn routes(&self) -> &[AssignedRoute] {
+        &self.routes
+    }
+
+    pub(super) fn certificates(&self) -> &[AssignedCertificate] {
+        &self.certificates
+    }
+
+    pub(super) fn network(&self) -> &NetworkId {
+        &self.network
+    }
+
+    /// The ports on one node, with its own containers as backends if it has any.
+    pub(super) fn ports(&self, node: &NodeId) -> Vec<IngressPort> {
+        let on_node = |(port, all): &(IngressPort, Vec<(IpAddr, NodeId)>)| {
+            let has_local = all.iter().any(|(_, holder)| holder == node);
+            let chosen = all
+                .iter()
+                .filter(|(_, holder)| !has_local || holder == node);
+            IngressPort {
+                backends: chosen.map(|(address, _)| *address).collect(),
+                ..port.clone()
+            }
+        };
+        self.ports.iter().map(on_node).collect()
+    }
+}
+
+impl<'a> Backends<'a> {
+    fn of(state: &'a State, service: &'a Service) -> Option<Self> {
+        let backend = |task: &'a Arc<Task>| {
+            let (node, spec) = (task.node.as_ref()?, spec_of(state, task)?);
+            (is_running(task) && task.desired <= DesiredState::Running && is_reachable(state, task))
+                .then_some(Backend { task, node, spec })
+        };
+        let mut all: Vec<_> = state
+            .service_tasks(&service.id)
+            .filter_map(backend)
+            .collect();
+        let is_on =
+            |network, backend: &Backend<'_>| addresses_on(network, backend.task).next().is_some();
+        // While a service moves to another network, those on the one before serve until others do.
+        let used = |is_meant: fn(&Task) -> bool| {
+            ingress_networks(state, service).find(|network| {
+                all.iter()
+                    .any(|each| is_meant(each.task) && is_on(*network, each))
+            })
+        };
+        let network = used(slot::is_serving)
+            .or_else(|| used(is_running))
+            .or_else(|| ingress_networks(state, service).next())?;
+        all.retain(|backend| is_on(network, backend));
+        Some(Self {
+            state,
+            service,
+            network,
+            all,
+        })
+    }
+
+    /// The definitions of the old containers. One that `up` takes over from Docker Compose has bound its ports itself.
+    fn former_specs(&self) -> impl Iterator<Item = &'a ServiceSpec> {
+        let old = (self.all.iter()).filter(|each| each.task.version != self.service.version);
+        old.map(|each| each.spec)
+            .filter(|spec| !matches!(spec.mode, ServiceMode::Standalone { .. }))
+    }
+
+    fn ports(&self) -> Vec<(IngressPort, Vec<(IpAddr, NodeId)>)> {
+        let (state, service) = (self.state, self.service);
+        let of_spec = |spec: &'a ServiceSpec| {
+            let is_used = uses_ingress(state, service, spec);
+            let ports = spec.container.ports.iter().filter(move |_| is_used);
+            ports.filter_map(|port| Some((port.ingress_port()?, port)))
+        };
+        let mut ports = Vec::new();
+        if needs_ports(state, service) {
+            ports.extend(of_spec(&service.spec));
+        }
+        for (number, port) in self.former_specs().flat_map(of_spec) {
+            let is_known = ports.iter().any(|(_, other)| is_same_port(port, other));
+            if !is_known && !is_port_claimed(state, number, port.protocol) {
+                ports.push((number, port));
+            }
+        }
+        let ports = ports.into_iter();
+        ports
+            .map(|(number, port)| self.port(number, port))
+            .collect()
+    }
+
+    fn port(&self, number: u16, port: &PublishedPort) -> (IngressPort, Vec<(IpAddr, NodeId)>) {
+        let with_target = |backend: &Backend<'a>| {
+            let own = backend.spec.container.ports.iter();
+            let own =
+                own.filter(|own| own.published == port.published && own.protocol == port.protocol);
+            Some((
+                *backend,
+                own.max_by_key(|own| own.host_ip == port.host_ip)?.target,
+            ))
+        };
+        let mut backends: Vec<_> = self.all.iter().filter_map(with_target).collect();
+        // As in Docker, a health check that fails closes no port.
+        if backends.iter().any(|(each, _)| slot::is_serving(each.task)) {
+            backends.retain(|(each, _)| slot::is_serving(each.task));
+        }
+        let target = most_common(backends.iter().map(|(_, target)| *target), port.target);
+        let mut addresses = Vec::new();
+        for (backend, _) in backends.iter().filter(|(_, own)| *own == target) {
+            let own = addresses_on(self.network, backend.task);
+            addresses.extend(own.map(|address| (address, backend.node.clone())));
+        }
+        addresses.sort();
+        let port = IngressPort {
+            service: self.service.full_name(),
+            host_ip: port.host_ip,
+            port: number,
+            protocol: port.protocol,
+            target,
+            network: self.network.clone(),
+            backends: Vec::new(),
+        };
+        (port, addresses)
+    }
+
+    fn routes(&self) -> Vec<ServedRoute<'a>> {
+        let mut routes = Vec::from_iter(&self.service.spec.routes);
+        for route in self.former_specs().flat_map(|spec| &spec.routes) {
+            let is_known = routes.iter().any(|other| is_same_route(route, other));
+            if !is_known && !is_route_claimed(self.state, route) {
+                routes.push(route);
+            }
+        }
+        routes.into_iter().map(|route| self.route(route)).collect()
+    }
+
+    fn route(&self, route: &'a HttpRoute) -> ServedRoute<'a> {
+        let with_own_route = |backend: &Backend<'a>| {
+            let mut own = backend.spec.routes.iter();
+            let same_name = own.clone().find(|own| is_same_route(route, own));
+            let own = same_name.or_else(|| own.find(|own| own.port == route.port))?;
+            slot::is_serving(backend.task).then_some((backend.task, own))
+        };
+        let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
+        let protocol = most_common(
+            containers.iter().map(|(_, own)| own.protocol),
+            route.protocol,
+        );
+        containers.retain(|(_, own)| own.protocol == protocol);
+        ServedRoute { route, containers }
+    }
+}
+
+/// A published port has one target, and a route has one protocol: that of most containers. `current` wins a tie.
+fn most_common<T: Copy + Ord>(values: impl Iterator<Item = T>, current: T) -> T {
+    let mut counts: BTreeMap<T, usize> = BTreeMap::new();
+    values.for_each(|value| *counts.entry(value).or_default() += 1);
+    let most = (counts.into_iter()).max_by_key(|(value, count)| (*count, *value == current));
+    most.map_or(current, |(value, _)| value)
+}
+
+fn is_same_port(one: &PublishedPort, other: &PublishedPort) -> bool {
+    (one.host_ip, one.published, one.protocol) == (other.host_ip, other.published, other.protocol)
+}
+
+fn is_same_route(one: &HttpRoute, other: &HttpRoute) -> bool {
+    one.host == other.host && one.path == other.path
+}
+
+/// The services and containers that are not being removed, and have not ended.
+fn claimants(state: &State) -> impl Iterator<Item = &Arc<Service>> {
+    let services = state.services.values();
+    services.filter(|service| service.removal.is_none() && needs_ports(state, service))
+}
+
+/// True if a current definition needs this port of the host, on any address and in any mode.
+fn is_port_claimed(state: &State, number: u16, protocol: Protocol) -> bool {
+    let is_for_http = protocol == Protocol::Tcp && INGRESS_PORTS.contains(&number);
+    let mut services = state.services.values();
+    is_for_http && services.any(|service| service.removal.is_none() && service.has_routes())
+        || claimants(state).any(|service| publishes(service, number, protocol))
+}
+
+/// True if a current definition has this route, or publishes a port of the HTTP ingress.
+fn is_route_claimed(state: &State, route: &HttpRoute) -> bool {
+    let services = state.services.values();
+    let routed = services.filter(|service| service.removal.is_none() && service.has_routes());
+    let takes_http = |service: &Arc<Service>| {
+        (INGRESS_PORTS.iter()).any(|number| publishes(service, *number, Protocol::Tcp))
+    };
+    (routed.flat_map(|service| &service.spec.routes)).any(|other| is_same_route(route, other))
+        || claimants(state).any(takes_http)
+}
+
+fn publishes(service: &Service, number: u16, protocol: Protocol) -> bool {
+    let mut ports = service.spec.container.ports.iter();
+    ports.any(|port| port.protocol == protocol && port.published == Some((number, number)))
+}
+
+fn addresses_on<'a>(network: &'a NetworkId, task: &'a Task) -> impl Iterator<Item = IpAddr> + 'a {
+    let own = (task.attachments.iter()).filter(move |attachment| attachment.network == *network);
+    own.flat_map(|attachment| attachment.addresses())
+}
+
+/// The networks that published ports are forwarded on: that of the current version first, then those of versions that are
+/// being replaced.
+pub(crate) fn ingress_networks<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a NetworkId> {
+    let older = service.versions.values().rev();
+    let specs = [&service.spec].into_iter().chain(older);
+    specs.filter_map(|spec| ingress_network(state, spec))
+}
+
+/// That of the default route, or else the first external one.
+fn ingress_network<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a NetworkId> {
+    let NetworkMode::Attached(requested) = &spec.container.network else {
+        return None;
+    };
+    let external = requested.iter().filter_map(|request| {
+        let network = state.network_named(&request.network)?;
+        let order = (gateway_order(network, request), request.priority);
+        (network.spec.can_publish()).then_some((order, &network.id))
+    });
+    let mut networks: Vec<_> = external.collect();
+    // Among equals the first one wins.
+    networks.reverse();
+    let (_, network) = networks.into_iter().max_by_key(|(order, _)| *order)?;
+    Some(network)
+}
+
+/// True if a container needs the published ports, or is about to. As in Docker, others may have those of a stopped one.
+fn needs_ports(state: &State, service: &Service) -> bool {
+    state.service_tasks(&service.id).any(|task| {
+        let is_only_created =
+            task.desired == DesiredState::Ready && service.stopped_slots.contains(&task.slot);
+        !task.status.state.is_terminal() && !is_only_created
+    })
+}
+
+fn is_running(task: &Task) -> bool {
+    task.status.state == TaskState::Running
+}
+
+fn is_reachable(state: &State, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
+    node.is_some_and(|node: &Arc<Node>| node.status == NodeStatus::Ready)
+}

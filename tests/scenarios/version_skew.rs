@@ -1,0 +1,138 @@
+//! Old containers stay reachable when an update changes their ports, host names or networks, also if it fails.
+
+use crate::support::cluster::Cluster;
+use crate::support::load::Load;
+use crate::support::{Host, eventually};
+
+/// The first command of a version.
+const WORKS: &str = "true";
+const FAILS: &str = "exit 1";
+const STILL_SERVING: &str = "still serving";
+
+fn web(start: &str, published: u16, target: u16, name: &str) -> String {
+    format!(
+        "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c '{start}; mkdir /w; echo {target} >/w/index.html; sleep 0.5; exec httpd -f -p {target} -h /w'
+    healthcheck: {{test: 'wget -qO /dev/null 127.0.0.1:{target}', interval: 1s, start_interval: 200ms, start_period: 30s}}
+    deploy: {{replicas: 3, update_config: {{order: start-first, parallelism: 1, monitor: 500ms}}}}
+    ports: ['{published}:{target}']
+    x-wharfie: {{ingress: [{{host: {name}, port: {target}}}]}}
+"
+    )
+}
+
+/// `expected` is empty for a request that fails.
+#[track_caller]
+fn answers(host: &Host, request: &str, expected: &str) {
+    eventually(request, || {
+        let ran = host.shell(&format!("curl -sf -m 2 {request}"));
+        (ran.stdout.trim() == expected)
+            .then_some(())
+            .ok_or_else(|| ran.to_string())
+    });
+}
+
+#[test]
+fn an_update_of_the_container_port_loses_no_request() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let up = |file: &str| host.compose("app", file, "up -d --wait");
+    up(&web(WORKS, 8091, 80, "app.test")).succeeds();
+    answers(host, "127.0.0.1:8091", "80");
+    let mut load = Load::new();
+    load.ask(host, "127.0.0.1:8091", 2);
+    up(&web(FAILS, 8091, 8080, "app.test"))
+        .fails_with(1)
+        .says(STILL_SERVING);
+    answers(host, "-H Host:app.test 127.0.0.1", "80");
+    up(&web(WORKS, 8091, 8080, "app.test")).succeeds();
+    let result = load.take();
+    load.stop();
+    assert!(
+        result.requests > 0 && result.lost.is_empty(),
+        "{:?}",
+        result.lost.len()
+    );
+    // No rule redirects the last one: a proxy passes it on.
+    for request in ["127.0.0.1:8091", "-H Host:app.test 127.0.0.1", "[::1]:8091"] {
+        answers(host, request, "8080");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn old_containers_keep_their_host_port_and_name_until_another_service_takes_them() {
+    let host = Host::new();
+    let up = |project: &str, file: &str| host.compose(project, file, "up -d --wait");
+    let old = ["127.0.0.1:8091", "-H Host:old.test 127.0.0.1"];
+    let all_answer = |expected| old.map(|request| answers(&host, request, expected));
+    up("app", &web(WORKS, 8091, 80, "old.test")).succeeds();
+    up("app", &web(FAILS, 8092, 81, "new.test"))
+        .fails_with(1)
+        .says(STILL_SERVING);
+    all_answer("80");
+    host.wharfie("ingress ls").says("old.test");
+    up("other", &web(WORKS, 8091, 82, "old.test")).succeeds();
+    all_answer("82");
+    host.wharfie("-p other down -t0").succeeds();
+    all_answer("80");
+    up("app", &web(WORKS, 8092, 81, "new.test")).succeeds();
+    all_answer("");
+    answers(&host, "127.0.0.1:8092", "81");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_service_keeps_its_address_through_a_change_of_its_network_and_the_rollback() {
+    let host = Host::new();
+    let up = |start: &str, network: &str| {
+        let file = format!(
+            "services:
+  web: {{image: 'busybox:1.35', init: true, command: sh -c '{start}; exec httpd -f -h /etc', networks: [{network}]}}
+  client: {{image: 'busybox:1.35', init: true, command: sleep 1000000, networks: [old, new]}}
+networks: {{old: , new: }}"
+        );
+        host.compose("app", &file, "up -d --wait")
+    };
+    let address = || {
+        let found = host.exec(
+            "app",
+            "client",
+            "nslookup -type=a web. | sed -n 's/^Address: //p'",
+        );
+        found.succeeds().stdout.trim().to_owned()
+    };
+    let is_reached_at = |expected: &str| {
+        eventually("the name leads to a container", || {
+            let ran = host.exec(
+                "app",
+                "client",
+                &format!("timeout 2 wget -qO- {expected}/hostname"),
+            );
+            (ran.code == 0 && address() == expected)
+                .then_some(())
+                .ok_or_else(|| ran.to_string())
+        });
+    };
+    up(WORKS, "old").succeeds();
+    let first = address();
+    for start in [FAILS, WORKS] {
+        let updated = up(start, "new");
+        if start == FAILS {
+            updated.fails_with(1).says(STILL_SERVING);
+            is_reached_at(&first);
+        } else {
+            updated.succeeds();
+            assert_ne!(address(), first);
+            is_reached_at(&address());
+        }
+        host.wharfie("-p app rollback web").succeeds();
+        is_reached_at(&first);
+    }
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
