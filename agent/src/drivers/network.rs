@@ -608,7 +608,15 @@ impl Networks {
             // Only the first address is tried: whether the port will be bound on `::` too depends on the
             // networks.
             let address = ports::host_addresses(port.host_ip).into_iter().take(1);
-            self.hold(port, &address.collect::<Vec<_>>()).map(drop)
+            match self.hold(port, &address.collect::<Vec<_>>()) {
+                // An update changes the address, and the node releases the old one first.
+                Err(NetworkError::PortInUse { .. })
+                    if self.state().ingress.is_bound_on_any_address(port) =>
+                {
+                    Ok(())
+                }
+                held => held.map(drop),
+            }
         })
     }
 

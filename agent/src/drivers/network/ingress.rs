@@ -79,6 +79,12 @@ impl IngressPorts {
         })
     }
 
+    pub(super) fn is_bound_on_any_address(&self, port: &PublishedPort) -> bool {
+        (self.held.keys()).any(|(_, number, protocol)| {
+            port.ingress_port() == Some(*number) && port.protocol == *protocol
+        })
+    }
+
     pub(super) fn is_bound(&self, port: &PublishedPort) -> bool {
         let Some(number) = port.ingress_port() else {
             return false;
