@@ -2,7 +2,7 @@
 
 use crate::support::cluster::Cluster;
 use crate::support::load::Load;
-use crate::support::{Host, eventually};
+use crate::support::{Host, Ran, eventually};
 
 /// The first command of a version.
 const WORKS: &str = "true";
@@ -135,4 +135,90 @@ networks: {{old: , new: }}"
     }
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
+}
+
+/// Three replicas that answer with their version, and a client on both networks. `more` are further attributes.
+fn versioned(version: &str, start: &str, more: &str) -> String {
+    format!(
+        "services:
+  web: {{image: 'busybox:1.35', init: true, command: sh -c '{start}; mkdir /w; echo {version} >/w/index.html; exec httpd -f -h /w',
+    deploy: {{replicas: 3, update_config: {{parallelism: 1}}}}, {more}}}
+  client: {{image: 'busybox:1.35', init: true, command: sleep 1000000, networks: [a, b]}}
+networks: {{a: , b: }}"
+    )
+}
+
+/// Waits until 30 runs of a command print exactly these versions.
+#[track_caller]
+fn versions_are(expected: &str, run: impl Fn(&str) -> Ran, request: &str) {
+    eventually(request, || {
+        let ran = run(&format!(
+            "for i in $(seq 30); do {request} || echo lost; done | sort -u | xargs"
+        ));
+        (ran.stdout.trim() == expected)
+            .then_some(())
+            .ok_or_else(|| ran.to_string())
+    });
+}
+
+#[test]
+fn a_canary_on_another_network_gets_only_its_share() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let up = |version, more: &str| host.compose("app", &versioned(version, WORKS, more), "up -d");
+    let route = "ingress: [{host: app.test, port: 80}]";
+    up(
+        "old",
+        &format!("networks: [b], ports: ['8091:80'], x-wharfie: {{{route}}}"),
+    )
+    .succeeds();
+    up(
+        "new",
+        &format!("networks: [a, b], ports: ['8092:80'], x-wharfie: {{canary: 1, {route}}}"),
+    )
+    .succeeds();
+    let on_host = |script: &str| host.shell(script);
+    versions_are("old", on_host, "curl -sf -m2 127.0.0.1:8091");
+    versions_are("new", on_host, "curl -sf -m2 127.0.0.1:8092");
+    versions_are(
+        "new old",
+        on_host,
+        "curl -sf -m2 -H Host:app.test 127.0.0.1",
+    );
+    let in_client = |script: &str| host.exec("app", "client", script);
+    versions_are("new old", in_client, "wget -qO- web");
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn a_failed_update_of_the_address_or_mode_of_a_port_leaves_it_to_the_old_containers() {
+    let cluster = Cluster::of(1, 2);
+    let host = cluster.host(0);
+    let up = |version, start, port: &str| {
+        let file = versioned(version, start, &format!("ports: [{port}]"));
+        host.compose("app", &file, "up -d --wait")
+    };
+    let is_served = |address: &str| {
+        let request = format!("curl -sf -m2 {address}:8091");
+        eventually("two nodes lead to old containers", || {
+            let answers = [0, 1, 2].map(|node| cluster.host(node).shell(&request).stdout);
+            let count = answers.iter().filter(|answer| *answer == "old\n").count();
+            (count >= 2)
+                .then_some(())
+                .ok_or_else(|| format!("{answers:?}"))
+        });
+    };
+    up("old", WORKS, "'127.0.0.2:8091:80'").succeeds();
+    for port in [
+        "'127.0.0.3:8091:80'",
+        "'8091:80'",
+        "{published: 8091, target: 80, mode: host}",
+    ] {
+        up("new", FAILS, port).fails_with(1).says(STILL_SERVING);
+        is_served("127.0.0.2");
+        host.wharfie("-p app rollback web").succeeds();
+    }
+    up("old", WORKS, "'8091:80'").succeeds();
+    is_served("127.0.0.3");
+    host.wharfie("-p app down -t0").succeeds();
 }

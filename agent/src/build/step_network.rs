@@ -3,7 +3,7 @@
 //! Its subnet is taken from 198.18.0.0/15, which no real network uses (RFC 2544): so it never meets that of a stack.
 //! Steps cannot reach each other. They take turns in network namespaces that live as long as the builds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -304,6 +304,7 @@ fn free_network() -> Result<AssignedNetwork, BuildError> {
         inter_container: false,
         masquerade: true,
         names: BTreeMap::new(),
+        fallback_names: BTreeSet::new(),
         virtual_addresses: Vec::new(),
         overlay: None,
     })

@@ -26,7 +26,7 @@ pub use labels::labels;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
 pub use placeholders::{filled_container, filled_for_slot};
-pub use published::{ServedRoute, served_routes};
+pub use published::{Backend, ServedRoute, served_routes};
 pub(crate) use published::{ingress_networks, is_published};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,9 +84,13 @@ impl AssignmentInputs {
         } else {
             (Vec::new(), HttpIngress::default())
         };
-        if shared.spans_nodes {
-            used.extend(published.iter().map(|port| &port.network));
-            used.extend(http.routes.iter().map(|route| &route.network));
+        if shared.spans_nodes && overlay::is_ingress_node(state, node) {
+            used.extend(
+                shared
+                    .ingress_services
+                    .values()
+                    .flat_map(|service| service.networks()),
+            );
         }
         let live = rows.iter().filter(|row| !row.status.state.is_terminal());
         let specs: Vec<_> = live.filter_map(|row| spec_of(state, row)).collect();
@@ -134,6 +138,7 @@ impl AssignmentInputs {
         let mut network = self.outline(node, self.state.networks.get(id)?);
         if let Some(known) = self.shared.networks.get(id) {
             network.names = known.dns.names.clone();
+            network.fallback_names = known.dns.fallback_names.clone();
             network.virtual_addresses = known.dns.virtual_addresses.clone();
         }
         Some(network)
@@ -160,6 +165,7 @@ impl AssignmentInputs {
             inter_container: options.inter_container,
             masquerade: options.masquerade,
             names: BTreeMap::new(),
+            fallback_names: BTreeSet::new(),
             virtual_addresses: Vec::new(),
             overlay: overlay.filter(|_| self.shared.spans_nodes),
         }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use scheduler::assignment::build::{ServedRoute, given_certificate, served_routes};
 use scheduler::model::http_route::{HttpRoute, RouteTls};
 use scheduler::model::id::ContainerId;
-use scheduler::model::task::Task;
 use scheduler::model::time::Timestamp;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
@@ -81,20 +80,17 @@ pub(super) async fn status(context: &Context) -> ApiResult {
     let mut routes = Vec::new();
     for service in state.services.values() {
         for ServedRoute { route, containers } in served_routes(&state, service) {
-            let is_paused = |task: &Task| paused.contains(&task.container);
+            let tasks = containers.iter().map(|(backend, _)| backend.task);
+            let paused = tasks
+                .filter(|task| paused.contains(&task.container))
+                .count();
             routes.push(RouteStatus {
                 host: route.host.clone(),
                 path: route.path.clone(),
                 service: service.full_name(),
                 port: containers.first().map_or(route.port, |(_, own)| own.port),
-                serving: containers
-                    .iter()
-                    .filter(|(task, _)| !is_paused(task))
-                    .count(),
-                paused: containers
-                    .iter()
-                    .filter(|(task, _)| is_paused(task))
-                    .count(),
+                serving: containers.len() - paused,
+                paused,
                 certificate: certificate(&state, route, wall_time()),
             });
         }

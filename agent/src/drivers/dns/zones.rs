@@ -1,6 +1,6 @@
 //! The DNS zones of this host's networks: one for each network, visible to its containers only. Pure.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -18,6 +18,8 @@ struct Zone {
     name: String,
     subnets: Vec<IpNet>,
     names: BTreeMap<String, Vec<IpAddr>>,
+    /// See [`AssignedNetwork::fallback_names`].
+    fallback_names: BTreeSet<String>,
     /// The name of the container or service of each address, for reverse lookups.
     reverse: HashMap<IpAddr, String>,
     /// The virtual IPs of services with one replica.
@@ -55,7 +57,9 @@ impl Zones {
             })
         };
         zones()
-            .find_map(|zone| zone.names.get(name))
+            .filter(|zone| zone.names.contains_key(name))
+            .min_by_key(|zone| zone.fallback_names.contains(name))
+            .and_then(|zone| zone.names.get(name))
             .or_else(by_qualified_name)
             .map_or(Lookup::NotAuthoritative, |addresses| {
                 Lookup::Found(addresses)
@@ -111,6 +115,7 @@ impl Zone {
                 .chain(network.ipv6.map(|ipv6| IpNet::V6(ipv6.subnet)))
                 .collect(),
             names: network.names.clone(),
+            fallback_names: network.fallback_names.clone(),
             reverse,
             single: (network.virtual_addresses.iter())
                 .filter(|service| service.is_single)

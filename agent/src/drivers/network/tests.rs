@@ -231,6 +231,7 @@ fn network(number: u8) -> AssignedNetwork {
         inter_container: true,
         masquerade: true,
         names: BTreeMap::new(),
+        fallback_names: Default::default(),
         virtual_addresses: Vec::new(),
     }
 }

@@ -59,6 +59,7 @@ pub(crate) fn network(name: &str) -> AssignedNetwork {
         inter_container: true,
         masquerade: true,
         names: BTreeMap::new(),
+        fallback_names: Default::default(),
         virtual_addresses: Vec::new(),
     }
 }

@@ -169,7 +169,13 @@ impl<'a> Comparison<'a> {
         };
         let routes = |inputs: &AssignmentInputs, id: &ServiceId| {
             let service = inputs.shared.ingress_services.get(id);
-            service.map(|service| (service.routes().to_vec(), service.certificates().to_vec()))
+            service.map(|service| {
+                (
+                    service.routes().to_vec(),
+                    service.certificates().to_vec(),
+                    service.networks().clone(),
+                )
+            })
         };
         let is_other = |id: &&ServiceId| {
             before.shared.ingress_services.get(*id) != after.shared.ingress_services.get(*id)
@@ -188,7 +194,7 @@ impl<'a> Comparison<'a> {
         let after = self.after;
         for id in ids {
             let mut services = after.shared.ingress_services.values();
-            if services.any(|service| service.network() == id) {
+            if services.any(|service| service.networks().contains(id)) {
                 self.network(id, after.state.nodes.keys());
             } else {
                 let tasks = parts.on(id).flat_map(|id| after.state.service_tasks(id));

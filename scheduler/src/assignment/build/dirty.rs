@@ -206,8 +206,10 @@ impl DirtyNodes {
     ) {
         for service in states.into_iter().flat_map(|state| state.services.values()) {
             let specs = service.versions.values().chain([&service.spec]);
-            let mut needed = specs.flat_map(|spec| names(&spec.container));
-            let mut of_routes = service.spec.routes.iter().flat_map(HttpRoute::secrets);
+            let mut needed = specs.clone().flat_map(|spec| names(&spec.container));
+            let mut of_routes = specs
+                .flat_map(|spec| &spec.routes)
+                .flat_map(HttpRoute::secrets);
             if needed.any(|needed| needed == name) || of_routes.any(|secret| secret == name) {
                 self.rows.insert(service.id.clone());
             }

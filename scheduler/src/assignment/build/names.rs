@@ -7,7 +7,10 @@
 //! | container, short id, a `hostname` with a template | the container's address | the same |
 //!
 //! The name of a service with a virtual IP also resolves while the service waits for a container, unless a running container
-//! has the same name, or the service runs on other networks only. As in Docker, the name of a single container that has stopped does not resolve.
+//! has the same name. As in Docker, the name of a single container that has stopped does not resolve.
+//!
+//! An update may change the networks of a service. A client that shares several with it then gets the address on the one
+//! with most containers: on the others, the names are fallbacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,6 +22,7 @@ use crate::model::container::{NetworkAttachment, NetworkMode};
 use crate::model::id::NetworkId;
 use crate::model::network::Attachment;
 use crate::model::node::NodeStatus;
+use crate::model::rollout::RolloutPhase;
 use crate::model::service::{EndpointMode, Service, ServiceMode, ServiceSpec};
 use crate::model::task::{DesiredState, Task, TaskState};
 use crate::reconcile::allocate::spare;
@@ -29,6 +33,7 @@ use crate::state::State;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct DnsRecords {
     pub(super) names: BTreeMap<String, Vec<IpAddr>>,
+    pub(super) fallback_names: BTreeSet<String>,
     pub(super) virtual_addresses: Vec<VirtualAddress>,
 }
 
@@ -38,6 +43,8 @@ pub(super) struct ServiceNames {
     names: Names,
     /// The names of a service without a running container: they count only if no other service has them.
     standby_names: Names,
+    /// The service is better reached on another network.
+    is_fallback: bool,
     virtual_addresses: Vec<VirtualAddress>,
 }
 
@@ -84,8 +91,6 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             }
         }
     }
-    // A client on two networks must not get an address without containers while the other one has some.
-    let runs = members.values().any(|members| !members.running.is_empty());
     let requested = service.virtual_addresses.keys();
     for id in requested.filter(|id| request(state, &service.spec, id).is_some()) {
         let members = members.entry(id).or_default();
@@ -93,11 +98,15 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             members.aliases.extend(aliases(state, &service.spec, id));
         }
     }
+    let rank = |id: &NetworkId, members: &Members<'_>| {
+        let stays = known_good_spec(service).is_some_and(|spec| request(state, spec, id).is_some());
+        (members.serving.len(), members.running.len(), stays)
+    };
+    let best = members.iter().map(|(id, members)| rank(id, members)).max();
     for (id, members) in members {
         let table = tables.entry(id.clone()).or_default();
-        if !runs || !members.running.is_empty() {
-            table.add_names(state, service, id, &members);
-        }
+        table.is_fallback = Some(rank(id, &members)) < best;
+        table.add_names(state, service, id, &members);
         table.add_virtual_addresses(state, service, id, &members);
     }
     let leaving = (state.service_tasks(&service.id))
@@ -128,13 +137,33 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
     tables
 }
 
+/// The version that the service has again if its unfinished update is rolled back.
+fn known_good_spec(service: &Service) -> Option<&ServiceSpec> {
+    let rollout = &service.rollout;
+    if rollout.is_finished() || rollout.phase == RolloutPhase::RollingBack {
+        return Some(&service.spec);
+    }
+    service.versions.get(&rollout.previous?).map(AsRef::as_ref)
+}
+
 impl DnsRecords {
     /// Merges the records of all services on a network.
     pub(super) fn of<'a>(tables: impl Iterator<Item = &'a ServiceNames>) -> Self {
         let mut names: BTreeMap<&str, BTreeSet<IpAddr>> = BTreeMap::new();
         let mut all_names = names.clone();
         let mut virtual_addresses = Vec::new();
+        let mut fallback_names = BTreeSet::new();
         for table in tables {
+            if table.is_fallback {
+                fallback_names.extend(
+                    table
+                        .names
+                        .0
+                        .keys()
+                        .chain(table.standby_names.0.keys())
+                        .cloned(),
+                );
+            }
             for (name, addresses) in &table.names.0 {
                 names.entry(name).or_default().extend(addresses);
             }
@@ -150,6 +179,7 @@ impl DnsRecords {
                 .into_iter()
                 .map(|(name, addresses)| (name.to_owned(), addresses.into_iter().collect()))
                 .collect(),
+            fallback_names,
             virtual_addresses,
         }
     }

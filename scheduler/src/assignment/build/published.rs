@@ -1,8 +1,8 @@
 //! The published ports and host names of a service, and the containers behind them.
 //!
 //! Each container is reached as its own version says. So during an update, and after one that has failed, old containers get
-//! connections on their old container port. A host port or host name that only they have stays until they are gone, or
-//! until a current definition claims it.
+//! connections on their old network and container port. A host port or host name that only they have stays until they are
+//! gone, or until the current definition of another service claims it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -31,9 +31,9 @@ pub(super) fn uses_ingress(state: &State, service: &Service, spec: &ServiceSpec)
 /// A service with ingress ports or host names.
 #[derive(Debug, PartialEq)]
 pub(super) struct IngressService {
-    network: NetworkId,
-    /// Each port without its backends, and their addresses and nodes.
-    ports: Vec<(IngressPort, Vec<(IpAddr, NodeId)>)>,
+    /// Those that connections are forwarded on.
+    networks: BTreeSet<NetworkId>,
+    ports: Vec<ServedPort>,
     /// With all serving containers: the ingress tells them the client's address, so that none has to be on the node of the
     /// client's choice.
     routes: Vec<AssignedRoute>,
@@ -41,29 +41,45 @@ pub(super) struct IngressService {
     certificates: Vec<AssignedCertificate>,
 }
 
+/// A port of the host, and the containers that get its connections.
+#[derive(Debug, PartialEq)]
+struct ServedPort {
+    /// Without backends.
+    port: IngressPort,
+    backends: Vec<(IpAddr, NodeId)>,
+    /// The nodes on which a container of the service binds the port itself.
+    bound_on: BTreeSet<NodeId>,
+}
+
 /// A host name and path, and the containers that get its requests.
 #[derive(Debug)]
 pub struct ServedRoute<'a> {
     pub route: &'a HttpRoute,
     /// With the route of their own version, which has their port.
-    pub containers: Vec<(&'a Task, &'a HttpRoute)>,
+    pub containers: Vec<(Backend<'a>, &'a HttpRoute)>,
 }
 
 /// A running container that is not being stopped.
-#[derive(Clone, Copy)]
-struct Backend<'a> {
-    task: &'a Task,
+#[derive(Clone, Copy, Debug)]
+pub struct Backend<'a> {
+    pub task: &'a Task,
     node: &'a NodeId,
     spec: &'a ServiceSpec,
+    /// The network that it is reached on.
+    network: &'a NetworkId,
 }
 
-/// The backends of a service on the network that connections are forwarded on.
+/// The backends of a service.
 struct Backends<'a> {
     state: &'a State,
     service: &'a Service,
+    /// That of the latest version that has one.
     network: &'a NetworkId,
     all: Vec<Backend<'a>>,
 }
+
+/// The number and protocol of a port of the host.
+type HostPort = (u16, Protocol);
 
 /// The ingress ports of one node.
 pub(super) fn ports<'a>(
@@ -122,9 +138,9 @@ impl IngressService {
         let (ports, routes) = (backends.ports(), backends.routes());
         let assigned = |served: &ServedRoute<'_>| {
             let mut addresses: Vec<SocketAddr> = Vec::new();
-            for (task, own) in &served.containers {
+            for (backend, own) in &served.containers {
                 let with_port = |address| Some(SocketAddr::new(address, own.port?));
-                addresses.extend(addresses_on(backends.network, task).filter_map(with_port));
+                addresses.extend(backend.addresses().filter_map(with_port));
             }
             let protocol = served.containers.first().map(|(_, own)| own.protocol);
             AssignedRoute {
@@ -133,7 +149,10 @@ impl IngressService {
             }
         };
         (!ports.is_empty() || !routes.is_empty()).then(|| Self {
-            network: backends.network.clone(),
+            networks: (backends.all.iter().map(|each| each.network))
+                .chain([backends.network])
+                .cloned()
+                .collect(),
             ports,
             routes: routes.iter().map(assigned).collect(),
             certificates: (routes.iter())
@@ -150,15 +169,15 @@ impl IngressService {
         &self.certificates
     }
 
-    pub(super) fn network(&self) -> &NetworkId {
-        &self.network
+    pub(super) fn networks(&self) -> &BTreeSet<NetworkId> {
+        &self.networks
     }
 
     /// The ports on one node, with its own containers as backends if it has any.
     pub(super) fn ports(&self, node: &NodeId) -> Vec<IngressPort> {
-        let on_node = |(port, all): &(IngressPort, Vec<(IpAddr, NodeId)>)| {
-            let has_local = all.iter().any(|(_, holder)| holder == node);
-            let chosen = all
+        let on_node = |ServedPort { port, backends, .. }: &ServedPort| {
+            let has_local = backends.iter().any(|(_, holder)| holder == node);
+            let chosen = backends
                 .iter()
                 .filter(|(_, holder)| !has_local || holder == node);
             IngressPort {
@@ -166,39 +185,42 @@ impl IngressService {
                 ..port.clone()
             }
         };
-        self.ports.iter().map(on_node).collect()
+        let free = self
+            .ports
+            .iter()
+            .filter(|port| !port.bound_on.contains(node));
+        free.map(on_node).collect()
+    }
+}
+
+impl Backend<'_> {
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let attachments = self.task.attachments.iter();
+        let own = attachments.filter(|attachment| attachment.network == *self.network);
+        own.flat_map(|attachment| attachment.addresses())
     }
 }
 
 impl<'a> Backends<'a> {
     fn of(state: &'a State, service: &'a Service) -> Option<Self> {
         let backend = |task: &'a Arc<Task>| {
-            let (node, spec) = (task.node.as_ref()?, spec_of(state, task)?);
-            (is_running(task) && task.desired <= DesiredState::Running && is_reachable(state, task))
-                .then_some(Backend { task, node, spec })
+            let spec = spec_of(state, task)?;
+            let backend = Backend {
+                task,
+                node: task.node.as_ref()?,
+                spec,
+                network: ingress_network(state, spec)?,
+            };
+            backend.addresses().next().map(|_| backend)
         };
-        let mut all: Vec<_> = state
-            .service_tasks(&service.id)
-            .filter_map(backend)
-            .collect();
-        let is_on =
-            |network, backend: &Backend<'_>| addresses_on(network, backend.task).next().is_some();
-        // While a service moves to another network, those on the one before serve until others do.
-        let used = |is_meant: fn(&Task) -> bool| {
-            ingress_networks(state, service).find(|network| {
-                all.iter()
-                    .any(|each| is_meant(each.task) && is_on(*network, each))
-            })
-        };
-        let network = used(slot::is_serving)
-            .or_else(|| used(is_running))
-            .or_else(|| ingress_networks(state, service).next())?;
-        all.retain(|backend| is_on(network, backend));
+        let running = state.service_tasks(&service.id).filter(|task| {
+            is_running(task) && task.desired <= DesiredState::Running && is_reachable(state, task)
+        });
         Some(Self {
             state,
             service,
-            network,
-            all,
+            network: ingress_networks(state, service).next()?,
+            all: running.filter_map(backend).collect(),
         })
     }
 
@@ -209,61 +231,71 @@ impl<'a> Backends<'a> {
             .filter(|spec| !matches!(spec.mode, ServiceMode::Standalone { .. }))
     }
 
-    fn ports(&self) -> Vec<(IngressPort, Vec<(IpAddr, NodeId)>)> {
+    fn ports(&self) -> Vec<ServedPort> {
         let (state, service) = (self.state, self.service);
         let of_spec = |spec: &'a ServiceSpec| {
             let is_used = uses_ingress(state, service, spec);
             let ports = spec.container.ports.iter().filter(move |_| is_used);
-            ports.filter_map(|port| Some((port.ingress_port()?, port)))
+            ports.filter_map(|port| Some((port.ingress_port()?, port.protocol)))
         };
-        let mut ports = Vec::new();
+        let mut ports: BTreeSet<HostPort> = self.former_specs().flat_map(of_spec).collect();
+        ports.retain(|port| !is_port_claimed(state, service, *port));
         if needs_ports(state, service) {
             ports.extend(of_spec(&service.spec));
         }
-        for (number, port) in self.former_specs().flat_map(of_spec) {
-            let is_known = ports.iter().any(|(_, other)| is_same_port(port, other));
-            if !is_known && !is_port_claimed(state, number, port.protocol) {
-                ports.push((number, port));
-            }
-        }
-        let ports = ports.into_iter();
-        ports
-            .map(|(number, port)| self.port(number, port))
-            .collect()
+        ports.into_iter().flat_map(|port| self.port(port)).collect()
     }
 
-    fn port(&self, number: u16, port: &PublishedPort) -> (IngressPort, Vec<(IpAddr, NodeId)>) {
-        let with_target = |backend: &Backend<'a>| {
-            let own = backend.spec.container.ports.iter();
-            let own =
-                own.filter(|own| own.published == port.published && own.protocol == port.protocol);
-            Some((
-                *backend,
-                own.max_by_key(|own| own.host_ip == port.host_ip)?.target,
-            ))
-        };
-        let mut backends: Vec<_> = self.all.iter().filter_map(with_target).collect();
+    /// One for each host address of the port.
+    fn port(&self, port: HostPort) -> Vec<ServedPort> {
+        let mut backends = self.all.clone();
+        backends.retain(|each| !mappings(each.spec, port).is_empty());
         // As in Docker, a health check that fails closes no port.
-        if backends.iter().any(|(each, _)| slot::is_serving(each.task)) {
-            backends.retain(|(each, _)| slot::is_serving(each.task));
+        if backends.iter().any(|each| slot::is_serving(each.task)) {
+            backends.retain(|each| slot::is_serving(each.task));
         }
-        let target = most_common(backends.iter().map(|(_, target)| *target), port.target);
+        let chosen = most_common(
+            backends.iter().map(|each| mappings(each.spec, port)),
+            mappings(&self.service.spec, port),
+        );
+        backends.retain(|each| mappings(each.spec, port) == chosen);
         let mut addresses = Vec::new();
-        for (backend, _) in backends.iter().filter(|(_, own)| *own == target) {
-            let own = addresses_on(self.network, backend.task);
-            addresses.extend(own.map(|address| (address, backend.node.clone())));
+        for backend in &backends {
+            addresses.extend(
+                backend
+                    .addresses()
+                    .map(|address| (address, backend.node.clone())),
+            );
         }
         addresses.sort();
-        let port = IngressPort {
-            service: self.service.full_name(),
-            host_ip: port.host_ip,
-            port: number,
-            protocol: port.protocol,
-            target,
-            network: self.network.clone(),
-            backends: Vec::new(),
+        let network = most_common(backends.iter().map(|each| each.network), self.network);
+        let served = |(host_ip, target)| ServedPort {
+            port: IngressPort {
+                service: self.service.full_name(),
+                host_ip,
+                port: port.0,
+                protocol: port.1,
+                target,
+                network: network.clone(),
+                backends: Vec::new(),
+            },
+            backends: addresses.clone(),
+            bound_on: self.bound_on(port),
         };
-        (port, addresses)
+        chosen.into_iter().map(served).collect()
+    }
+
+    /// The nodes with a container of a version that has the port in host mode instead.
+    fn bound_on(&self, port: HostPort) -> BTreeSet<NodeId> {
+        let binds =
+            |spec: &Arc<ServiceSpec>| publishes(spec, port) && mappings(spec, port).is_empty();
+        let tasks = self.state.service_tasks(&self.service.id);
+        tasks
+            .filter(|task| {
+                !task.status.state.is_terminal() && spec_of(self.state, task).is_some_and(binds)
+            })
+            .filter_map(|task| task.node.clone())
+            .collect()
     }
 
     fn routes(&self) -> Vec<ServedRoute<'a>> {
@@ -282,7 +314,7 @@ impl<'a> Backends<'a> {
             let mut own = backend.spec.routes.iter();
             let same_name = own.clone().find(|own| is_same_route(route, own));
             let own = same_name.or_else(|| own.find(|own| own.port == route.port))?;
-            slot::is_serving(backend.task).then_some((backend.task, own))
+            slot::is_serving(backend.task).then_some((*backend, own))
         };
         let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
         let protocol = most_common(
@@ -294,16 +326,20 @@ impl<'a> Backends<'a> {
     }
 }
 
-/// A published port has one target, and a route has one protocol: that of most containers. `current` wins a tie.
-fn most_common<T: Copy + Ord>(values: impl Iterator<Item = T>, current: T) -> T {
+/// The value that most containers have, for what can have only one. `current` wins a tie.
+fn most_common<T: Ord>(values: impl Iterator<Item = T>, current: T) -> T {
     let mut counts: BTreeMap<T, usize> = BTreeMap::new();
     values.for_each(|value| *counts.entry(value).or_default() += 1);
     let most = (counts.into_iter()).max_by_key(|(value, count)| (*count, *value == current));
     most.map_or(current, |(value, _)| value)
 }
 
-fn is_same_port(one: &PublishedPort, other: &PublishedPort) -> bool {
-    (one.host_ip, one.published, one.protocol) == (other.host_ip, other.published, other.protocol)
+/// The host addresses on which a definition has an ingress port, with the container ports.
+fn mappings(spec: &ServiceSpec, (number, protocol): HostPort) -> Vec<(Option<IpAddr>, u16)> {
+    let ports = spec.container.ports.iter();
+    let same =
+        ports.filter(|port| port.ingress_port() == Some(number) && port.protocol == protocol);
+    same.map(|port| (port.host_ip, port.target)).collect()
 }
 
 fn is_same_route(one: &HttpRoute, other: &HttpRoute) -> bool {
@@ -316,12 +352,12 @@ fn claimants(state: &State) -> impl Iterator<Item = &Arc<Service>> {
     services.filter(|service| service.removal.is_none() && needs_ports(state, service))
 }
 
-/// True if a current definition needs this port of the host, on any address and in any mode.
-fn is_port_claimed(state: &State, number: u16, protocol: Protocol) -> bool {
-    let is_for_http = protocol == Protocol::Tcp && INGRESS_PORTS.contains(&number);
+/// True if the HTTP ingress or another service needs this port of the host, on any address and in any mode.
+fn is_port_claimed(state: &State, own: &Service, port: HostPort) -> bool {
+    let is_for_http = port.1 == Protocol::Tcp && INGRESS_PORTS.contains(&port.0);
     let mut services = state.services.values();
     is_for_http && services.any(|service| service.removal.is_none() && service.has_routes())
-        || claimants(state).any(|service| publishes(service, number, protocol))
+        || claimants(state).any(|other| other.id != own.id && publishes(&other.spec, port))
 }
 
 /// True if a current definition has this route, or publishes a port of the HTTP ingress.
@@ -329,20 +365,15 @@ fn is_route_claimed(state: &State, route: &HttpRoute) -> bool {
     let services = state.services.values();
     let routed = services.filter(|service| service.removal.is_none() && service.has_routes());
     let takes_http = |service: &Arc<Service>| {
-        (INGRESS_PORTS.iter()).any(|number| publishes(service, *number, Protocol::Tcp))
+        (INGRESS_PORTS.iter()).any(|number| publishes(&service.spec, (*number, Protocol::Tcp)))
     };
     (routed.flat_map(|service| &service.spec.routes)).any(|other| is_same_route(route, other))
         || claimants(state).any(takes_http)
 }
 
-fn publishes(service: &Service, number: u16, protocol: Protocol) -> bool {
-    let mut ports = service.spec.container.ports.iter();
+fn publishes(spec: &ServiceSpec, (number, protocol): HostPort) -> bool {
+    let mut ports = spec.container.ports.iter();
     ports.any(|port| port.protocol == protocol && port.published == Some((number, number)))
-}
-
-fn addresses_on<'a>(network: &'a NetworkId, task: &'a Task) -> impl Iterator<Item = IpAddr> + 'a {
-    let own = (task.attachments.iter()).filter(move |attachment| attachment.network == *network);
-    own.flat_map(|attachment| attachment.addresses())
 }
 
 /// The networks that published ports are forwarded on: that of the current version first, then those of versions that are

@@ -123,7 +123,8 @@ impl AssignmentPublisher {
         for network in &dirty.networks {
             services.extend(self.parts.on(network).cloned());
             let ingress_services = source.shared.ingress_services.iter();
-            let on_network = ingress_services.filter(|(_, service)| service.network() == network);
+            let on_network =
+                ingress_services.filter(|(_, service)| service.networks().contains(network));
             services.extend(on_network.map(|(id, _)| id.clone()));
         }
         let shared = &mut source.shared;

@@ -39,6 +39,7 @@ fn network(number: u8, line: &str) -> AssignedNetwork {
         inter_container: true,
         masquerade: true,
         names: names.collect(),
+        fallback_names: Default::default(),
         virtual_addresses: Vec::new(),
     }
 }

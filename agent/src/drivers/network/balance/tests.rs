@@ -28,6 +28,7 @@ fn network(services: Services<'_>) -> AssignedNetwork {
         inter_container: true,
         masquerade: true,
         names: Default::default(),
+        fallback_names: Default::default(),
         virtual_addresses: services
             .iter()
             .map(|(address, backends)| VirtualAddress {
