@@ -206,6 +206,7 @@ fn command_error_status(error: &CommandError) -> StatusCode {
         | CommandError::DiskFull { .. }
         | CommandError::Stopped { .. } => StatusCode::SERVICE_UNAVAILABLE,
         CommandError::PortTaken { .. }
+        | CommandError::RollbackConflict(_)
         | CommandError::NameTaken { .. }
         | CommandError::SubnetTaken { .. }
         | CommandError::AddressTaken { .. }

@@ -143,6 +143,9 @@ pub enum CommandError {
         holder: String,
         wanted_by: String,
     },
+    /// The previous version of a service has a port or a route that another service has now.
+    #[error("cannot roll back: {0}")]
+    RollbackConflict(Box<Self>),
     #[error("container name `{name}` is already used by {holder}")]
     NameTaken { name: String, holder: String },
     #[error(
@@ -346,6 +349,7 @@ impl CommandError {
                 "Free some disk space there: the node then continues by itself, also with pending commands. Or ask another manager."
                     .into(),
             ),
+            Self::RollbackConflict(_) => Some("If both are in one stack, run `wharfie rollback` without a service name. Otherwise change or remove the other one first.".into()),
             Self::PortTaken { .. } => {
                 Some("Change the published port (left of the colon in `ports:`) of one of them, or stop the other one.".into())
             }

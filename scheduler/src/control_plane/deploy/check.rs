@@ -473,6 +473,29 @@ pub(in crate::control_plane) fn ports_are_free(
     }
 }
 
+/// Refuses a definition with a route of another service.
+pub(in crate::control_plane) fn routes_are_free(
+    state: &State,
+    me: &Service,
+) -> Result<(), CommandError> {
+    let others = (state.services.values())
+        .filter(|other| other.id != me.id && other.removal.is_none() && other.has_routes());
+    for other in others {
+        let is_taken = |route: &&HttpRoute| {
+            (other.spec.routes.iter()).any(|own| own.host == route.host && own.path == route.path)
+        };
+        if let Some(route) = me.spec.routes.iter().find(is_taken) {
+            return Err(CommandError::RouteTaken {
+                host: route.host.clone(),
+                path: route.path.clone(),
+                holder: other.to_string(),
+                wanted_by: me.to_string(),
+            });
+        }
+    }
+    Ok(())
+}
+
 /// The first service, other than `is_own`, that uses one of the ports. `node` is set if they are needed on that node.
 fn port_holders<'a>(
     state: &'a State,
