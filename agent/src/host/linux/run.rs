@@ -161,7 +161,15 @@ impl LinuxHost {
                 .zip(&run.networks)
                 .map(|(interface, network)| Endpoint { interface, network })
                 .collect();
-            let (ingress, own) = ports_of(&run.task);
+            let (mut ingress, own) = ports_of(&run.task);
+            // This node does not publish a port while an old container of the service binds it.
+            let announced = self.announced_tx.borrow().clone();
+            ingress.retain(|port| {
+                (announced.published.iter()).any(|published| {
+                    port.ingress_port() == Some(published.port)
+                        && port.protocol == published.protocol
+                })
+            });
             let networks = &self.drivers.networks;
             networks.wait_for_ports(id, &ingress, &own).await;
             networks.check_ports_free(&ingress).await?;
