@@ -222,3 +222,75 @@ fn a_failed_update_of_the_address_or_mode_of_a_port_leaves_it_to_the_old_contain
     is_served("127.0.0.3");
     host.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn a_port_and_a_name_change_hands_when_their_new_service_is_healthy() {
+    let host = Host::new();
+    let public = "ports: ['8091:80'], x-wharfie: {ingress: [{host: app.test, port: 80}]}";
+    let service = |name: &str, start: &str, more: &str| {
+        format!(
+            "{name}: {{image: 'busybox:1.35', init: true, command: sh -c '{start}; mkdir /w; echo {name} >/w/index.html; exec httpd -f -h /w', {more}}}"
+        )
+    };
+    let up = |services: &[String]| {
+        host.compose(
+            "app",
+            &format!("services: {{{}}}", services.join(", ")),
+            "up -d --wait",
+        )
+    };
+    let all_answer = |expected| {
+        for request in ["127.0.0.1:8091", "-H Host:app.test 127.0.0.1"] {
+            answers(&host, request, expected);
+        }
+    };
+    up(&[service("web", WORKS, public)]).succeeds();
+    let proxy = service("proxy", WORKS, &format!("depends_on: [web], {public}"));
+    up(&[service("web", FAILS, ""), proxy.clone()])
+        .fails_with(1)
+        .says(STILL_SERVING);
+    all_answer("web");
+    up(&[service("web", WORKS, ""), proxy]).succeeds();
+    all_answer("proxy");
+    (host.wharfie("-p app rollback web").fails_with(1)).says("without a service name");
+    all_answer("proxy");
+    host.wharfie("-p app rollback").succeeds();
+    all_answer("web");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_service_goes_from_each_way_of_publishing_a_port_to_each_other_one() {
+    let host = Host::new();
+    let ways = [
+        "ports: ['80:80']",
+        "ports: [{published: 80, target: 80, mode: host}]",
+        "x-wharfie: {ingress: [{host: app.test, port: 80}]}",
+    ];
+    let up = |version: &str, start: &str, way: &str| {
+        let file = format!(
+            "services: {{web: {{image: 'busybox:1.35', init: true, command: sh -c '{start}; mkdir /w; echo {version} >/w/index.html; exec httpd -f -h /w', {way}}}}}"
+        );
+        host.compose("app", &file, "up -d --wait")
+    };
+    let request = "-H Host:app.test 127.0.0.1";
+    let mut serving = None;
+    for (step, way) in [0, 1, 0, 2, 1, 2, 0].into_iter().enumerate() {
+        let version = format!("v{step}");
+        // A container that binds the port itself has to stop first.
+        if let Some((before, 0 | 2)) = &serving
+            && way != 1
+        {
+            up("broken", FAILS, ways[way])
+                .fails_with(1)
+                .says(STILL_SERVING);
+            answers(&host, request, String::as_str(before));
+        }
+        up(&version, WORKS, ways[way]).succeeds();
+        answers(&host, request, &version);
+        serving = Some((version, way));
+    }
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}

@@ -21,8 +21,15 @@ pub(super) fn ingress<'a>(
         http.certificates
             .extend(service.certificates().iter().cloned());
     }
-    http.routes.sort();
-    // The old containers of two services may have had one route in turn.
+    // A route that changes hands stays with the service that has containers for it.
+    (http.routes).sort_by_cached_key(|route| {
+        (
+            route.host.clone(),
+            route.path.clone(),
+            route.backends.is_empty(),
+            route.service.clone(),
+        )
+    });
     (http.routes).dedup_by(|one, other| one.host == other.host && one.path == other.path);
     // A certificate that no route asks for is not renewed, and only kept for a later deployment.
     let has_route = |host: &str, https| {

@@ -2,7 +2,7 @@
 //!
 //! Each container is reached as its own version says. So during an update, and after one that has failed, old containers get
 //! connections on their old network and container port. A host port or host name that only they have stays until they are
-//! gone, or until the current definition of another service claims it.
+//! gone, or until another service is ready to take it over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -49,6 +49,8 @@ struct ServedPort {
     backends: Vec<(IpAddr, NodeId)>,
     /// The nodes on which a container of the service binds the port itself.
     bound_on: BTreeSet<NodeId>,
+    /// Only old containers have it. It takes precedence over the same port of a service that does not serve yet.
+    is_former: bool,
 }
 
 /// A host name and path, and the containers that get its requests.
@@ -86,14 +88,34 @@ pub(super) fn ports<'a>(
     ingress_services: impl Iterator<Item = &'a IngressService>,
     node: &NodeId,
 ) -> Vec<IngressPort> {
-    let mut published: Vec<IngressPort> = ingress_services
+    let mut all: Vec<(bool, IngressPort)> = ingress_services
         .flat_map(|service| service.ports(node))
         .collect();
+    all.sort_by_cached_key(|(is_former, port)| {
+        (!is_former, port.backends.is_empty(), port.clone())
+    });
+    let mut by_port: BTreeMap<HostPort, Vec<IngressPort>> = BTreeMap::new();
+    for (_, port) in all {
+        let chosen = by_port.entry((port.port, port.protocol)).or_default();
+        let collides = |other: &IngressPort| {
+            other.host_ip == port.host_ip
+                || other.service != port.service && overlap(other.host_ip, port.host_ip)
+        };
+        if !chosen.iter().any(collides) {
+            chosen.push(port);
+        }
+    }
+    let mut published: Vec<IngressPort> = by_port.into_values().flatten().collect();
     published.sort();
-    // The old containers of two services may have had one port in turn.
-    let mut known = BTreeSet::new();
-    published.retain(|port| known.insert((port.host_ip, port.port, port.protocol)));
     published
+}
+
+/// True if one of two different host addresses includes the other one.
+fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else {
+        return true;
+    };
+    one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified())
 }
 
 /// The host names of a service, those of earlier versions included.
@@ -173,17 +195,19 @@ impl IngressService {
         &self.networks
     }
 
-    /// The ports on one node, with its own containers as backends if it has any.
-    pub(super) fn ports(&self, node: &NodeId) -> Vec<IngressPort> {
-        let on_node = |ServedPort { port, backends, .. }: &ServedPort| {
+    /// The ports on one node, with its own containers as backends if it has any; each after [`ServedPort::is_former`].
+    pub(super) fn ports(&self, node: &NodeId) -> Vec<(bool, IngressPort)> {
+        let on_node = |served: &ServedPort| {
+            let backends = &served.backends;
             let has_local = backends.iter().any(|(_, holder)| holder == node);
             let chosen = backends
                 .iter()
                 .filter(|(_, holder)| !has_local || holder == node);
-            IngressPort {
+            let port = IngressPort {
                 backends: chosen.map(|(address, _)| *address).collect(),
-                ..port.clone()
-            }
+                ..served.port.clone()
+            };
+            (served.is_former, port)
         };
         let free = self
             .ports
@@ -248,17 +272,27 @@ impl<'a> Backends<'a> {
 
     /// One for each host address of the port.
     fn port(&self, port: HostPort) -> Vec<ServedPort> {
+        let current = mappings(&self.service.spec, port);
+        let of_backend = |backend: &Backend<'_>| {
+            let own = mappings(backend.spec, port);
+            // The port replaces the HTTP ingress, through which the old containers were reached.
+            let mut routed = backend.spec.routes.iter().filter_map(|route| route.port);
+            let was_routed = is_for_http(port)
+                && routed.any(|routed| current.iter().all(|(_, target)| *target == routed));
+            if own.is_empty() && was_routed {
+                current.clone()
+            } else {
+                own
+            }
+        };
         let mut backends = self.all.clone();
-        backends.retain(|each| !mappings(each.spec, port).is_empty());
+        backends.retain(|each| !of_backend(each).is_empty());
         // As in Docker, a health check that fails closes no port.
         if backends.iter().any(|each| slot::is_serving(each.task)) {
             backends.retain(|each| slot::is_serving(each.task));
         }
-        let chosen = most_common(
-            backends.iter().map(|each| mappings(each.spec, port)),
-            mappings(&self.service.spec, port),
-        );
-        backends.retain(|each| mappings(each.spec, port) == chosen);
+        let chosen = most_common(backends.iter().map(of_backend), current.clone());
+        backends.retain(|each| of_backend(each) == chosen);
         let mut addresses = Vec::new();
         for backend in &backends {
             addresses.extend(
@@ -281,14 +315,17 @@ impl<'a> Backends<'a> {
             },
             backends: addresses.clone(),
             bound_on: self.bound_on(port),
+            is_former: current.is_empty(),
         };
         chosen.into_iter().map(served).collect()
     }
 
-    /// The nodes with a container of a version that has the port in host mode instead.
+    /// The nodes with a container of a version that has the port in host mode instead, or is on the host's network.
     fn bound_on(&self, port: HostPort) -> BTreeSet<NodeId> {
-        let binds =
-            |spec: &Arc<ServiceSpec>| publishes(spec, port) && mappings(spec, port).is_empty();
+        let binds = |spec: &Arc<ServiceSpec>| {
+            spec.container.network == NetworkMode::Host
+                || publishes(spec, port) && mappings(spec, port).is_empty()
+        };
         let tasks = self.state.service_tasks(&self.service.id);
         tasks
             .filter(|task| {
@@ -313,7 +350,15 @@ impl<'a> Backends<'a> {
         let with_own_route = |backend: &Backend<'a>| {
             let mut own = backend.spec.routes.iter();
             let same_name = own.clone().find(|own| is_same_route(route, own));
-            let own = same_name.or_else(|| own.find(|own| own.port == route.port))?;
+            // It has another name for the same port, or has published that port.
+            let mut targets = backend.spec.container.ports.iter().map(|port| port.target);
+            let own = same_name
+                .or_else(|| own.find(|own| own.port == route.port))
+                .or_else(|| {
+                    targets
+                        .any(|port| Some(port) == route.port)
+                        .then_some(route)
+                })?;
             slot::is_serving(backend.task).then_some((*backend, own))
         };
         let mut containers: Vec<_> = self.all.iter().filter_map(with_own_route).collect();
@@ -346,29 +391,59 @@ fn is_same_route(one: &HttpRoute, other: &HttpRoute) -> bool {
     one.host == other.host && one.path == other.path
 }
 
-/// The services and containers that are not being removed, and have not ended.
-fn claimants(state: &State) -> impl Iterator<Item = &Arc<Service>> {
-    let services = state.services.values();
-    services.filter(|service| service.removal.is_none() && needs_ports(state, service))
+fn is_for_http((number, protocol): HostPort) -> bool {
+    protocol == Protocol::Tcp && INGRESS_PORTS.contains(&number)
 }
 
-/// True if the HTTP ingress or another service needs this port of the host, on any address and in any mode.
+/// The services and containers that are not being removed.
+fn present(state: &State) -> impl Iterator<Item = &Arc<Service>> {
+    state
+        .services
+        .values()
+        .filter(|service| service.removal.is_none())
+}
+
+fn has_current_task(state: &State, service: &Service, is_meant: fn(&Task) -> bool) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    tasks.any(|task| {
+        task.version == service.version && task.desired == DesiredState::Running && is_meant(task)
+    })
+}
+
+/// True if the HTTP ingress needs this port of the host, or another service serves on it or is about to bind it.
 fn is_port_claimed(state: &State, own: &Service, port: HostPort) -> bool {
-    let is_for_http = port.1 == Protocol::Tcp && INGRESS_PORTS.contains(&port.0);
-    let mut services = state.services.values();
-    is_for_http && services.any(|service| service.removal.is_none() && service.has_routes())
-        || claimants(state).any(|other| other.id != own.id && publishes(&other.spec, port))
+    let claims = |other: &Arc<Service>| {
+        let binds =
+            !uses_ingress(state, other, &other.spec) || mappings(&other.spec, port).is_empty();
+        has_current_task(
+            state,
+            other,
+            if binds {
+                slot::is_live
+            } else {
+                slot::is_serving
+            },
+        )
+    };
+    is_for_http(port) && present(state).any(|service| service.has_routes())
+        || present(state)
+            .any(|other| other.id != own.id && publishes(&other.spec, port) && claims(other))
 }
 
-/// True if a current definition has this route, or publishes a port of the HTTP ingress.
+/// True if another service serves this route, or a port of the HTTP ingress is published.
 fn is_route_claimed(state: &State, route: &HttpRoute) -> bool {
-    let services = state.services.values();
-    let routed = services.filter(|service| service.removal.is_none() && service.has_routes());
-    let takes_http = |service: &Arc<Service>| {
-        (INGRESS_PORTS.iter()).any(|number| publishes(&service.spec, (*number, Protocol::Tcp)))
-    };
-    (routed.flat_map(|service| &service.spec.routes)).any(|other| is_same_route(route, other))
-        || claimants(state).any(takes_http)
+    present(state).any(|other| {
+        let has_route = other.has_routes()
+            && other
+                .spec
+                .routes
+                .iter()
+                .any(|own| is_same_route(route, own));
+        let takes_http =
+            (INGRESS_PORTS.iter()).any(|number| publishes(&other.spec, (*number, Protocol::Tcp)));
+        has_route && has_current_task(state, other, slot::is_serving)
+            || takes_http && needs_ports(state, other)
+    })
 }
 
 fn publishes(spec: &ServiceSpec, (number, protocol): HostPort) -> bool {
