@@ -1,5 +1,6 @@
 //! Who can send into a network: not other stacks, users of a host, or nodes that have no container on it.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use nix::sys::socket::{setsockopt, sockopt};
@@ -30,12 +31,21 @@ fn endpoint(host: &Host, container: &str, network: &str, field: &str) -> String 
     networks[network][field].as_str().unwrap().to_owned()
 }
 
+/// The VXLAN identifiers of a host's tunnels.
+fn vnis(host: &Host) -> Vec<u32> {
+    let listed = host.shell(r"ip -d link | sed -n 's/.*vxlan id \([0-9]*\).*/\1/p'");
+    let listed = listed.succeeds().stdout;
+    listed.lines().map(|vni| vni.parse().unwrap()).collect()
+}
+
 /// A UDP socket in a container on the second node, and the tunnel port behind which it is.
 struct Listener {
     socket: UdpSocket,
     address: Ipv4Addr,
     mac: Vec<u8>,
     tunnel: SocketAddr,
+    /// The identifiers of all networks.
+    vnis: BTreeSet<u32>,
 }
 
 impl Listener {
@@ -56,6 +66,9 @@ impl Listener {
             address,
             mac: mac.collect(),
             tunnel: tunnel.parse().unwrap(),
+            vnis: (0..cluster.count())
+                .flat_map(|node| vnis(cluster.host(node)))
+                .collect(),
         }
     }
 
@@ -86,9 +99,13 @@ impl Listener {
         packet
     }
 
-    /// Sends a marker from the network namespace of a process, with each VNI that the test's networks may have.
+    /// Sends a marker from the network namespace of a process, with the VNI of each network.
     fn send(&self, pid: u64, priority: i32, marker: &str) {
-        let packets: Vec<_> = (4097..4105).map(|vni| self.packet(vni, marker)).collect();
+        let packets: Vec<_> = self
+            .vnis
+            .iter()
+            .map(|vni| self.packet(*vni, marker))
+            .collect();
         let tunnel = self.tunnel;
         in_network_of(pid, move || {
             let any = if tunnel.is_ipv4() {
@@ -165,6 +182,29 @@ fn only_members_can_send_into_an_internal_or_encrypted_network() {
         markers.retain(|marker| marker != "first member");
         assert_eq!(markers, [""; 0], "{network}");
     }
+}
+
+/// A node may still have the tunnel of the former network. With the same identifier twice, its firewall rules do not load.
+#[test]
+fn a_network_does_not_get_the_identifier_of_the_one_that_it_replaces() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let mut seen = BTreeSet::new();
+    for number in 1..=3 {
+        let file = format!(
+            "services:\n{}networks: {{default: {{ipam: {{config: [{{subnet: 10.97.{number}.0/24}}]}}}}}}",
+            service("web", 1, "ports: ['8080:80']")
+        );
+        host.compose("app", &file, "up -d -t0").succeeds();
+        eventually("the port answers", || get(host, "127.0.0.1:8080"));
+        seen.extend(vnis(cluster.host(1)));
+    }
+    assert_eq!(seen.len(), 3, "{seen:?}");
+    for node in [0, 1] {
+        let log = cluster.host(node).agent_log();
+        assert!(!log.contains("cannot load firewall rules"), "{log}");
+    }
+    host.wharfie("-p app down -t0").succeeds();
 }
 
 fn get(host: &Host, arguments: &str) -> Result<String, String> {

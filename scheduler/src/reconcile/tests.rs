@@ -404,8 +404,8 @@ fn assigns_tunnels_to_endpoints_on_other_nodes() {
     let mut fleet = Fleet::new("n1 at=10.0.0.1\nn2 at=10.0.0.2\nn3 at=10.0.0.3");
     fleet.up("web v1 x2");
     assert_eq!(fleet.shown(), "n1: web.1 | n2: web.2 | n3:");
-    assert_eq!(fleet.routes("n1"), "4097 at 10.0.0.1: .3@10.0.0.2");
-    assert_eq!(fleet.routes("n2"), "4097 at 10.0.0.2: .2@10.0.0.1");
+    assert_eq!(fleet.routes("n1"), "at 10.0.0.1: .3@10.0.0.2");
+    assert_eq!(fleet.routes("n2"), "at 10.0.0.2: .2@10.0.0.1");
     assert_eq!(fleet.routes("n3"), "");
 }
 
@@ -416,16 +416,16 @@ fn ingress_ports_prefer_local_containers() {
     // .2 to .4 belong to the nodes.
     assert_eq!(
         fleet.routes("n1"),
-        "4097 at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .6@10.0.0.2; 80 → .5"
+        "at 10.0.0.1.2: .3@10.0.0.2 .4@10.0.0.3 .6@10.0.0.2; 80 → .5"
     );
     assert_eq!(
         fleet.routes("n3"),
-        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5 .6"
+        "at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5 .6"
     );
     fleet.down("n2");
     assert_eq!(
         fleet.routes("n3"),
-        "4097 at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5"
+        "at 10.0.0.3.4: .2@10.0.0.1 .3@10.0.0.2 .5@10.0.0.1 .6@10.0.0.2; 80 → .5"
     );
 }
 

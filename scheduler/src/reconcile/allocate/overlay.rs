@@ -8,6 +8,7 @@ use super::Pool;
 use crate::assignment::build::{ingress_networks, is_published, spans_nodes};
 use crate::model::id::{NetworkId, NodeId};
 use crate::model::network::Network;
+use crate::sha256::Sha256;
 use crate::state::{Change, Draft, State};
 
 /// Smaller numbers are left to the user: VLANs end at 4096.
@@ -36,7 +37,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, pool: &mut Pool) {
     for network in networks {
         let mut changed = (*network).clone();
         if changed.vni == 0 {
-            changed.vni = free_number(draft.state());
+            changed.vni = free_number(draft.state(), &network.id);
         }
         addresses(
             draft.state(),
@@ -85,10 +86,14 @@ fn addresses(state: &State, pool: &mut Pool, network: &mut Network, wanted: bool
     }
 }
 
-fn free_number(state: &State) -> u32 {
+/// A free identifier that is derived from the network's id. The lowest free one would be that of a network that was just
+/// removed, whose tunnel may still exist on a node.
+fn free_number(state: &State, network: &NetworkId) -> u32 {
     let taken: BTreeSet<u32> = state.networks.values().map(|network| network.vni).collect();
+    let [a, b, c, d, ..] = Sha256::digest(network.as_str());
+    let start = FIRST + u32::from_be_bytes([a, b, c, d]) % (LAST - FIRST);
     // There are more numbers than networks that fit into memory.
-    (FIRST..=LAST)
+    ((start..=LAST).chain(FIRST..start))
         .find(|vni| !taken.contains(vni))
         .unwrap_or(LAST)
 }

@@ -412,7 +412,7 @@ impl Fleet {
         assignment.tasks.iter().all(|task| task.uses_ingress)
     }
 
-    /// The overlay networks and ingress ports in the assignment of a node: `4097 at 10.0.0.1: .3@10.0.0.2, …; 80 → .3 .4`.
+    /// The overlay networks and ingress ports in the assignment of a node: `at 10.0.0.1: .3@10.0.0.2, …; 80 → .3 .4`.
     pub(super) fn routes(&self, node: &str) -> String {
         let assignment = AssignmentInputs::read(&self.state).assignment(&NodeId::new(node), 0);
         let last = |address: &std::net::IpAddr| {
@@ -431,7 +431,7 @@ impl Fleet {
                 .map(|endpoint| format!("{}@{}", last(&endpoint.address), endpoint.node))
                 .collect();
             let own = overlay.address.as_ref().map(last).unwrap_or_default();
-            let at = format!("{} at {}{own}", overlay.vni, overlay.local);
+            let at = format!("at {}{own}", overlay.local);
             lines.push(format!("{at}: {}", remote.join(" ")));
         }
         for port in &assignment.published {
