@@ -213,7 +213,7 @@ pub struct AssignedNetwork {
     /// DNS records: service names, aliases, container names and short ids in lower case, with the
     /// addresses of serving containers in a stable order. A service with a virtual IP only has that one.
     pub names: BTreeMap<String, Vec<IpAddr>>,
-    /// Those of `names` that answer only if no other network of the client has them.
+    /// The keys of `names` that answer only if no other network of the client has them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub fallback_names: BTreeSet<String>,
     pub virtual_addresses: Vec<VirtualAddress>,
@@ -336,7 +336,6 @@ pub struct AssignedRoute {
     pub service: String,
     #[serde(default)]
     pub stack: Option<String>,
-    pub network: NetworkId,
     #[serde(default)]
     pub protocol: BackendProtocol,
     pub https: HttpsPolicy,

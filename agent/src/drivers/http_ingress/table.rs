@@ -286,7 +286,6 @@ mod tests {
                 path: format!("/{path}"),
                 service: service.into(),
                 stack: service.split_once('_').map(|(stack, _)| stack.into()),
-                network: scheduler::model::id::NetworkId::new("n"),
                 protocol: BackendProtocol::Http,
                 https: HttpsPolicy::Never,
                 backends: vec![

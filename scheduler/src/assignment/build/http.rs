@@ -7,7 +7,6 @@ use super::published::IngressService;
 use crate::assignment::{AssignedCertificate, AssignedRoute, HttpIngress, HttpsPolicy};
 use crate::model::cluster::Secret;
 use crate::model::http_route::{ChallengeKind, HostCertificate, HttpRoute, RouteTls};
-use crate::model::id::NetworkId;
 use crate::model::service::Service;
 use crate::state::State;
 
@@ -64,7 +63,6 @@ pub(super) fn ingress<'a>(
 pub(super) fn route(
     service: &Service,
     route: &HttpRoute,
-    network: &NetworkId,
     mut backends: Vec<SocketAddr>,
 ) -> AssignedRoute {
     // A container on a dual-stack network has two addresses: one is enough.
@@ -76,7 +74,6 @@ pub(super) fn route(
         path: route.path.clone(),
         service: service.full_name(),
         stack: service.stack.clone(),
-        network: network.clone(),
         protocol: route.protocol,
         https: match &route.tls {
             RouteTls::Off => HttpsPolicy::Never,

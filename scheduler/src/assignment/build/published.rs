@@ -31,13 +31,13 @@ pub(super) fn uses_ingress(state: &State, service: &Service, spec: &ServiceSpec)
 /// A service with ingress ports or host names.
 #[derive(Debug, PartialEq)]
 pub(super) struct IngressService {
-    /// Those that connections are forwarded on.
+    /// The networks that connections are forwarded on.
     networks: BTreeSet<NetworkId>,
     ports: Vec<ServedPort>,
     /// With all serving containers: the ingress tells them the client's address, so that none has to be on the node of the
     /// client's choice.
     routes: Vec<AssignedRoute>,
-    /// Those that the stack's secrets contain.
+    /// The certificates from the stack's secrets.
     certificates: Vec<AssignedCertificate>,
 }
 
@@ -75,7 +75,7 @@ pub struct Backend<'a> {
 struct Backends<'a> {
     state: &'a State,
     service: &'a Service,
-    /// That of the latest version that has one.
+    /// The ingress network of the latest version that has one.
     network: &'a NetworkId,
     all: Vec<Backend<'a>>,
 }
@@ -167,7 +167,7 @@ impl IngressService {
             let protocol = served.containers.first().map(|(_, own)| own.protocol);
             AssignedRoute {
                 protocol: protocol.unwrap_or(served.route.protocol),
-                ..http::route(service, served.route, backends.network, addresses)
+                ..http::route(service, served.route, addresses)
             }
         };
         (!ports.is_empty() || !routes.is_empty()).then(|| Self {
@@ -195,7 +195,7 @@ impl IngressService {
         &self.networks
     }
 
-    /// The ports on one node, with its own containers as backends if it has any; each after [`ServedPort::is_former`].
+    /// The ports on one node, with its own containers as backends if it has any. The flag is [`ServedPort::is_former`].
     pub(super) fn ports(&self, node: &NodeId) -> Vec<(bool, IngressPort)> {
         let on_node = |served: &ServedPort| {
             let backends = &served.backends;
