@@ -285,7 +285,23 @@ pub(crate) async fn list_containers(
     client: &Client,
     project: &str,
 ) -> Result<Vec<Container>, ApiError> {
-    let filters = serde_json::json!({"label": [format!("{PROJECT_LABEL}={project}")]}).to_string();
+    list_in_states(client, project, &[]).await
+}
+
+/// As [`list_containers`], only those in one of these states, such as `paused`; all if there is none.
+pub(crate) async fn list_in_states(
+    client: &Client,
+    project: &str,
+    states: &[&str],
+) -> Result<Vec<Container>, ApiError> {
+    let mut filters = BTreeMap::from([("label", vec![format!("{PROJECT_LABEL}={project}")])]);
+    for state in states {
+        filters
+            .entry("status")
+            .or_default()
+            .push((*state).to_owned());
+    }
+    let filters = serde_json::json!(filters).to_string();
     let path = url("/containers/json", &[("all", "1"), ("filters", &filters)]);
     let mut containers: Vec<Container> = client.get(&path).await?;
     containers.sort_by_key(|container| {

@@ -388,6 +388,11 @@ fn a_paused_container_is_not_taken_for_a_running_one() {
     let file = format!("services:\n  db:\n{SLEEP}  web:\n{SLEEP}    depends_on: [db]\n");
     host.compose("app", &file, "up -d").succeeds();
     host.wharfie("-p app pause db").succeeds();
+    // The first filter has a shortcut.
+    for filter in ["status=paused", "status=paused -f status=dead"] {
+        let listed = host.wharfie(&format!("container ls -f {filter} --format {{{{.Names}}}}"));
+        assert_eq!(listed.succeeds().stdout, "app-db-1\n");
+    }
     for command in ["up -d --wait", "up -d", "up", "up -d web", "start"] {
         (host.compose("app", &file, command).fails_with(1)).says("`wharfie unpause db`");
     }

@@ -46,9 +46,9 @@ async fn find(
     stack: &StackStatus,
     scope: &[String],
 ) -> Result<Option<Container>, CliError> {
-    let containers = docker::list_containers(client, &stack.name).await?;
+    let containers = docker::list_in_states(client, &stack.name, &["paused"]).await?;
     Ok(containers.into_iter().find(|container| {
         let is_meant = scope.is_empty() || scope.iter().any(|name| name == container.service());
-        container.is_paused() && is_meant && !container.is_one_off()
+        is_meant && !container.is_one_off()
     }))
 }

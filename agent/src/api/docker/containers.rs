@@ -65,6 +65,13 @@ pub(in crate::api) async fn list(context: &Context, request: &ApiRequest) -> Api
     if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {
         containers.retain(|container| !slot::is_unprepared_successor(&state, &container.task));
     }
+    // Each `up` asks for this. The details of a container take much longer to read than its freezer.
+    if filters.values("status") == ["paused"] {
+        containers.retain(|container| {
+            let is_local = container.task.node.as_ref() == Some(&context.node);
+            !is_local || !matches!(context.containers.is_paused(&container.id), Ok(false))
+        });
+    }
     let sizes = Sizes::requested(request);
     let details = container_details::of_all(context, &state, &containers, sizes).await;
     let no_details = ContainerDetails::default();
