@@ -118,7 +118,7 @@ fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
     one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified())
 }
 
-/// The host names of a service, those of earlier versions included.
+/// The routes of a service, including routes that only its old containers have.
 pub fn served_routes<'a>(state: &'a State, service: &'a Service) -> Vec<ServedRoute<'a>> {
     if service.removal.is_some() || !is_published(service) {
         return Vec::new();
@@ -451,8 +451,7 @@ fn publishes(spec: &ServiceSpec, (number, protocol): HostPort) -> bool {
     ports.any(|port| port.protocol == protocol && port.published == Some((number, number)))
 }
 
-/// The networks that published ports are forwarded on: that of the current version first, then those of versions that are
-/// being replaced.
+/// The networks that published ports are forwarded on: one for each version, the current version first.
 pub(crate) fn ingress_networks<'a>(
     state: &'a State,
     service: &'a Service,
@@ -462,7 +461,7 @@ pub(crate) fn ingress_networks<'a>(
     specs.filter_map(|spec| ingress_network(state, spec))
 }
 
-/// That of the default route, or else the first external one.
+/// The network of the default route, or else the first external network.
 fn ingress_network<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a NetworkId> {
     let NetworkMode::Attached(requested) = &spec.container.network else {
         return None;
@@ -479,7 +478,7 @@ fn ingress_network<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a Netwo
     Some(network)
 }
 
-/// True if a container needs the published ports, or is about to. As in Docker, others may have those of a stopped one.
+/// True if a container needs the published ports, or is about to. As in Docker, the ports of a stopped container are free.
 fn needs_ports(state: &State, service: &Service) -> bool {
     state.service_tasks(&service.id).any(|task| {
         let is_only_created =

@@ -86,7 +86,7 @@ fn addresses(state: &State, pool: &mut Pool, network: &mut Network, wanted: bool
     }
 }
 
-/// A free identifier that is derived from the network's id. The lowest free one would be that of a network that was just
+/// A free identifier that is derived from the network's id. The lowest free one may belong to a network that was just
 /// removed, whose tunnel may still exist on a node.
 fn free_number(state: &State, network: &NetworkId) -> u32 {
     let taken: BTreeSet<u32> = state.networks.values().map(|network| network.vni).collect();
