@@ -1,4 +1,6 @@
 //! `GET /x/ingress`: the host names of all services, with their containers and certificates.
+//!
+//! `up` and `rollback` get their warnings about certificates from the same status.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Certificates of the ingress: the name that a client asks for decides.
+//! Certificates of the ingress: the name that a client asks for decides, and [`preference`] among several for one name.
 
 use std::fmt;
 use std::sync::Arc;

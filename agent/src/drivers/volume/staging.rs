@@ -3,6 +3,8 @@
 //!     stage ─► root/.copy-<id>/_data receives the data ─► replace ─► root/<name>
 //!                 └──── dropped, or the process dies ─► deleted, at the latest by the next start
 //!
+//! The replacement is refused if a container has attached the volume meanwhile ([`UnusedVolume`]).
+//!
 //! A cluster that is restored from a backup gets its volumes together with its state: they wait as `root/.restored-<name>`
 //! until the next start ([`install_restored`]).
 

@@ -1,6 +1,6 @@
 //! Allocates the virtual IPs of services: the addresses that their names resolve to, whichever containers they have.
 //!
-//! A service gets them with its first task, and keeps them until it is removed. A service with one replica does without one
+//! A service gets them with its first task, and keeps each as long as one of its versions uses the network. A service with one replica does without one
 //! where the address of its container is stable, because the old container always stops first and [passes it on](super::reuse):
 //!
 //! - with `container_name`, a static address or `endpoint_mode: dnsrr`;
