@@ -86,6 +86,39 @@ fn a_cluster_continues_on_an_empty_host_at_another_address() {
     cluster.host(1).wharfie("-p app down -v").succeeds();
 }
 
+#[test]
+fn a_restore_does_not_revive_revoked_tokens() {
+    let mut cluster = Cluster::nodes(3);
+    cluster.init(0);
+    let first = cluster.host(0);
+    first.wharfie("token create ann").succeeds();
+    let join_tokens = ["worker", "manager"].map(|role| {
+        let shown = first.wharfie(&format!("cluster join-token -q {role}"));
+        shown.succeeds().stdout
+    });
+    let file = first.path("cluster.backup");
+    let file = text(&file);
+    first.wharfie(&format!("cluster backup {file}")).succeeds();
+    cluster.power_off(0);
+
+    let (restored, address) = (cluster.host(1), cluster.address(1));
+    let restore = format!("cluster restore --advertise-addr {address} {file}");
+    (restored.wharfie(&restore).succeeds())
+        .says("The join tokens are new")
+        .says("API tokens are not restored: ann");
+    let listed = restored.wharfie("token ls").succeeds().stdout;
+    assert!(!listed.contains("ann"), "{listed}");
+    for token in join_tokens {
+        let (own, token) = (cluster.address(2), token.trim());
+        let join = format!("join --advertise-addr {own} --token {token} {address}");
+        (cluster.host(2).wharfie(&join).fails_with(1)).says("token");
+    }
+    let token = restored.wharfie("cluster join-token -q worker").succeeds();
+    let (own, token) = (cluster.address(2), token.stdout.trim());
+    let join = format!("join --advertise-addr {own} --token {token} {address}");
+    cluster.host(2).wharfie(&join).succeeds();
+}
+
 const WRITER: &str = "
 services:
   writer:

@@ -4,11 +4,13 @@
 //!
 //! The host takes over the id of the lost node, so that workers that are still there accept it as their manager, and its
 //! containers and volumes are where the state says. It has a key of its own: managers refuse the lost node from then on.
+//! No token of the backup is valid: see [`revoke_tokens`].
 //! Until the transition is scheduled, nothing of it counts, and the next start deletes it.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::sync::Arc;
 
 use scheduler::control_plane::restore::{NewHost, restore};
 use scheduler::model::data::Data;
@@ -117,7 +119,8 @@ impl Membership {
         let volumes: BTreeSet<String> = (backup.volumes.iter())
             .map(|(name, _)| name.clone())
             .collect();
-        let state = restore(backup.state, &backup.node, host, &volumes, now)?;
+        let mut state = restore(backup.state, &backup.node, host, &volumes, now)?;
+        revoke_tokens(&mut state);
         manager::write_first_snapshot(&staged.join("manager"), &backup.node, &self.key, &state)?;
         durable::replace(&staged.join("node-id"), backup.node.as_str().as_bytes())
             .map_err(failed)?;
@@ -127,5 +130,16 @@ impl Membership {
         Transition::Restored.schedule(root)?;
         self.restart.cancel();
         Ok(loss::lost(&state))
+    }
+}
+
+/// Replaces the join tokens, and removes the API tokens with their sessions. A backup cannot tell which of them were revoked
+/// after it was made.
+fn revoke_tokens(state: &mut State) {
+    state.ui_access = Arc::default();
+    if let Some(cluster) = &mut state.cluster {
+        let cluster = Arc::make_mut(cluster);
+        cluster.worker_token = identity::new_secret();
+        cluster.manager_token = identity::new_secret();
     }
 }

@@ -65,7 +65,12 @@ pub struct Restored {
     pub lost: Vec<Data>,
     /// Volumes that stay on their workers, and the names of those.
     pub worker_volumes: BTreeMap<String, String>,
-    pub has_workers: bool,
+    /// The names of the workers in the backup, which the restored cluster trusts.
+    pub workers: Vec<String>,
+    /// True if the backup is from a cluster, which has new join tokens now.
+    pub has_new_join_tokens: bool,
+    /// The names of the API tokens in the backup, which are not restored.
+    pub revoked_tokens: Vec<String>,
     /// The names of the other managers in the backup, which count as lost.
     pub other_managers: Vec<String>,
     /// Volumes of global services whose data on the lost host is not in the backup: they start empty on this one.
@@ -247,7 +252,12 @@ fn describe(backup: &ClusterBackup) -> Restored {
             .map(|volume| volume.spec.name.clone())
             .filter(|name| !volumes.contains(name))
             .collect(),
-        has_workers: state.nodes.values().any(|node| node.role == Role::Worker),
+        workers: (state.nodes.values())
+            .filter(|node| node.role == Role::Worker)
+            .map(|node| node.name().to_owned())
+            .collect(),
+        has_new_join_tokens: state.cluster.is_some(),
+        revoked_tokens: state.ui_access.tokens.keys().cloned().collect(),
         other_managers: (state.nodes.values())
             .filter(|node| node.role == Role::Manager && node.id != backup.node)
             .map(|node| node.name().to_owned())

@@ -98,7 +98,8 @@ impl RestoreArgs {
                 "If a worker is lost, too, remove it with `wharfie node rm --force NODE`; `wharfie volume restore VOLUME FILE` takes the data from this backup.",
             );
         }
-        if restored.has_workers {
+        note_credentials(&restored);
+        if !restored.workers.is_empty() {
             output::note(
                 "Workers may have newer data: until all of them have connected, `up` is refused, and no container with data is created. Remove a lost worker with `wharfie node rm --force NODE`.",
             );
@@ -119,6 +120,25 @@ impl RestoreArgs {
         }
         volume::warn_about_lost_data(&restored.lost);
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Says which credentials of the backup are valid. Any of them may have been revoked after it was made.
+fn note_credentials(restored: &Restored) {
+    if restored.has_new_join_tokens {
+        output::note("The join tokens are new: `wharfie cluster join-token` shows them.");
+    }
+    if !restored.revoked_tokens.is_empty() {
+        output::note(format!(
+            "warning: API tokens are not restored: {}. Create the ones that you still need with `wharfie token create`.",
+            restored.revoked_tokens.join(", ")
+        ));
+    }
+    if !restored.workers.is_empty() {
+        output::note(format!(
+            "The cluster trusts the workers in the backup: {}. If you have removed one since, run `wharfie node rm --force NODE` again.",
+            restored.workers.join(", ")
+        ));
     }
 }
 
