@@ -6,6 +6,9 @@
 //! An unhealthy container of a service counts as failed: if the policy restarts failed containers, it is
 //! stopped first. Standalone containers are left alone, as in Docker.
 //!
+//! The policy does not apply before the first start of a container that replaces a running one, as after the loss of a node:
+//! its image may be out of reach only until that node returns.
+//!
 //! A container that shares a namespace loses it when the owner restarts (its network then only has a
 //! loopback). It is restarted too, whatever its policy says, to join the new namespace.
 
@@ -340,11 +343,27 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     if status.state == TaskState::Rejected && may_succeed() {
         status.state = TaskState::Failed;
     }
-    let next = decide(&service.spec.restart, &status, tally)?;
+    let mut policy = service.spec.restart.clone();
+    if is_rejected_replacement(state, service, task) {
+        policy.condition = RestartCondition::OnFailure;
+        policy.max_attempts = 0;
+    }
+    let next = decide(&policy, &status, tally)?;
     Some(RerunCause::Policy {
         failures: next.failures,
         start_after: next.start_after,
     })
+}
+
+/// True if no node has created this container yet, which replaces one that was running. A job fails instead: others wait for
+/// its result.
+fn is_rejected_replacement(state: &State, service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Rejected
+        && task.waits_for == WaitsFor::UnfailedDependencies
+        && !service.is_standalone()
+        && !service.is_job()
+        && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
+        && !slot::is_unprepared_successor(state, task)
 }
 
 /// True if the slot has no other container, beside which this one must not start.

@@ -171,6 +171,22 @@ fn the_replacement_of_a_lost_container_finds_the_node_with_room_at_once() {
 }
 
 #[test]
+fn the_replacement_of_a_lost_container_is_tried_until_its_image_is_back() {
+    for policy in ["", "restart always"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up(&format!("web v1 {policy}"));
+        fleet.rejecting.insert("n2", "no node has v1");
+        fleet.down("n1");
+        fleet.run(300);
+        assert_eq!(fleet.serving("web"), "", "{policy}");
+        fleet.rejecting.clear();
+        fleet.back("n1");
+        fleet.run(120);
+        assert_eq!(fleet.serving("web"), "1:v1", "{policy}");
+    }
+}
+
+#[test]
 fn a_single_replica_leaves_a_node_on_which_its_image_does_not_fit() {
     let mut fleet = Fleet::new("n1\nn2");
     let reason = "no space left on device while unpacking layer";
