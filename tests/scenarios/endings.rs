@@ -383,6 +383,26 @@ fn an_up_that_another_command_stops_is_no_success() {
 }
 
 #[test]
+fn a_pause_during_the_wait_fails_it() {
+    let host = Host::new();
+    let check = "healthcheck: {test: 'sleep 2; test -e /ready', interval: 100ms, retries: 1000}";
+    let file = format!("services:\n  db:\n{SLEEP}  web:\n{SLEEP}    {check}\n");
+    host.compose("app", &file, "up -d db").succeeds();
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| host.compose("app", &file, "up -d --wait"));
+        let in_web = |command| {
+            let ran = host.exec("app", "web", command);
+            (ran.code == 0).then_some(()).ok_or(ran.to_string())
+        };
+        eventually("web runs", || in_web("sleep 2"));
+        host.wharfie("-p app pause db").succeeds();
+        in_web("touch /ready").unwrap();
+        (waiting.join().unwrap().fails_with(1)).says("app-db-1 is paused");
+    });
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn a_paused_container_is_not_taken_for_a_running_one() {
     let host = Host::new();
     let file = format!("services:\n  db:\n{SLEEP}  web:\n{SLEEP}    depends_on: [db]\n");

@@ -2,6 +2,8 @@
 //!
 //! The status of a stack knows a pause only from a health check, so this asks the nodes.
 
+use std::time::{Duration, Instant};
+
 use scheduler::model::task::TaskState;
 use scheduler::status::StackStatus;
 
@@ -10,6 +12,9 @@ use crate::connect::Client;
 use crate::docker::{self, Container};
 use crate::error::CliError;
 
+/// The age up to which a list of paused containers is taken as current.
+const MAX_LIST_AGE: Duration = Duration::from_secs(1);
+
 /// Waits for `converging`, and fails if it has reached its goal with a paused container. `scope` is empty for all services.
 pub(crate) async fn refuse_paused(
     client: &Client,
@@ -17,19 +22,18 @@ pub(crate) async fn refuse_paused(
     scope: &[String],
     converging: impl Future<Output = Result<(Convergence, StackStatus), CliError>>,
 ) -> Result<(Convergence, StackStatus), CliError> {
-    let mut containers = before
-        .services
-        .iter()
-        .flat_map(|service| &service.containers);
-    if !containers.any(|container| container.state == TaskState::Running) {
-        return converging.await;
-    }
+    let listing = async {
+        let mut containers = (before.services.iter()).flat_map(|service| &service.containers);
+        let has_running = containers.any(|container| container.state == TaskState::Running);
+        let has_none = !has_running || matches!(find(client, before, scope).await, Ok(None));
+        (has_none, Instant::now())
+    };
     // Both at once, so that the usual case takes no longer.
-    let (converged, was_paused) = tokio::join!(converging, find(client, before, scope));
+    let (converged, (had_none, listed_at)) = tokio::join!(converging, listing);
     let (convergence, status) = converged?;
-    // The command may have replaced it.
+    // The command may have replaced a paused container, and another one may have been paused meanwhile.
     if convergence == Convergence::Reached
-        && !matches!(was_paused, Ok(None))
+        && (!had_none || listed_at.elapsed() > MAX_LIST_AGE)
         && let Some(paused) = find(client, before, scope).await?
     {
         let (service, name) = (paused.service(), paused.name());
