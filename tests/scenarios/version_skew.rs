@@ -294,3 +294,30 @@ fn a_service_goes_from_each_way_of_publishing_a_port_to_each_other_one() {
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_rollback_does_not_take_what_another_service_has_now() {
+    let host = Host::new();
+    let route = "x-wharfie: {ingress: [{host: app.test, port: 80}]}";
+    let up = |one: &str, other: &str| {
+        let idle = "image: 'busybox:1.35', init: true, command: sleep 1000000";
+        let file = format!("services: {{one: {{{idle}, {one}}}, other: {{{idle}, {other}}}}}");
+        host.compose("app", &file, "up -d -t0").succeeds();
+    };
+    for (before, taken, conflict) in [
+        ("container_name: web", "container_name: web", "`web`"),
+        (route, route, "app.test"),
+        ("ports: ['80:80']", route, "the HTTP ingress"),
+        (route, "ports: ['443:80']", "the HTTP ingress"),
+    ] {
+        // A change of the routes alone makes no new version.
+        up(&format!("{before}, environment: [OLD=1]"), "");
+        up("", "");
+        up("", taken);
+        (host.wharfie("-p app rollback one").fails_with(1))
+            .says("cannot roll back")
+            .says(conflict);
+        host.wharfie("-p app down -t0").succeeds();
+    }
+    host.leaves_nothing();
+}

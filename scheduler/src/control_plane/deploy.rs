@@ -5,7 +5,7 @@ mod images;
 pub(super) mod migrations;
 mod takeover;
 
-pub(super) use check::{Used, ports_are_free, routes_are_free};
+pub(super) use check::{Used, ports_are_free, rollback_is_possible};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
-use super::deploy::{migrations, ports_are_free, routes_are_free, schedule_dependents};
+use super::deploy::{migrations, ports_are_free, rollback_is_possible, schedule_dependents};
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
@@ -655,13 +655,7 @@ pub(super) fn roll_back(
         .stack_services(stack)
         .filter(|service| changed.contains(&service.spec.name))
     {
-        let is_stopped = slot::active(state, service).is_empty();
-        let ports = if is_stopped {
-            Ok(())
-        } else {
-            ports_are_free(state, service)
-        };
-        (ports.and_then(|()| routes_are_free(state, service)))
+        rollback_is_possible(state, service)
             .map_err(|conflict| CommandError::RollbackConflict(Box::new(conflict)))?;
     }
     let all = before.stack_services(stack);

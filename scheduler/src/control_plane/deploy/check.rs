@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use crate::control_plane::command::{DeployOptions, Orphans, Start};
 use crate::control_plane::deploy::is_orphan;
@@ -41,7 +42,7 @@ pub(super) fn check(
     shared_services(state, stack, selected, options.start)?;
     names(state, stack, selected, &is_replaced)?;
     ports(state, stack, selected, &is_replaced)?;
-    routes(state, stack, selected, &is_replaced)
+    routes(state, services(stack, selected), &is_replaced)
 }
 
 /// Final names of the resources that the selected services use.
@@ -361,10 +362,9 @@ fn ports(
 }
 
 /// Each host name and path must lead to one service, and the ports of the HTTP ingress must not be published.
-fn routes(
+fn routes<'a>(
     state: &State,
-    stack: &Stack,
-    selected: &BTreeSet<String>,
+    wanted: impl IntoIterator<Item = &'a ServiceSpec>,
     is_replaced: &dyn Fn(&Service) -> bool,
 ) -> Result<(), CommandError> {
     let others = state.services.values().filter(|service| {
@@ -380,7 +380,7 @@ fn routes(
             routes.map(|route| ((route.host.as_str(), route.path.as_str()), name.as_str())),
         );
     }
-    let wanted: Vec<(&ServiceSpec, String)> = services(stack, selected)
+    let wanted: Vec<(&ServiceSpec, String)> = (wanted.into_iter())
         .map(|spec| (spec, format!("service `{}`", spec.name)))
         .collect();
     for (spec, name) in &wanted {
@@ -473,27 +473,26 @@ pub(in crate::control_plane) fn ports_are_free(
     }
 }
 
-/// Refuses a definition with a route of another service.
-pub(in crate::control_plane) fn routes_are_free(
+/// Refuses a restored definition whose ports, routes or container name another service has taken since.
+pub(in crate::control_plane) fn rollback_is_possible(
     state: &State,
     me: &Service,
 ) -> Result<(), CommandError> {
-    let others = (state.services.values())
-        .filter(|other| other.id != me.id && other.removal.is_none() && other.has_routes());
-    for other in others {
-        let is_taken = |route: &&HttpRoute| {
-            (other.spec.routes.iter()).any(|own| own.host == route.host && own.path == route.path)
+    if !slot::active(state, me).is_empty() {
+        ports_are_free(state, me)?;
+    }
+    if let Some(name) = &me.spec.container_name {
+        let has_name = |other: &&Arc<Service>| {
+            other.id != me.id
+                && other.removal.is_none()
+                && other.spec.container_name.as_ref() == Some(name)
         };
-        if let Some(route) = me.spec.routes.iter().find(is_taken) {
-            return Err(CommandError::RouteTaken {
-                host: route.host.clone(),
-                path: route.path.clone(),
-                holder: other.to_string(),
-                wanted_by: me.to_string(),
-            });
+        if let Some(holder) = state.services.values().find(has_name) {
+            let (name, holder) = (name.clone(), holder.to_string());
+            return Err(CommandError::NameTaken { name, holder });
         }
     }
-    Ok(())
+    routes(state, [&*me.spec], &|service| service.id == me.id)
 }
 
 /// The first service, other than `is_own`, that uses one of the ports. `node` is set if they are needed on that node.
