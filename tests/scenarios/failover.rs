@@ -177,6 +177,9 @@ fn containers_go_on_while_their_node_is_promoted_and_demoted() {
         .host(0)
         .wharfie("node promote node1 node2")
         .succeeds();
+    let nodes = cluster.nodes_seen_by(0).unwrap();
+    let is_catching_up = nodes.iter().any(|node| node.manager == "Catching up");
+    assert!(!is_catching_up, "`promote` waits for the votes: {nodes:?}");
     let manager = |host: usize, wanted: bool| {
         cluster.within(secs(90), "it has its role", || {
             let nodes = cluster.nodes_seen_by(0)?;

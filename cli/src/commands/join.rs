@@ -9,8 +9,10 @@ use agent::cluster::info::ClusterInfo;
 use agent::cluster::{JoinRequest, JoinResponse};
 use hyper::Method;
 use scheduler::control_plane::command::Force;
+use scheduler::model::node::Role;
 
 use super::CommandResult;
+use super::node::wait_for_vote;
 use super::resource::AvailabilityArg;
 use crate::connect::Client;
 use crate::error::CliError;
@@ -56,6 +58,9 @@ impl Args {
             .await?;
         wait_until(&client, |info| info.id == joined.cluster).await?;
         let role = joined.role;
+        if role == Role::Manager {
+            wait_for_vote(&client, "self").await;
+        }
         output::line(format!("This node joined the cluster as a {role}."));
         Ok(ExitCode::SUCCESS)
     }

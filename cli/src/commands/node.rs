@@ -3,6 +3,7 @@
 mod ls;
 mod pretty;
 mod ps;
+mod vote;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -14,6 +15,7 @@ use hyper::Method;
 use scheduler::control_plane::command::NodeUpdate;
 use scheduler::model::node::{Availability, NodeState, Role};
 
+pub(super) use self::vote::wait_for_vote;
 use super::CommandResult;
 use super::resource::{AvailabilityArg, RoleArg, inspect_all};
 use crate::connect::{ApiError, Client, escape};
@@ -198,7 +200,10 @@ async fn change_role(client: &Client, nodes: &[String], role: Role) -> CommandRe
             continue;
         }
         match update_node(client, node, &update).await {
-            Ok(_) if role == Role::Manager => {
+            Ok(promoted) if role == Role::Manager => {
+                if promoted.status == NodeState::Ready {
+                    wait_for_vote(client, promoted.id.as_str()).await;
+                }
                 output::line(format!("Node {node} promoted to a manager in the cluster."));
             }
             Ok(_) => output::line(format!("Manager {node} demoted in the cluster.")),

@@ -1,0 +1,35 @@
+//! Waits until a new manager votes. Before that, the cluster does not survive the loss of its leader, and a script that adds
+//! managers must not go on.
+
+use std::time::Duration;
+
+use agent::cluster::info::{ManagerStatus, NodeView};
+
+use crate::connect::{Client, escape};
+use crate::output;
+
+const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Waits for the vote of a manager, or of the node that answers if `node` is `self`. A timeout is only a warning: the node
+/// has its role.
+pub(in crate::commands) async fn wait_for_vote(client: &Client, node: &str) {
+    let path = format!("/x/nodes/{}", escape(node));
+    let votes = |view: NodeView| {
+        matches!(
+            view.manager,
+            Some(ManagerStatus::Leader | ManagerStatus::Reachable)
+        )
+    };
+    let polling = async {
+        // Requests fail while the node restarts as a manager.
+        while !client.get(&path).await.is_ok_and(votes) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(VOTE_TIMEOUT, polling).await.is_err() {
+        output::note(
+            "warning: the new manager does not vote yet. `wharfie node ls` shows it as Reachable when it does.",
+        );
+    }
+}
