@@ -188,8 +188,11 @@ fn given(state: &State, host: &str, secrets: [&String; 2], now: Timestamp) -> Ce
         std::str::from_utf8(content).ok()
     };
     let unusable = |reason: &str| CertificateStatus::Unusable(reason.to_owned());
-    let [Some(chain), Some(key)] = secrets.map(text) else {
-        return unusable("a secret is missing, or is not text");
+    let (chain, key) = match secrets.map(|name| text(name).ok_or(name)) {
+        [Ok(chain), Ok(key)] => (chain, key),
+        [Err(name), _] | [_, Err(name)] => {
+            return unusable(&format!("secret `{name}` is missing, or is not text"));
+        }
     };
     if let Err(reason) = check_certificate(chain, key) {
         return CertificateStatus::Unusable(reason);
