@@ -212,6 +212,23 @@ fn up_wait_fails_for_a_program_that_fails_at_once() {
 }
 
 #[test]
+fn an_update_says_that_it_waits_for_an_unhealthy_container() {
+    let host = Host::new();
+    let file = |probe: &str| {
+        format!(
+            "services:\n  db:\n{SLEEP}    container_name: db\n    healthcheck: {{test: '{probe}', interval: 100ms, retries: 1}}\n"
+        )
+    };
+    host.compose("app", &file("true"), "up -d --wait")
+        .succeeds();
+    let recovers = "sleep 0.1; echo >>/probes; test $$(wc -l </probes) -gt 10";
+    (host.compose("app", &file(recovers), "up -d").succeeds())
+        .says("db Unhealthy probe 1/1")
+        .says("db Healthy");
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn a_paused_dependency_is_named_and_not_probed() {
     let host = Host::new();
     let file = format!(

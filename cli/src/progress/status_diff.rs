@@ -481,7 +481,13 @@ impl StatusDiff {
         now: &ContainerStatus,
         before: Option<&ContainerStatus>,
     ) -> (&'static str, EventStatus, String) {
+        // An update waits for a new container to recover, whatever the command waits for.
+        let holds_up_update = service.phase == ServicePhase::Progressing
+            && service.rollout.is_some()
+            && now.current
+            && (now.health.as_ref()).is_some_and(|health| health.status == HealthStatus::Unhealthy);
         let is_awaited = self.intent == Intent::UpAndWait
+            || holds_up_update
             || stack.services.iter().any(|other| {
                 other.phase == ServicePhase::Waiting && other.depends_on.contains(&service.name)
             })
@@ -506,6 +512,9 @@ impl StatusDiff {
                 }
                 HealthStatus::Healthy => ("Healthy", EventStatus::Done, String::new()),
                 HealthStatus::Unhealthy => {
+                    // Probes go on, and each would be another line.
+                    let mut health = health.clone();
+                    health.failing_streak = health.failing_streak.min(health.retries);
                     let failures = health.failures().unwrap_or_default();
                     ("Unhealthy", EventStatus::Error, failures)
                 }
