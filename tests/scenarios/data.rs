@@ -491,12 +491,15 @@ volumes: {{data: }}
     first.wharfie(&save).succeeds();
     let refused = cluster.host(1).wharfie("leave");
     refused.fails_with(1).says("app_data").says("--force");
+    let refused = first.wharfie("node rm node1").fails_with(1);
+    refused.says("is not down").says("app_data");
 
     cluster.power_off(1);
     let first = cluster.host(0);
     cluster.within(secs(60), "`node rm` names the data", || {
         let ran = first.wharfie("node rm node1");
-        let is_refused = ran.code == 1 && ran.to_string().contains("volume `app_data`");
+        let refusal = "`node1` has the only copy of the data of volume `app_data`";
+        let is_refused = ran.code == 1 && ran.stderr.contains(refusal);
         is_refused.then_some(()).ok_or_else(|| ran.to_string())
     });
     let other = first.path("other").display().to_string();

@@ -193,7 +193,7 @@ pub(super) fn remove(
             Role::Worker => None,
         };
         if let Some(reason) = busy {
-            return Err(node_busy(&node, reason));
+            return Err(needs_force(draft.state(), &node, reason));
         }
     }
     if node.role == Role::Manager {
@@ -223,12 +223,11 @@ pub(super) fn leave(
     }
     let has_others = managers(draft.state()).any(|manager| manager.id != *id);
     if force == Force::No {
-        let reason = if has_others {
-            NodeBusyReason::Manager
+        return Err(if has_others {
+            needs_force(draft.state(), &node, NodeBusyReason::Manager)
         } else {
-            NodeBusyReason::LastManager
-        };
-        return Err(node_busy(&node, reason));
+            node_busy(&node, NodeBusyReason::LastManager)
+        });
     }
     if has_others {
         check_quorum_without(draft, &node)?;
@@ -527,6 +526,17 @@ fn node_busy(node: &Node, reason: NodeBusyReason) -> CommandError {
     CommandError::NodeBusy {
         node: node.name().to_owned(),
         reason,
+        data: Vec::new(),
+    }
+}
+
+/// A refusal that suggests `--force`, and therefore names the data that the flag would give up.
+fn needs_force(state: &State, node: &Node, reason: NodeBusyReason) -> CommandError {
+    let data = loss::on_node(state, &node.id);
+    CommandError::NodeBusy {
+        node: node.name().to_owned(),
+        reason,
+        data: data.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -33,6 +33,14 @@ impl fmt::Display for NodeBusyReason {
     }
 }
 
+/// The end of a sentence about a node; empty without data.
+fn and_has_data(data: &[String]) -> String {
+    match data {
+        [] => String::new(),
+        data => format!(", and has the only copy of the data of {}", data.join(", ")),
+    }
+}
+
 /// One of a few fixed texts; owned if it was sent by another manager.
 type StaticText = Cow<'static, str>;
 
@@ -98,10 +106,13 @@ pub enum CommandError {
     ClusterExists,
     #[error("`{node}` is ambiguous: it matches {}", join(.matches))]
     AmbiguousNode { node: String, matches: Vec<String> },
-    #[error("node `{node}` is {reason}")]
+    #[error("node `{node}` is {reason}{}", and_has_data(.data))]
     NodeBusy {
         node: String,
         reason: NodeBusyReason,
+        /// The data that `--force` would give up.
+        #[serde(default)]
+        data: Vec<String>,
     },
     #[error(
         "without node `{node}` the cluster has no quorum: {voters} managers would be reachable, {needed} are needed"
@@ -430,7 +441,7 @@ impl CommandError {
             Self::NodeRemoved { .. } => {
                 Some("Run `wharfie leave --force` there, then let it join as a new node.".into())
             }
-            Self::NodeBusy { node, reason } => Some(match reason {
+            Self::NodeBusy { node, reason, .. } => Some(match reason {
                 NodeBusyReason::Manager => format!(
                     "Demote it first with `wharfie node demote {node}`, or add `--force`."
                 ),
