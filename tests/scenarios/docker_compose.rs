@@ -347,6 +347,16 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
     for words in ["up -d --force-recreate bound", "run --rm bound true"] {
         on(&cluster, 0, words).fails_with(1).says("bind mount");
     }
+    let path = file.with_file_name("data").display().to_string();
+    fs::write(format!("{path}/file"), "").unwrap();
+    for (command, refusal) in [
+        (format!("volume adopt {path} node0"), "still mount it"),
+        (format!("volume discard {path}"), "is not lost"),
+        ("-p app rollback bound".to_owned(), "no completed version"),
+    ] {
+        (cluster.host(0).wharfie(&command).fails_with(1)).says(refusal);
+    }
+    fs::remove_file(format!("{path}/file")).unwrap();
     let moved = service("bound", "./data/sub:/data");
     let moved = (cluster.host(0)).project("moved", &format!("name: app\nservices:\n{moved}"));
     for mount in [":/data", ":/data:ro"] {
@@ -372,7 +382,6 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
     for words in ["up -d bound", "up -d anonymous"] {
         on(&cluster, 0, words).fails_with(1).says("was lost");
     }
-    let path = file.with_file_name("data").display().to_string();
     (manager.wharfie(&format!("volume discard {path} {single} app-anonymous-1"))).succeeds();
     on(&cluster, 0, "up -d").succeeds();
     on(&cluster, 0, "down -v -t 0").succeeds();

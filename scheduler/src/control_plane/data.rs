@@ -29,7 +29,7 @@ pub(super) fn discard(
         let recorded = draft.state().data.values().map(|record| &record.data);
         let is_unused = |data: &&Data| match data {
             Data::HostPath { stack, path } => {
-                path == name && host_paths::users(draft.state(), stack, path).is_empty()
+                path == name && host_paths::project_users(draft.state(), stack, path).is_empty()
             }
             // Such a record ends when a container has taken the volumes.
             Data::AnonymousVolumes { container, .. } => container == name,
@@ -137,7 +137,7 @@ fn adopt_path(draft: &mut Draft<'_>, path: &str, node: &NodeId) -> Result<(), Co
         if !Path::new(own).starts_with(path) {
             continue;
         }
-        let users = host_paths::users(state, stack, own);
+        let users = host_paths::project_users(state, stack, own);
         if users.iter().any(|task| task.node.as_ref() != Some(node)) {
             let reason =
                 "containers on another node still mount it; remove them first with `wharfie down`";

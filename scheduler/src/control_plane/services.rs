@@ -632,7 +632,10 @@ pub(super) fn roll_back(
     let mut changed = Vec::new();
     for service in find(draft.state(), stack, names)? {
         let phase = service.rollout.phase;
-        if phase == RolloutPhase::RollingBack || service.is_standalone() {
+        // A container of Docker Compose has no previous version. That is an error if a name can mean nothing else.
+        let is_meant = !service.is_standalone()
+            || !names.is_empty() && before.service_named(stack, &service.spec.name).is_none();
+        if phase == RolloutPhase::RollingBack || !is_meant {
             continue;
         }
         let reason = "requested by the user".to_owned();

@@ -125,11 +125,26 @@ pub(crate) fn forget(draft: &mut Draft<'_>, stack: &str) {
 
 /// The containers of a stack that mount a path, a directory around it, or a part of it.
 pub(crate) fn users<'a>(state: &'a State, stack: &str, path: &str) -> Vec<&'a Arc<Task>> {
+    users_among(state, state.stack_services(stack), path)
+}
+
+/// As [`users`], including the containers that Docker Compose has created for the project.
+pub(crate) fn project_users<'a>(state: &'a State, stack: &str, path: &str) -> Vec<&'a Arc<Task>> {
+    let services = state.services.values();
+    let services = services.filter(|service| service.stack.as_deref() == Some(stack));
+    users_among(state, services, path)
+}
+
+fn users_among<'a>(
+    state: &'a State,
+    services: impl Iterator<Item = &'a Arc<Service>>,
+    path: &str,
+) -> Vec<&'a Arc<Task>> {
     let mounts_it = |task: &&Arc<Task>| {
         let mounts = spec_of(state, task).map(|spec| mounts_of(state, spec, Some(task)));
         (mounts.iter().flatten()).any(|mount| overlaps(&mount.path, path))
     };
-    (state.stack_services(stack))
+    services
         .filter(|service| !service.is_on_each_node())
         .flat_map(|service| state.service_tasks(&service.id))
         .filter(|task| is_on_node(task) && task.desired != DesiredState::Remove)
