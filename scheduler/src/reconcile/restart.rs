@@ -6,8 +6,8 @@
 //! An unhealthy container of a service counts as failed: if the policy restarts failed containers, it is
 //! stopped first. Standalone containers are left alone, as in Docker.
 //!
-//! The policy does not apply before the first start of a container that replaces a running one, as after the loss of a node:
-//! its image may be out of reach only until that node returns.
+//! The policy does not apply to a container that no node could create: its image may be out of reach only while a node is
+//! down. It is retried if it replaces a running container, and otherwise once a node has returned.
 //!
 //! A container that shares a namespace loses it when the owner restarts (its network then only has a
 //! loopback). It is restarted too, whatever its policy says, to join the new namespace.
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::place;
 use super::slot::{self, RerunCause};
+use crate::model::node::NodeStatus;
 use crate::model::service::{RestartCondition, RestartPolicy, Service};
 use crate::model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
@@ -340,11 +341,12 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
         task.waits_for == WaitsFor::UnfailedDependencies
             || task.status.is_host_failure() && !service.is_standalone() && is_alone(state, task)
     };
-    if status.state == TaskState::Rejected && may_succeed() {
+    let mut policy = service.spec.restart.clone();
+    let retries_creation = retries_creation(state, service, task);
+    if status.state == TaskState::Rejected && (retries_creation || may_succeed()) {
         status.state = TaskState::Failed;
     }
-    let mut policy = service.spec.restart.clone();
-    if is_rejected_replacement(state, service, task) {
+    if retries_creation {
         policy.condition = RestartCondition::OnFailure;
         policy.max_attempts = 0;
     }
@@ -355,15 +357,20 @@ fn next_run(state: &State, task: &Task) -> Option<RerunCause> {
     })
 }
 
-/// True if no node has created this container yet, which replaces one that was running. A job fails instead: others wait for
-/// its result.
-fn is_rejected_replacement(state: &State, service: &Service, task: &Task) -> bool {
+/// True if no node could create this container, which its slot lacks, and another attempt may succeed. A job fails instead:
+/// others wait for its result. A migration whose deployment has failed does not run later by surprise.
+fn retries_creation(state: &State, service: &Service, task: &Task) -> bool {
+    let has_node_returned = || {
+        (state.nodes.values())
+            .any(|node| node.status == NodeStatus::Ready && node.status_since > task.status.at)
+    };
     task.status.state == TaskState::Rejected
-        && task.waits_for == WaitsFor::UnfailedDependencies
         && !service.is_standalone()
         && !service.is_job()
         && !(state.container_tasks(&task.container)).any(|run| run.status.was_prepared())
         && !slot::is_unprepared_successor(state, task)
+        && (task.waits_for == WaitsFor::UnfailedDependencies
+            || has_node_returned() && !slot::is_one_shot(state, service))
 }
 
 /// True if the slot has no other container, beside which this one must not start.

@@ -187,6 +187,29 @@ fn the_replacement_of_a_lost_container_is_tried_until_its_image_is_back() {
 }
 
 #[test]
+fn a_deployment_while_the_only_image_is_lost_does_not_keep_containers_down() {
+    for (before, during, expected) in [
+        ("web v1", "web v2", "1:v2"),
+        ("web v1 restart always", "web v2 restart always", "1:v2"),
+        ("web v1", "web v1 x2", "1:v1 2:v1"),
+    ] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up(before);
+        fleet.rejecting.insert("n2", "no node has the image");
+        fleet.down("n1");
+        fleet.run(10);
+        fleet.up(during);
+        fleet.run(60);
+        fleet.rejecting.clear();
+        fleet.back("n1");
+        let now = fleet.now;
+        fleet.node("n1", |node| node.status_since = now);
+        fleet.run(120);
+        assert_eq!(fleet.serving("web"), expected, "{during}");
+    }
+}
+
+#[test]
 fn a_single_replica_leaves_a_node_on_which_its_image_does_not_fit() {
     let mut fleet = Fleet::new("n1\nn2");
     let reason = "no space left on device while unpacking layer";
