@@ -321,3 +321,34 @@ fn a_rollback_does_not_take_what_another_service_has_now() {
     }
     host.leaves_nothing();
 }
+
+#[test]
+fn a_rollback_makes_no_cycle_of_a_dependency_that_was_reversed() {
+    let host = Host::new();
+    let idle = "image: 'busybox:1.35', init: true, command: sleep 1000000";
+    let up = |one: &str, other: &str| {
+        let file = format!("services: {{one: {{{one}}}, other: {{{other}}}}}");
+        host.compose("app", &file, "up -d --wait -t0")
+    };
+    for link in ["depends_on: [@]", "network_mode: 'service:@'"] {
+        let to = |name| format!("{idle}, environment: [V=1], {}", link.replace('@', name));
+        up(&to("other"), idle).succeeds();
+        up(idle, &to("one")).succeeds();
+        (host.wharfie("-p app rollback one").fails_with(1)).says("one → other → one");
+        host.wharfie("-p app rollback").succeeds();
+
+        let fails = "image: 'busybox:1.35', command: 'false', deploy: {update_config: {failure_action: rollback}}";
+        let failed = up(fails, &to("one")).fails_with(1);
+        if link.starts_with("network_mode") {
+            failed.says("roll back the whole stack");
+            host.wharfie("-p app rollback").succeeds();
+        }
+        host.wharfie("-p app stop -t0").succeeds();
+        host.wharfie("-p app start").succeeds();
+        for service in ["one", "other"] {
+            host.exec("app", service, "true").succeeds();
+        }
+        host.wharfie("-p app down -t0").succeeds();
+    }
+    host.leaves_nothing();
+}

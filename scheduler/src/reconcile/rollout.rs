@@ -8,6 +8,7 @@
 //! costs nothing, and the gap is as short as a stop and a start. The progress is derived from the tasks (see
 //! [`slots`]). Only the outcome, such as a paused update, is stored (see [`outcome`]).
 
+mod cycles;
 mod dependents;
 mod order;
 mod outcome;
@@ -110,7 +111,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                     | RolloutOutcome::CanariesServe
                     | RolloutOutcome::Promoted) => {
                         if let Some(mut changed) =
-                            outcome::write(&service, outcome, draft.phase_start())
+                            outcome::write(state, &service, outcome, draft.phase_start())
                         {
                             if changed.rollout.is_finished() {
                                 changed.rollout.skipped_slots = slot::unreachable(state, &service);

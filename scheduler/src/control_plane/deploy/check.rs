@@ -473,11 +473,18 @@ pub(in crate::control_plane) fn ports_are_free(
     }
 }
 
-/// Refuses a restored definition whose ports, routes or container name another service has taken since.
+/// Refuses a restored definition that forms a dependency cycle with the other services, or whose ports, routes or container
+/// name one of them has taken since.
 pub(in crate::control_plane) fn rollback_is_possible(
     state: &State,
     me: &Service,
 ) -> Result<(), CommandError> {
+    let services = me
+        .stack
+        .iter()
+        .flat_map(|stack| state.stack_services(stack));
+    let graph = DependencyGraph::new(services.map(|service| &*service.spec));
+    graph.start_order().map_err(CommandError::Cycle)?;
     if !slot::active(state, me).is_empty() {
         ports_are_free(state, me)?;
     }

@@ -9,6 +9,7 @@
 //! A failed container may recover by itself (`restart: always`). Without `update_config`, it counts at once only while an
 //! old container still serves, otherwise after repeated failures or at its deadline.
 
+use super::cycles::break_cycles;
 use super::slots::{FailureCause, Recovery, Slot, SlotFailure, SlotState, slot_state};
 use crate::model::rollout::{PhaseStart, RolloutPhase};
 use crate::model::service::{FailureAction, Service};
@@ -180,6 +181,7 @@ impl SlotTally {
 
 /// The service with the outcome of its rollout; `None` while it is in progress.
 pub(super) fn write(
+    state: &State,
     service: &Service,
     outcome: RolloutOutcome,
     start: PhaseStart,
@@ -218,19 +220,20 @@ pub(super) fn write(
             let update = service.spec.update.as_ref();
             let wants_rollback =
                 update.is_some_and(|update| update.failure_action == FailureAction::Rollback);
-            if wants_rollback && cause == FailureCause::Version {
-                let back = service.rolled_back(reason.clone(), start);
-                if back.is_some() {
-                    return back;
-                }
-            }
             let reason = match cause {
                 _ if !wants_rollback => reason,
                 FailureCause::Nodes => {
                     format!("{reason}; the previous version would have no node either")
                 }
                 FailureCause::Version => {
-                    format!("{reason}; there is no completed version to return to")
+                    let back = service.rolled_back(reason.clone(), start);
+                    match back.map(|back| break_cycles(state, back)) {
+                        Some(Ok(back)) => return Some(back),
+                        Some(Err(cycle)) => format!(
+                            "{reason}; the previous version would form the dependency cycle {cycle}, so roll back the whole stack"
+                        ),
+                        None => format!("{reason}; there is no completed version to return to"),
+                    }
                 }
             };
             changed.rollout.end(RolloutPhase::Paused, reason, now);
