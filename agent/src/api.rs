@@ -18,11 +18,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::system::tasks;
 use futures::future::join_all;
 use scheduler::model::node::Role;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::tasks;
 
 mod buildkit;
 mod context;

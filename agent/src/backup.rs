@@ -19,12 +19,12 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use wharfie_sys::durable::{self, Durability};
 
 use self::encryption::{Decrypter, Encrypter, MAGIC};
 pub use self::format::{BackupError, Manifest, verify};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::pack::pack_exactly;
-use crate::system::durable::{self, Durability};
 
 /// Writes an archive in the form of a backup.
 ///

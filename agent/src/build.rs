@@ -52,6 +52,7 @@ use scheduler::dockerfile::{Dockerfile, diagnostics};
 use scheduler::model::container::PullPolicy;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use wharfie_sys::tasks;
 
 use self::cache_mount::CacheRequest;
 use self::error::{invalid, placed};
@@ -68,7 +69,6 @@ use crate::drivers::image::config::check_layer_count;
 use crate::drivers::image::{
     Digest, Durability, Image, ImageError, Images, LayerRecords, Platform, Reference,
 };
-use crate::system::tasks;
 
 mod attestation;
 mod buildkit_keys;

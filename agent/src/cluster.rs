@@ -44,6 +44,9 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+use wharfie_sys::encryption::NodeKey;
+use wharfie_sys::host_network;
+use wharfie_sys::tasks;
 
 use self::advertise::AddressOptions;
 use self::identity::{Credentials, Identity, JoinToken, Request, Store};
@@ -51,9 +54,6 @@ use self::manager::ManagerHandle;
 use self::peer::address_book::AddressBook;
 use self::peer::{Admission, Identities, PeerAddress, PeerService, Peers, Router};
 use self::transition::Transition;
-use crate::system::encryption::NodeKey;
-use crate::system::host_network;
-use crate::system::tasks;
 
 pub use address::watch_host_addresses;
 pub use certificate_renewal::keep_certificate_valid;

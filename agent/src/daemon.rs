@@ -31,6 +31,10 @@ use scheduler::model::node::Role;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use wharfie_sys::clock::{Clock, wall_time};
+use wharfie_sys::encryption::{EncryptionError, NodeKey};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks::spawn;
 
 use crate::api;
 use crate::api::Events;
@@ -47,10 +51,6 @@ use crate::host::linux::ApiSockets;
 use crate::host::linux::Drivers;
 use crate::monitoring::{Monitoring, host_health};
 use crate::node::assignment_store::{self, AssignmentStore, AssignmentStoreError, LastKnown};
-use crate::system::clock::{Clock, wall_time};
-use crate::system::encryption::{EncryptionError, NodeKey};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks::spawn;
 
 pub use self::config::DaemonConfig;
 pub use self::kept_sockets::KeptSockets;

@@ -38,12 +38,12 @@ use scheduler::model::image::{ImagePin, registry_of};
 use scheduler::state::State;
 use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
+use wharfie_sys::body::Body;
 
 use self::locate::PullGrant;
 use crate::cluster::Membership;
 use crate::cluster::peer::{Caller, Handler, RequiredRole, Router};
 use crate::drivers::image::{Image, ImageError, Images, Reference};
-use crate::system::body::Body;
 
 /// Blobs that this node sends at a time, to all nodes together: more would slow each of them down.
 const MAX_CONCURRENT_UPLOADS: usize = 4;

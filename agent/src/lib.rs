@@ -41,4 +41,3 @@ pub mod drivers;
 pub mod host;
 pub mod monitoring;
 pub mod node;
-pub mod system;

@@ -75,7 +75,7 @@ impl Monitoring {
             sampler: sampler.clone(),
             volume_sizes: volume_sizes.clone(),
             data_root: data_root.to_owned(),
-            started_at: crate::system::clock::wall_time(),
+            started_at: wharfie_sys::clock::wall_time(),
         });
         Self {
             exporter,

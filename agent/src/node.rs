@@ -31,6 +31,7 @@ use scheduler::task_report::{FormerPath, Report};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
+use wharfie_sys::clock::Clock;
 
 use crate::drivers::container::Exit;
 use crate::host::{
@@ -38,7 +39,6 @@ use crate::host::{
 };
 use crate::node::assignment_store::{LastKnown, OfflineRestarts};
 use crate::node::plan::{AssignmentSource, Wanted, plan};
-use crate::system::clock::Clock;
 
 pub use self::host_shutdown::HostShutdown;
 use self::offline_restart::{OfflineRestarter, RestartDecision};

@@ -16,7 +16,6 @@ use agent::drivers::container::Exit;
 use agent::host::{
     ContainerPhase, Done, Hooks, Host, HostContainer, HostEvent, Observed, Op, OpError, Run,
 };
-use agent::system::clock::Clock;
 use scheduler::assignment::{AssignedNetwork, Assignment};
 use scheduler::model::id::{ContainerId, NetworkId, TaskId};
 use scheduler::model::service::RestartCondition;
@@ -24,6 +23,7 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use scheduler::reconcile::slot;
 use tokio::sync::mpsc;
+use wharfie_sys::clock::Clock;
 
 use crate::commands::MISSING_IMAGE;
 use crate::random::Random;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use agent::node::assignment_store::{LastKnown, OfflineRestarts};
 use agent::node::{ManagerLink, NodeChannels, SessionReport, run};
-use agent::system::clock::Clock;
 use scheduler::assignment::Assignment;
 use scheduler::model::id::TaskId;
 use scheduler::model::time::Timestamp;
@@ -21,6 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::clock::Clock;
 
 use crate::invariants::Sabotage;
 use crate::machine::Machine;

@@ -42,6 +42,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{HeaderValue, header};
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::tasks;
 
 use super::Context;
 use super::error::bad_request;
@@ -49,7 +50,6 @@ use super::frame::Encoding;
 use super::hijack::hijack;
 use super::request::ApiRequest;
 use super::response::ApiResult;
-use crate::system::tasks;
 
 pub(in crate::api) use definition::Origin;
 pub(in crate::api) use grpc::Status;
@@ -129,8 +129,8 @@ pub(in crate::api) fn grpc(context: Arc<Context>, mut request: ApiRequest) -> Ap
 
 /// The connection continues with HTTP/2.
 fn with_protocol(
-    mut response: http::Response<crate::system::body::Body>,
-) -> http::Response<crate::system::body::Body> {
+    mut response: http::Response<wharfie_sys::body::Body>,
+) -> http::Response<wharfie_sys::body::Body> {
     if response.headers().contains_key(header::UPGRADE) {
         let protocol = HeaderValue::from_static("h2c");
         response.headers_mut().insert(header::UPGRADE, protocol);

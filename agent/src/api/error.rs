@@ -7,12 +7,12 @@ use http::{Response, StatusCode, header};
 use scheduler::control_plane::CommandError;
 use serde_json::json;
 use thiserror::Error;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
 
 use crate::drivers::container::ContainerError;
 use crate::drivers::image::{ErrorKind, ImageError};
 use crate::drivers::volume::VolumeError;
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
 
 /// An error that a handler responds with.
 #[derive(Debug, Error)]

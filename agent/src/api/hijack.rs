@@ -16,12 +16,12 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::{ReaderStream, StreamReader};
+use wharfie_sys::body::Body;
 
 use super::frame::Encoding;
 use super::socket::Socket;
 use crate::api::request::ApiRequest;
 use crate::api::response::set_content_type;
-use crate::system::body::Body;
 
 /// Output that waits for a slow client; when the buffer is full, the process waits.
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::Group;
 use tokio::net::{UnixListener, UnixStream};
-
-use crate::system::host_network::is_rootless;
+use wharfie_sys::host_network::is_rootless;
 
 /// Groups whose members may use the socket, if no group is configured: the first one that exists.
 const DEFAULT_GROUPS: [&str; 2] = ["wharfie", "docker"];

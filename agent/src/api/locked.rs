@@ -19,14 +19,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
+use wharfie_sys::body::Body;
+use wharfie_sys::encryption::NodeKey;
+use wharfie_sys::tasks;
 
 use super::error::{Dialect, EngineError};
 use super::request::ApiRequest;
 use super::response::{self, ApiResult};
 use super::{docker, server};
-use crate::system::body::Body;
-use crate::system::encryption::NodeKey;
-use crate::system::tasks;
 
 /// `POST /swarm/unlock`
 #[derive(Default, Serialize, Deserialize)]

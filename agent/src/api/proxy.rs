@@ -21,6 +21,10 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::io::AsyncBufRead;
 use tokio_util::io::StreamReader;
+use wharfie_sys::body;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::Context;
 use super::error::EngineError;
@@ -28,10 +32,6 @@ use super::hijack::ParameterSource;
 use crate::api::request::ApiRequest;
 use crate::api::response::ApiResult;
 use crate::cluster::peer::{ErrorBody, PeerError};
-use crate::system::body;
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 pub use server::ProxyServer;
 pub(super) use subscription::{NodeSubscription, SubscriptionEvent, reachable_targets, subscribe};

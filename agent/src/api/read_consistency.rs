@@ -20,11 +20,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::{HeaderName, HeaderValue, Response, StatusCode};
+use wharfie_sys::body::Body;
 
 use super::Context;
 use super::error::EngineError;
 use crate::api::request::{ApiRequest, Origin};
-use crate::system::body::Body;
 
 /// In a request: the client accepts a stale read. In a response: the warning that it is one.
 pub const HEADER: &str = "wharfie-stale";

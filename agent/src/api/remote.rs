@@ -23,10 +23,9 @@ use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
-
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
-use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections whose client has not shown a certificate yet.

@@ -9,14 +9,14 @@ use http::{HeaderMap, Method, Request, header};
 use hyper::body::Body as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use wharfie_sys::body;
+use wharfie_sys::body::Body;
 
 use super::error::{Dialect, EngineError};
 use super::query::Params;
 use super::socket::Socket;
 use super::upload::Upload;
 use super::version::ApiVersion;
-use crate::system::body;
-use crate::system::body::Body;
 
 /// Largest JSON body: a stack with the contents of its secrets and configs is far smaller.
 const MAX_JSON_BYTES: usize = 64 << 20;

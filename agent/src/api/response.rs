@@ -12,10 +12,10 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use wharfie_sys::body::Body;
 
 use super::error::EngineError;
 use super::request::ApiRequest;
-use crate::system::body::Body;
 
 /// The result of a handler.
 pub(super) type ApiResult = Result<Response<Body>, EngineError>;

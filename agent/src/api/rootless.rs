@@ -1,9 +1,9 @@
 //! Warnings about the settings of a container that a rootless node cannot honour.
 
 use scheduler::model::container::{ContainerSpec, NetworkMode};
+use wharfie_sys::host_network::is_rootless;
 
 use crate::drivers::container::ignored_limits;
-use crate::system::host_network::is_rootless;
 
 /// A sentence for each such setting; none on a node with root.
 pub(super) fn warnings(spec: &ContainerSpec) -> Vec<String> {

@@ -18,13 +18,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
 
 use super::error::{Dialect, EngineError};
 use super::socket::{Socket, SocketStream};
 use super::{Context, docker, route};
 use crate::api::read_consistency;
 use crate::api::request::ApiRequest;
-use crate::system::body::Body;
 
 /// Time for open requests to end on shutdown. Streams never end by themselves.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);

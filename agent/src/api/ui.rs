@@ -28,14 +28,14 @@ use scheduler::state::State;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
 
 use super::Context;
 use super::error::EngineError;
 use super::remote::{ServerTls, TlsFilesError, server_config};
 use super::response::{self, ApiResult};
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
 
 pub use self::gateway::{Connect, Connection, Gateway, SESSION_PATH, SessionRights};
 use self::gateway::{GatewayConfig, TokenUse};

@@ -15,8 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::Handle;
 use tokio_util::io::StreamReader;
-
-use crate::system::body::Body;
+use wharfie_sys::body::Body;
 
 /// Time for the client to send the rest. After it, the connection is closed.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);

@@ -18,12 +18,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::Header;
 use thiserror::Error;
+use wharfie_sys::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_sys::time_format;
 
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::unpack::{Archive, UnpackError, unpack_exactly};
 use crate::drivers::image::decompress::decompress;
-use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::time_format;
 
 pub(crate) const MANIFEST: &str = "backup.json";
 pub(crate) const STATE: &str = "state.json";
@@ -351,7 +351,7 @@ impl<R: Read> Read for DigestReader<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::error_chain::ErrorChain;
+    use wharfie_sys::error_chain::ErrorChain;
 
     const NOW: Timestamp = Timestamp::from_nanos(7_000_000_000);
 

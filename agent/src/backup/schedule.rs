@@ -16,13 +16,13 @@ use scheduler::model::time::Timestamp;
 use tokio::sync::oneshot;
 use tokio_util::io::SyncIoBridge;
 use tracing::{info, warn};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use super::{read_passphrase, store_file};
 use crate::api::Context;
 use crate::api::x::cluster_backup::{self, BackupContents};
-use crate::system::clock::wall_time;
-use crate::system::tasks;
-use crate::system::time_format;
 
 const PREFIX: &str = "wharfie-";
 const SUFFIX: &str = ".backup";

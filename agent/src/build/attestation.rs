@@ -8,13 +8,13 @@ use scheduler::dockerfile::plan::{Operation, ParameterKind};
 use scheduler::dockerfile::redact_urls;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format;
 
 use super::solve::Solved;
 use super::{BuildError, Builder, PlatformBuild, sbom};
 use crate::drivers::container::files::with_layers;
 use crate::drivers::image::{Attestation, Image, Platform};
-use crate::system::clock::wall_time;
-use crate::system::time_format;
 
 const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 const SBOM: &str = "https://spdx.dev/Document";

@@ -18,8 +18,7 @@ use std::time::{Duration, SystemTime};
 use scheduler::dockerfile::plan::Sharing;
 use scheduler::sha256::Sha256;
 use tokio::sync::Notify;
-
-use crate::system::disk_usage;
+use wharfie_sys::disk_usage;
 
 pub(super) struct CacheMounts {
     root: PathBuf,

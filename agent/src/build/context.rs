@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use scheduler::dockerfile::SourceUrl;
 use scheduler::dockerfile::plan::{RemoteSource, parse_remote};
 use tempfile::TempDir;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{Tarball, starts_with_header};
+use wharfie_sys::tasks;
 
 use super::{BuildError, SourceCredentials, fetch};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::unpack::{UnpackOptions, unpack_with};
 use crate::drivers::image::decompress::decompress;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tarball::{Tarball, starts_with_header};
-use crate::system::tasks;
 
 /// The files of such a context. They are removed with this value.
 #[derive(Debug)]

@@ -17,6 +17,9 @@ use nix::unistd::{Gid, Uid, fchown};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::dockerfile::plan::{CopyItem, CopyStep};
 use tar::{Builder, EntryType, Header};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{Tarball, starts_with_header};
+use wharfie_sys::tasks;
 
 use super::BuildError;
 use super::chmod::changed_mode;
@@ -32,9 +35,6 @@ use crate::drivers::container::files::{Root, with_host_directory, with_layers};
 use crate::drivers::container::user::{self, UserFiles};
 use crate::drivers::image::DeferredContents;
 use crate::drivers::image::decompress::decompress;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tarball::{Tarball, starts_with_header};
-use crate::system::tasks;
 
 /// The source of the files of a step.
 #[derive(Clone, Debug)]

@@ -11,12 +11,12 @@ use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 
 use nix::sys::stat::{FileStat, SFlag, major, minor};
+use wharfie_sys::tarball::{TarEntry, TarKind};
+use wharfie_sys::xattrs::{self, CAPABILITY, Xattrs};
 use xattr::FileExt as _;
 
 use super::selection::Found;
 use crate::drivers::container::files::path::file_type;
-use crate::system::tarball::{TarEntry, TarKind};
-use crate::system::xattrs::{self, CAPABILITY, Xattrs};
 
 /// Determines which properties of a file are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use scheduler::dockerfile::problem::Problem;
 use scheduler::dockerfile::{Dockerfile, diagnostics, excerpt};
 use serde::{Deserialize, Serialize};
+use wharfie_sys::error_chain::ErrorChain;
 
 use crate::drivers::container::ContainerError;
 use crate::drivers::image::ImageError;
-use crate::system::error_chain::ErrorChain;
 
 /// Why an image was not built.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -14,9 +14,9 @@ use std::path::PathBuf;
 
 use scheduler::dockerfile::SourceUrl;
 use thiserror::Error;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::BuildError;
-use crate::system::error_chain::ErrorChain;
 
 mod credentials;
 mod download;

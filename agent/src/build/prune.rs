@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use wharfie_sys::tasks;
+
 use super::Builder;
 use crate::drivers::image::ImageError;
-use crate::system::tasks;
 
 /// A part of the build cache, with its size.
 #[derive(Clone, Debug, PartialEq, Eq)]

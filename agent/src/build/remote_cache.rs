@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{join_all, try_join_all};
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::cache_option::CacheStore;
 use super::reporter::Reporter;
@@ -14,7 +15,6 @@ use super::{BuildError, BuildEvent, BuildRequest, Builder};
 use crate::drivers::image::{
     CacheForm, CachePlace, CachedStep, Digest, Images, ImportedCache, Records, Reference,
 };
-use crate::system::error_chain::ErrorChain;
 
 /// The numbers of these steps in the progress come after those of all steps of a Dockerfile.
 const FIRST_IMPORT: usize = 1_000_000_000;

@@ -19,6 +19,10 @@ use scheduler::dockerfile::plan::{
 use scheduler::model::container::{ContainerSpec, HostAddress, NamespaceMode};
 use scheduler::model::id::TaskId;
 use tokio::task::JoinSet;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::metadata::copy_metadata;
+use wharfie_sys::tasks::blocking;
 
 use super::cache_mount::{CacheMount, CacheRequest};
 use super::copy::{self, Source};
@@ -36,10 +40,6 @@ use crate::drivers::container::{ContainerError, Exit, device};
 use crate::drivers::dns;
 use crate::drivers::image::Platform;
 use crate::drivers::secret::SecretFile;
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
-use crate::system::metadata::copy_metadata;
-use crate::system::tasks::blocking;
 
 /// As in BuildKit: some scripts look for it.
 const HOSTNAME: &str = "buildkitsandbox";

@@ -16,6 +16,7 @@ use scheduler::model::container::ContainerDefaults;
 use scheduler::model::id::ContainerId;
 use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
+use wharfie_sys::tasks;
 
 use super::cache_mount::CacheMounts;
 use super::fetch::DownloadCache;
@@ -28,7 +29,6 @@ use crate::drivers::container::{
 use crate::drivers::dns::NameServers;
 use crate::drivers::network::Networks;
 use crate::drivers::secret::Secrets;
-use crate::system::tasks;
 
 /// The parent of the steps' cgroups.
 const CGROUP_PARENT: &str = "/wharfie";

@@ -21,11 +21,11 @@ use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use scheduler::dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, matches_name};
+use wharfie_sys::xattrs::{self, Xattrs};
 
 use super::key::{Read, ReadKind};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
-use crate::system::xattrs::{self, Xattrs};
 
 /// A file or directory that was selected.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{SFlag, lstat};
 use scheduler::dockerfile::ignore::Patterns;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::xattrs;
 
 use super::file_digests::FileVersion;
-use crate::system::xattrs;
 
 const VERSION_BYTES: usize = 12;
 

@@ -385,7 +385,7 @@ impl<'a> Solver<'a> {
             Some(ProgramExit { command, code }) => {
                 format!("process \"{command}\" did not complete successfully: exit code: {code}")
             }
-            None => crate::system::error_chain::ErrorChain(&error).to_string(),
+            None => wharfie_sys::error_chain::ErrorChain(&error).to_string(),
         };
         BuildError::Step {
             message,

@@ -15,6 +15,8 @@ use std::time::SystemTime;
 use nix::sys::stat::{FileStat, SFlag};
 use scheduler::dockerfile::ignore::Patterns;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::tarball::{TarEntry, TarKind};
+use wharfie_sys::xattrs::Xattrs;
 
 use super::BuildError;
 use super::copy::{Source, missing};
@@ -25,8 +27,6 @@ use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, Selected, Selection};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::file_type;
-use crate::system::tarball::{TarEntry, TarKind};
-use crate::system::xattrs::Xattrs;
 
 #[derive(Clone)]
 pub(super) struct SourceDigest {

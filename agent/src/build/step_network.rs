@@ -15,14 +15,14 @@ use scheduler::assignment::{AssignedInterface, AssignedNetwork};
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::network::mac_of;
 use tracing::warn;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::namespace::HeldNamespace;
+use wharfie_sys::routes::{HostRoute, host_routes};
 
 use super::BuildError;
 use crate::drivers::container::every_group;
 use crate::drivers::dns::{DnsView, NameServers, Upstream};
 use crate::drivers::network::{Endpoint, Networks};
-use crate::system::error_chain::ErrorChain;
-use crate::system::namespace::HeldNamespace;
-use crate::system::routes::{HostRoute, host_routes};
 
 const ID: &str = "build";
 /// Of each subnet, the first address is the bridge's.

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender, sync_channel};
 
 use nix::sys::stat::FileStat;
+use wharfie_sys::tarball::{TarEntry, TarKind};
 
 use super::chmod::changed_mode;
 use super::entry::{Entries, SourceKind};
@@ -23,7 +24,6 @@ use super::selection::Found;
 use super::source_digest::note_content;
 use crate::drivers::container::files::unpack::{Archive, UnpackError};
 use crate::drivers::image::DeferredContents;
-use crate::system::tarball::{TarEntry, TarKind};
 
 /// A thread wakes the other one once for so many entries.
 const BATCH_LEN: usize = 32;
@@ -214,7 +214,7 @@ mod tests {
     use crate::drivers::container::files::Root;
     use crate::drivers::container::files::path::ContainerPath;
     use crate::drivers::container::files::unpack::{UnpackOptions, unpack_with};
-    use crate::system::xattrs::CAPABILITY;
+    use wharfie_sys::xattrs::CAPABILITY;
 
     #[test]
     fn files_keep_links_capabilities_times_and_devices_and_get_owner_and_mode() {

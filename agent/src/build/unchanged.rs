@@ -11,8 +11,9 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use wharfie_sys::xattrs;
+
 use crate::drivers::container::user::layers::{OverlayEntry, is_opaque, look_up};
-use crate::system::xattrs;
 
 /// `layers` are those below, the uppermost first.
 pub(super) fn remove_unchanged(changes: &Path, layers: &[PathBuf]) -> io::Result<()> {

@@ -11,9 +11,9 @@ use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{Mode, SFlag, mknod};
+use wharfie_sys::xattrs;
 
 use crate::drivers::container::user::layers::{OverlayEntry, is_opaque, look_up};
-use crate::system::xattrs;
 
 /// Prefixes of the attributes that overlayfs and the host's security modules maintain.
 const OF_THE_HOST: [&str; 5] = [

@@ -22,12 +22,12 @@ use scheduler::model::http_route::{AcmeFailure, ChallengeKind, HostCertificate};
 use scheduler::state::State;
 use tokio::time::timeout;
 use tracing::{info, warn};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
 
 use self::order::AcmeError;
 use self::renewal::RenewalTimes;
 use crate::cluster::manager::ManagerHandle;
-use crate::system::clock::wall_time;
-use crate::system::error_chain::ErrorChain;
 
 const ORDER_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 /// A leader may change: it looks again after this time at the latest.

@@ -15,11 +15,11 @@ use scheduler::model::cluster::Secret;
 use scheduler::state::State;
 use tokio::sync::watch;
 use tracing::warn;
+use wharfie_sys::encryption::{EncryptionError, NodeKey};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::{durable, tasks};
 
 use super::identity::new_secret;
-use crate::system::encryption::{EncryptionError, NodeKey};
-use crate::system::error_chain::ErrorChain;
-use crate::system::{durable, tasks};
 
 const REMEMBERED: &str = "unlock-key";
 /// After an error, such as a full disk.

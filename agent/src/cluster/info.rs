@@ -12,8 +12,7 @@ use scheduler::raft::raft_id;
 use scheduler::reconcile::node_conditions::NodeConditions;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
-
-use crate::system::time_format::rfc3339;
+use wharfie_sys::time_format::rfc3339;
 
 /// A node for `node ls` and `node inspect`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -25,6 +25,7 @@ use scheduler::state::State;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
+use wharfie_sys::body::Body;
 
 use super::advertise::AddressOptions;
 use super::{ClusterError, Membership};
@@ -35,7 +36,6 @@ use crate::cluster::peer::{
     Caller, DEFAULT_PORT, ErrorBody, Handler, JoinClient, OpenHandler, PeerError, RequiredRole,
     Router, answer, parse_json, read_json, refuse, with_json,
 };
-use crate::system::body::Body;
 
 /// The leader connects to a new manager before it accepts it, since the other managers must reach it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -44,6 +44,10 @@ use scheduler::task_report::Report;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
+use wharfie_sys::clock::{AdvancingClock, wall_time};
+use wharfie_sys::durable::Durability;
+use wharfie_sys::encryption::NodeKey;
+use wharfie_sys::tasks;
 
 use self::assignment_changes::AssignmentChanges;
 use self::disk::{Disk, DiskEvent};
@@ -54,10 +58,6 @@ pub use self::wal::WalError;
 pub(crate) use self::wal::is_log_readable;
 use crate::cluster::peer::Peers;
 use crate::cluster::peer::address_book::AddressBook;
-use crate::system::clock::{AdvancingClock, wall_time};
-use crate::system::durable::Durability;
-use crate::system::encryption::NodeKey;
-use crate::system::tasks;
 
 /// Commands of a few hundred clients and the reports of all nodes.
 const REQUEST_QUEUE_LEN: usize = 4096;

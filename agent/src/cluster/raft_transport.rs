@@ -20,6 +20,8 @@ use scheduler::state::State;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use super::Membership;
 use crate::cluster::manager::ManagerHandle;
@@ -29,8 +31,6 @@ use crate::cluster::peer::{
     Caller, Handler, PeerAddress, RequiredRole, Router, UpgradedStream, accept_upgrade, answer,
     caller_address, refuse,
 };
-use crate::system::body::Body;
-use crate::system::tasks;
 
 /// A message has at most 1 MiB of entries, but a single entry may be larger.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -14,12 +14,12 @@ use scheduler::model::id::NodeId;
 use scheduler::model::node::NodeState;
 use scheduler::state::State;
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use wharfie_sys::body::Body;
 
 use super::Membership;
 use crate::cluster::join;
 use crate::cluster::manager::ManagerHandle;
 use crate::cluster::peer::{Handler, PeerAddress, RequiredRole, Router, answer, read_json, refuse};
-use crate::system::body::Body;
 
 const PATH: &str = "/peer/managers";
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);

@@ -18,6 +18,8 @@ use scheduler::model::id::NodeId;
 use scheduler::reconcile::data::loss;
 use scheduler::reconcile::data::standalone;
 use scheduler::state::State;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::{durable, host_paths};
 
 use super::advertise::{self, AddressOptions};
 use super::identity::{self, Store};
@@ -25,8 +27,6 @@ use super::manager::{self, ManagerHandle};
 use super::transition::{RESTORED, Transition};
 use super::{ClusterError, InitRequest, Membership};
 use crate::drivers::volume::StagedVolume;
-use crate::system::clock::wall_time;
-use crate::system::{durable, host_paths};
 
 /// A backup that was read completely.
 pub(crate) struct ClusterBackup {

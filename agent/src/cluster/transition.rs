@@ -7,10 +7,11 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use wharfie_sys::durable;
+
 use super::ClusterError;
 use crate::cluster::identity::Store;
 use crate::drivers::volume;
-use crate::system::durable;
 
 /// A change of the node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

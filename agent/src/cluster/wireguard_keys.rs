@@ -12,11 +12,11 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+use wharfie_sys::durable;
+use wharfie_sys::encryption::{EncryptionError, Encryptor, NodeKey};
 
 use super::identity::Identity;
 use crate::drivers::network::wireguard::Key;
-use crate::system::durable;
-use crate::system::encryption::{EncryptionError, Encryptor, NodeKey};
 
 /// A rotation of the CA may bring several certificates before an assignment arrives.
 const KEPT: usize = 4;

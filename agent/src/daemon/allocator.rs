@@ -16,10 +16,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::system::tasks;
 use scheduler::state::State;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use wharfie_sys::tasks;
 
 /// An idle thread for blocking work ends after this time. Until then it keeps its stack and some freed memory.
 pub const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);

@@ -5,9 +5,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use wharfie_sys::durable;
+use wharfie_sys::formats::Program;
+
 use super::RunError;
-use crate::system::durable;
-use crate::system::formats::Program;
 
 /// Checks the data root, and writes this program's name into it.
 pub(super) fn check(root: &Path) -> Result<(), RunError> {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use scheduler::model::container::ContainerDefaults;
 use tokio::sync::mpsc;
 use tracing::warn;
+use wharfie_sys::clock::Clock;
+use wharfie_sys::tasks::blocking;
 
 use super::{DaemonConfig, RunError};
 use crate::cluster::Membership;
@@ -20,8 +22,6 @@ use crate::drivers::network::{Instance, Networks, NetworksConfig, networkd};
 use crate::drivers::secret::Secrets;
 use crate::drivers::volume::Volumes;
 use crate::host::linux::{ApiSockets, Drivers};
-use crate::system::clock::Clock;
-use crate::system::tasks::blocking;
 
 /// True for the node with the default data root. Other nodes on the same machine, as in tests, do not change the
 /// machine's configuration.

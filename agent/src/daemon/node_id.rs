@@ -10,10 +10,10 @@ use std::path::Path;
 
 use scheduler::model::id::NodeId;
 use tracing::warn;
+use wharfie_sys::durable;
 
 use super::RunError;
 use crate::cluster::identity::Store;
-use crate::system::durable;
 
 /// Returns the id of this node; a new one if there is none.
 pub(super) fn read_or_create(root: &Path, store: &Store) -> Result<NodeId, RunError> {
@@ -66,7 +66,7 @@ pub(super) fn write(root: &Path, id: &NodeId) -> Result<(), RunError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::encryption::NodeKey;
+    use wharfie_sys::encryption::NodeKey;
 
     #[test]
     fn a_standalone_host_keeps_its_id_and_replaces_a_damaged_one() {

@@ -11,9 +11,9 @@ use std::fs;
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
+use wharfie_sys::host_network;
 
 use crate::drivers::{container, network};
-use crate::system::host_network;
 
 /// The first kernel with all features that the engine needs: `openat2` came with 5.6, `mount_setattr`, which makes mounts
 /// read-only in one step, with 5.12.

@@ -11,6 +11,8 @@ use scheduler::assignment::Assignment;
 use scheduler::control_plane::Command;
 use scheduler::model::node::{Availability, Node, NodeStatus, Role};
 use tokio::sync::watch;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
 
 use super::{DaemonConfig, RunError};
 use crate::api::proxy;
@@ -22,8 +24,6 @@ use crate::cluster::session::{self, Dispatcher};
 use crate::cluster::transition::{self, Transition};
 use crate::cluster::{self, Membership, PeerTransport};
 use crate::distribution::PeerImages;
-use crate::system::clock::wall_time;
-use crate::system::tasks;
 
 /// The parts of a node that its role depends on.
 pub(super) struct RoleConfig<'a> {

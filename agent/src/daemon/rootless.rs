@@ -26,9 +26,9 @@ use std::process::ExitCode;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::geteuid;
+use wharfie_sys::host_network::{self, NAMESPACE_VARIABLE};
 
 use super::preflight::{MissingFeature, describe};
-use crate::system::host_network::{self, NAMESPACE_VARIABLE};
 
 pub(super) use uplink::start_uplink;
 

@@ -18,6 +18,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use wharfie_sys::clock::Clock;
+use wharfie_sys::host_network;
+use wharfie_sys::tasks;
 
 use super::host_shutdown::{self, ShutdownChannels};
 use super::node_info::OwnDescription;
@@ -44,9 +47,6 @@ use crate::monitoring::host_health::{self, HealthChecks};
 use crate::node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRestarts};
 use crate::node::reachability::{self, ProbeChannels};
 use crate::node::{self, ManagerLink, NodeChannels, OperationErrors, SessionReport};
-use crate::system::clock::Clock;
-use crate::system::host_network;
-use crate::system::tasks;
 
 /// Reports are sent at most once an iteration of the node loop: the session falls behind only without a connection.
 const REPORT_QUEUE_LEN: usize = 64;
@@ -141,7 +141,7 @@ async fn expire_logs(logs: FormerLogs) {
         hours.tick().await;
         let logs = logs.clone();
         let expire = move || logs.expire(std::time::SystemTime::now());
-        let _ = crate::system::tasks::spawn_blocking(expire).await;
+        let _ = wharfie_sys::tasks::spawn_blocking(expire).await;
     }
 }
 

@@ -17,11 +17,11 @@ use scheduler::model::service::{Service, ServiceMode};
 use scheduler::state::State;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::puller::{ImageRequest, Puller};
 use crate::cluster::manager::ManagerHandle;
 use crate::drivers::image::{Credentials, Platform};
-use crate::system::error_chain::ErrorChain;
 
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A leader may change, and services may come: it looks again after this time at the latest.

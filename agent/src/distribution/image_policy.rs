@@ -14,11 +14,11 @@ use std::path::PathBuf;
 
 use scheduler::compose::settings::{ImageRule, ImageTrust};
 use thiserror::Error;
+use wharfie_sys::durable::{self, Durability};
+use wharfie_sys::tasks;
 
 use self::cosign::{Signature, read_key};
 use crate::drivers::image::{Credentials, Digest, Image, Reference, RegistryHosts};
-use crate::system::durable::{self, Durability};
-use crate::system::tasks;
 
 mod cosign;
 

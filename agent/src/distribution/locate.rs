@@ -20,12 +20,12 @@ use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use wharfie_sys::body::Body;
 
 use super::{LocalImage, PeerImageError, PeerImages};
 use crate::cluster::peer;
 use crate::cluster::peer::{Caller, CallerRole, PeerAddress};
 use crate::drivers::image::{DigestProof, ImageId, Reference};
-use crate::system::body::Body;
 
 pub(super) const PROVIDERS_PATH: &str = "/peer/images/providers";
 pub(super) const ACCESS_PATH: &str = "/peer/images/access";

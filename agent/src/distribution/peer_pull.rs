@@ -13,6 +13,7 @@ use hyper::header::{HeaderValue, RANGE};
 use hyper::{Request, StatusCode};
 use scheduler::model::image::ImagePin;
 use tokio::time::Instant;
+use wharfie_sys::body::{Body, collect};
 
 use super::{PeerImageError, PeerImages, serve};
 use crate::cluster::peer::{PeerAddress, Peers};
@@ -20,7 +21,6 @@ use crate::drivers::image::{
     BlobError, BlobStream, Digest, Image, ImageError, ImageId, ImageProviders, PeerManifest,
     PeerPullError, PeerSources, Platform, Progress, Reference, RemoteImage,
 };
-use crate::system::body::{Body, collect};
 
 /// Nodes that are asked for their manifest at a time.
 const MAX_CONCURRENT_REQUESTS: usize = 8;

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use scheduler::model::container::{ContainerSpec, PullPolicy};
 use scheduler::model::image::ImagePin;
 use scheduler::status::PullStatus;
+use wharfie_sys::tasks;
 
 use crate::distribution::image_policy::{ImagePolicy, PolicyError};
 use crate::distribution::{PeerImageError, PeerImages};
@@ -21,7 +22,6 @@ use crate::drivers::image::{
     Credentials, ErrorKind, Image, ImageError, Images, LayerState, Platform, Progress,
     ProgressEvent, ProgressReader, PullOptions, Reference, RemoteImage,
 };
-use crate::system::tasks;
 
 pub struct Puller {
     images: Arc<Images>,

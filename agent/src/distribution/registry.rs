@@ -38,6 +38,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::listener::{self, ConnectionPermits, PermitLimits};
 
 use self::login::{Access, Logins, UsersError};
 use self::refusal::{Code, Refusal};
@@ -48,10 +52,6 @@ use super::PeerImages;
 use crate::cluster::manager::ManagerHandle;
 use crate::drivers::image::Images;
 use crate::drivers::image::hosted::without_duplicates;
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
-use crate::system::listener::{self, ConnectionPermits, PermitLimits};
 
 /// Engines open up to five connections for a push.
 const CONNECTION_LIMITS: PermitLimits = PermitLimits {

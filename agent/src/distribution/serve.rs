@@ -14,11 +14,11 @@ use hyper::header::RANGE;
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
+use wharfie_sys::body::Body;
 
 use super::PeerImages;
 use crate::cluster::peer::{Caller, refuse};
 use crate::drivers::image::Digest;
-use crate::system::body::Body;
 
 pub(super) const BLOBS_PATH: &str = "/peer/blobs/";
 /// Bytes that are read and sent in one go.

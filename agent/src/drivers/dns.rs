@@ -28,8 +28,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use scheduler::assignment::AssignedNetwork;
 use scheduler::model::id::{ContainerId, NetworkId};
 use serde::{Deserialize, Serialize};
+use wharfie_sys::namespace::NetworkNamespace;
 
-use crate::system::namespace::NetworkNamespace;
 use queries::QueryCounters;
 use resolv_conf::HostResolvers;
 use server::Server;

@@ -31,6 +31,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
 use tokio::sync::Semaphore;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks::blocking;
 
 pub mod annotations;
 mod archive;
@@ -82,8 +84,6 @@ pub use registry::{RegistryError, RegistryHosts};
 pub(crate) use registry::{ThroughputGuard, client as http_client};
 pub use store::StoreError;
 
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks::blocking;
 use layer::LayerLimits;
 pub(crate) use manifest::Descriptor;
 use metadata::{LayerRecord, MetadataStore};

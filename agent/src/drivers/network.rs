@@ -47,6 +47,8 @@ use scheduler::model::id::{ContainerId, NetworkId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use wharfie_sys::namespace::NetworkNamespace;
+use wharfie_sys::{nfnetlink, nft_batch, tasks};
 
 pub use address::Instance;
 pub use error::NetworkError;
@@ -57,8 +59,6 @@ pub use progress::NetworkChange;
 pub use sysctl::has_ipv6;
 pub use traffic::ContainerTraffic;
 
-use crate::system::namespace::NetworkNamespace;
-use crate::system::{nfnetlink, nft_batch, tasks};
 use balance::Balanced;
 use error::kernel;
 use firewall::{Firewall, SourceAddress};

@@ -5,7 +5,6 @@
 //!
 //! No content is ever written to a disk, or shown in a message.
 
-use crate::system::tasks::blocking;
 use std::fmt;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -15,6 +14,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use scheduler::model::id::ContainerId;
+use wharfie_sys::tasks::blocking;
 
 /// A secret or config as a file.
 #[derive(Clone, PartialEq, Eq)]

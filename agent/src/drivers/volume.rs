@@ -31,9 +31,9 @@ use scheduler::model::volume::VolumeSpec;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
+use wharfie_sys::durable;
+use wharfie_sys::tasks::blocking;
 
-use crate::system::durable;
-use crate::system::tasks::blocking;
 use options::MountOptions;
 
 mod abandoned;

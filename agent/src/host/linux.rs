@@ -41,6 +41,8 @@ use scheduler::model::id::{ContainerId, TaskId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tracing::warn;
+use wharfie_sys::clock::Clock;
+use wharfie_sys::tasks;
 
 use super::{
     AnonymousVolumes, ContainerPhase, Done, Host, HostContainer, HostEvent, Observed, Op, OpError,
@@ -55,8 +57,6 @@ use crate::drivers::image::Images;
 use crate::drivers::network::Networks;
 use crate::drivers::secret::Secrets;
 use crate::drivers::volume::Volumes;
-use crate::system::clock::Clock;
-use crate::system::tasks;
 
 /// The drivers of this machine.
 pub struct Drivers {

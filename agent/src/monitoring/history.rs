@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use scheduler::model::time::Timestamp;
+use wharfie_sys::rolling_log::{LogLimits, RollingLog};
 
 pub use self::interval::ResourceUse;
 pub(crate) use self::series::SeriesQuery;
@@ -28,7 +29,6 @@ pub use self::series::{ContainerSeries, HostPoint, NodeSeries, Point};
 use self::interval::Interval;
 use self::series::Collector;
 use super::sampler::Sample;
-use crate::system::rolling_log::{LogLimits, RollingLog};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);

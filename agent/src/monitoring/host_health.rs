@@ -13,12 +13,12 @@ use scheduler::model::node_health::{DiskPressure, DiskProblem, HostProblems};
 use scheduler::task_report::{HealthReport, Report};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
 
 use super::host_usage::HostUsage;
 use crate::drivers::network::Networks;
 use crate::node::{HostShutdown, ManagerLink, SessionReport};
-use crate::system::clock::wall_time;
-use crate::system::tasks;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Without a change of the problems: the clock of this host or of the leader may have been set.

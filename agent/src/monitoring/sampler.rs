@@ -15,6 +15,8 @@ use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use tokio::sync::Notify;
 use tokio::time::sleep_until;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
 
 use super::history::History;
 use super::host_usage::HostUsage;
@@ -23,8 +25,6 @@ use crate::cluster::manager::ManagerHandle;
 use crate::drivers::container::{Containers, Usage, UsageBuffer, UsageReader};
 use crate::drivers::network::{ContainerTraffic, Networks};
 use crate::host::linux::Drivers;
-use crate::system::clock::wall_time;
-use crate::system::tasks;
 
 /// The use of resources on this node at one moment.
 #[derive(Clone, Debug)]

@@ -15,11 +15,11 @@ use scheduler::compose::settings::MetricsSettings;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tracing::warn;
+use wharfie_sys::body::Body;
+use wharfie_sys::host_network;
+use wharfie_sys::listener::{self, ConnectionPermits, PermitLimits};
 
 use super::{Exporter, TextFormat};
-use crate::system::body::Body;
-use crate::system::host_network;
-use crate::system::listener::{self, ConnectionPermits, PermitLimits};
 
 /// The address may belong to an interface that comes later, or to a program that ends.
 const BIND_INTERVAL: Duration = Duration::from_secs(10);

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
+use wharfie_sys::disk_usage;
 
 use crate::drivers::volume::Volumes;
-use crate::system::disk_usage;
 
 const MIN_PAUSE: Duration = Duration::from_secs(10 * 60);
 /// The pause, in durations of the walk.

@@ -24,11 +24,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
 use tracing::warn;
-
-use crate::system::durable;
-use crate::system::encryption::{EncryptionError, Encryptor};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
+use wharfie_sys::durable;
+use wharfie_sys::encryption::{EncryptionError, Encryptor};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 const ASSIGNMENT_FILE: &str = "assignment";
 const OFFLINE_RESTARTS_FILE: &str = "offline-restarts";

@@ -11,6 +11,7 @@ use scheduler::model::task::DesiredState;
 use scheduler::model::time::Timestamp;
 use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
+use wharfie_sys::tasks;
 
 use super::{NodeLoop, task_status};
 use crate::drivers::container::Exit;
@@ -20,7 +21,6 @@ use crate::host::{
 };
 use crate::node::plan::is_kill;
 use crate::node::task_status::Activity;
-use crate::system::tasks;
 
 /// The wait after the first failure of an operation; it doubles up to the maximum.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(200);

@@ -24,10 +24,10 @@ use scheduler::model::task::DesiredState;
 use scheduler::task_report::Report;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
+use wharfie_sys::namespace::NetworkNamespace;
 
 use crate::drivers::container::Containers;
 use crate::node::{ManagerLink, SessionReport};
-use crate::system::namespace::NetworkNamespace;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// TCP sends a lost packet again after a second.

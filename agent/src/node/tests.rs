@@ -12,13 +12,13 @@ use scheduler::task_report::{Report, RestartCount};
 use tokio::sync::{mpsc, watch};
 
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::clock::Clock;
 
 use super::{ManagerLink, NodeChannels, SessionReport, run};
 use crate::host::simulated::SimulatedHost;
 use crate::host::{ContainerPhase, HostContainer, Observed};
 use crate::node::assignment_store::{LastKnown, OfflineRestarts};
 use crate::node::plan::shorthand;
-use crate::system::clock::Clock;
 
 /// More than any step takes, also on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -17,9 +17,9 @@ use agent::cluster::acme::AcmeConfig;
 use agent::daemon::{ExitReason, GenericResources, KeptSockets, RunError, rootless};
 use agent::distribution::image_policy::check_keys;
 use agent::distribution::registry;
-use agent::system::host_network;
 use scheduler::compose::settings::NodeSettings;
 use scheduler::model::http_route::ChallengeKind;
+use wharfie_sys::host_network;
 
 use super::CommandResult;
 use crate::connect::node::DATA_ROOT_IN_USE;

@@ -14,9 +14,6 @@ use agent::drivers::container::Exit;
 use agent::host::{Done, Hooks, Host, HostEvent, Observed, Op, OpError};
 use agent::node::assignment_store::LastKnown;
 use agent::node::{self, ManagerLink, NodeChannels};
-use agent::system::body::Body;
-use agent::system::clock::{Clock, wall_time};
-use agent::system::encryption::NodeKey;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use hyper::Response;
@@ -27,6 +24,9 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
+use wharfie_sys::clock::{Clock, wall_time};
+use wharfie_sys::encryption::NodeKey;
 
 use crate::support::cluster::Cluster;
 

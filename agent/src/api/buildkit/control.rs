@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use scheduler::dockerfile::subrequest::Subrequest;
 use tokio::sync::mpsc;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::auth;
 use super::content_store::ClientCaches;
@@ -21,7 +22,6 @@ use super::tunnel;
 use crate::api::Context;
 use crate::build::{BuildError, BuildEvent, PruneSelection, remote_names};
 use crate::drivers::image::Platform;
-use crate::system::error_chain::ErrorChain;
 
 /// The version of BuildKit whose protocol this is.
 const PROTOCOL_VERSION: &str = "v0.13.0";

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio_util::io::SyncIoBridge;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::fields::Fields;
 use super::file_sync::{self, Selection};
@@ -17,7 +18,6 @@ use super::secrets;
 use super::session::Session;
 use crate::build::{Builder, ContextOptions, TemporaryContext, read_dockerfile};
 use crate::drivers::container::files::Root;
-use crate::system::error_chain::ErrorChain;
 
 /// The beginning of the URLs that stand for the client's standard input.
 const CLIENT_INPUT: &str = "http://buildkit-session/";

@@ -17,6 +17,9 @@ use std::path::Path;
 
 use bytes::{Buf as _, Bytes};
 use tokio::sync::mpsc;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{TarEntry, TarKind};
+use wharfie_sys::tasks;
 
 use super::fields::Fields;
 use super::grpc::{Channel, Status};
@@ -24,9 +27,6 @@ use crate::build::large_context::{self, Notice};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::path::ContainerPath;
 use crate::drivers::container::files::unpack::{Archive, UnpackError, UnpackOptions, unpack_with};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tarball::{TarEntry, TarKind};
-use crate::system::tasks;
 
 const STAT: u64 = 0;
 const REQUEST: u64 = 1;

@@ -13,8 +13,7 @@ use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
-
-use crate::system::tasks;
+use wharfie_sys::tasks;
 
 /// Larger than any message of a client; files come in pieces of 32 KiB.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;

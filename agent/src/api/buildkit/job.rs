@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use wharfie_sys::tasks;
 
 use super::content_store::ClientCaches;
 use super::fields::Fields;
@@ -18,7 +19,6 @@ use super::grpc::Status;
 use super::output::Output;
 use crate::build::BuildEvent;
 use crate::drivers::image::Image;
-use crate::system::tasks;
 
 use super::progress::Progress;
 

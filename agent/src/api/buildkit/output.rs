@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::io::SyncIoBridge;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::auth;
 use super::fields::Fields;
@@ -24,7 +25,6 @@ use crate::api::Context;
 use crate::build::pack_files;
 use crate::drivers::image::annotations::Annotations;
 use crate::drivers::image::{Credentials, Image, ImageError, Progress, Pushed, Reference, Removal};
-use crate::system::error_chain::ErrorChain;
 
 const SEND: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 /// The header with the number of the output, from zero.

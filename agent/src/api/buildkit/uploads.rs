@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::grpc::Status;
 use crate::build::{BuildError, TemporaryContext};
-use crate::system::error_chain::ErrorChain;
 
 /// A client sends both requests at the same time.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);

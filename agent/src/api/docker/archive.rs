@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::lookup;
 use crate::api::Context;
@@ -26,9 +29,6 @@ use crate::drivers::container::files::pack::{self, EntryNames, MountContents};
 use crate::drivers::container::files::path::{ContainerPath, PathStat};
 use crate::drivers::container::files::unpack::{self, UnpackError};
 use crate::drivers::image::decompress::decompress;
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// Chunks of an archive that wait for a slow client.
 const CHUNK_QUEUE_LEN: usize = 16;

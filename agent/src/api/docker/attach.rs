@@ -14,6 +14,7 @@ use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::task::{DesiredState, Task};
 use scheduler::state::State;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use wharfie_sys::tasks;
 
 use super::lifecycle::wait_for_state;
 use super::logs;
@@ -28,7 +29,6 @@ use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::drivers::container::log::Stream;
 use crate::drivers::container::{AttachInput, AttachOutput};
-use crate::system::tasks;
 
 /// Between two attempts to join a container that is about to start. Its network and root file system
 /// are set up between the creation of its process and its first output; that takes several intervals.

@@ -31,11 +31,11 @@ use crate::build::{
     BuildError, BuildEvent, BuildRequest, ContextOptions, ProgramExit, PruneSelection,
     TemporaryContext, read_dockerfile,
 };
-use crate::system::clock::wall_time;
-use crate::system::time_format;
 use scheduler::compose::parse_bytes;
 use scheduler::model::container::Ulimit;
 use scheduler::notation::option::parse_extra_host;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format;
 
 /// `POST /build`
 pub(in crate::api) async fn build(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {

@@ -14,6 +14,7 @@ use scheduler::model::id::{ContainerId, NodeId};
 use scheduler::model::task::TaskState;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::disk_usage;
 
 use super::lookup::{self, ContainerRef};
 use super::phase::{FreezerState, Phase};
@@ -23,7 +24,6 @@ use crate::api::response::ApiResult;
 use crate::api::{Context, proxy};
 use crate::drivers::container::health::ProbeResult;
 use crate::drivers::image::ExecutionParameters;
-use crate::system::disk_usage;
 
 /// Time for other nodes to answer. They answer from memory, within milliseconds.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,6 +13,8 @@ use scheduler::reconcile::data::host_paths;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
 
 use super::config::CreateBody;
 use super::container_details::{self, ContainerDetails, Sizes, phase_of};
@@ -35,8 +37,6 @@ use crate::api::version;
 use crate::drivers::container;
 use crate::drivers::image::{Image, Platform};
 use crate::host::linux::is_docker_socket;
-use crate::system::clock::wall_time;
-use crate::system::tasks;
 
 const FILTERS: [&str; 15] = [
     "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "label!", "name",

@@ -10,13 +10,13 @@ use scheduler::model::service::{PROJECT_LABEL, ServiceSpec};
 use scheduler::model::volume::is_generated_name;
 use scheduler::reconcile::data::standalone;
 use scheduler::reconcile::slot;
+use wharfie_sys::host_paths::has_files;
 
 use crate::api::Context;
 use crate::api::error::EngineError;
 use crate::drivers::container::spec::normalize_path;
 use crate::drivers::image::Image;
 use crate::drivers::volume::VolumeError;
-use crate::system::host_paths::has_files;
 
 /// The anonymous volumes of this host that a container mounts by their names.
 ///

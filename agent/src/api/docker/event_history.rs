@@ -23,12 +23,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::rolling_log::{LogLimits, RollingLog};
+use wharfie_sys::tasks;
 
 use crate::api::docker::lookup::ContainerRef;
 use crate::drivers::image::Image;
-use crate::system::clock::wall_time;
-use crate::system::rolling_log::{LogLimits, RollingLog};
-use crate::system::tasks;
 
 mod diff;
 

@@ -16,6 +16,9 @@ use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendError;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use self::position::Position;
 use self::remote::RemoteEvents;
@@ -27,9 +30,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::version::{self, ApiVersion};
-use crate::system::clock::wall_time;
-use crate::system::tasks;
-use crate::system::time_format;
 
 pub(in crate::api) use self::remote::host_events;
 

@@ -20,6 +20,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::config::CommandLine;
 use super::lookup::{self, ContainerRef};
@@ -33,8 +35,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::drivers::container::{ContainerError, ExecControl, ExecRequest, ExecSession};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// Time to inspect an exec instance after its end.
 const ENDED_EXEC_TTL: Duration = Duration::from_secs(300);

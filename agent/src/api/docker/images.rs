@@ -12,6 +12,11 @@ use scheduler::state::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio_util::io::ReaderStream;
+use wharfie_sys::body::{Body, CHUNK_BYTES};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use super::config::{CommandLine, Config, Empty};
 use super::containers::check_platform;
@@ -28,11 +33,6 @@ use crate::drivers::image::{
     ContainerUse, Credentials, Image, ImageError, ImageId, Images, ImportOptions, Platform,
     Progress, ProgressEvent, PullOptions, Reference, Removal, Removed, SaveOptions,
 };
-use crate::system::body::{Body, CHUNK_BYTES};
-use crate::system::clock::wall_time;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
-use crate::system::time_format;
 
 /// Data of an archive that waits for a slow client.
 const SAVE_BUFFER_BYTES: usize = 256 << 10;

@@ -15,6 +15,7 @@ use scheduler::model::service::inherited_labels;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::time_format::{rfc3339, rfc3339_or_never, unix_seconds};
 
 use self::host_config::host_config;
 use self::network_settings::{describe_networks, network_settings};
@@ -25,7 +26,6 @@ use super::phase::{Phase, known_health};
 use super::{mounts, ports};
 use crate::drivers::container::apparmor;
 use crate::drivers::container::health::ProbeResult;
-use crate::system::time_format::{rfc3339, rfc3339_or_never, unix_seconds};
 
 pub(super) use self::host_config::{host_config_of, log_config};
 

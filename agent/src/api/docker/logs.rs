@@ -13,6 +13,9 @@ use scheduler::state::State;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use url::form_urlencoded;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use super::inspect;
 use super::lookup::{self, ContainerRef};
@@ -26,9 +29,6 @@ use crate::api::response::ApiResult;
 use crate::drivers::container::log::{
     Follow, LogEnd, LogEntries, LogEntry, LogQuery, LogReader, LogTag, Stream,
 };
-use crate::system::clock::wall_time;
-use crate::system::tasks;
-use crate::system::time_format;
 
 const NOT_STORED: &str = "configured logging driver does not support reading";
 

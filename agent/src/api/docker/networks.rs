@@ -15,6 +15,8 @@ use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use wharfie_sys::host_network::is_rootless;
+use wharfie_sys::time_format;
 
 use super::create::DEFAULT_NETWORK;
 use super::lifecycle::wait_for_state;
@@ -28,8 +30,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::version;
-use crate::system::host_network::is_rootless;
-use crate::system::time_format;
 
 /// Predefined networks without a bridge, and their drivers in Docker.
 const PREDEFINED: [(&str, &str); 2] = [("host", "host"), ("none", "null")];

@@ -6,8 +6,7 @@ use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
-
-use crate::system::time_format::human;
+use wharfie_sys::time_format::human;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {

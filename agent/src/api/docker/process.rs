@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use scheduler::model::id::ContainerId;
 use serde_json::{Value, json};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::interface_counters::{self, InterfaceCounters};
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use super::lookup::{self, ContainerRef};
 use crate::api::Context;
@@ -13,10 +17,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::drivers::container::Stats;
-use crate::system::clock::wall_time;
-use crate::system::interface_counters::{self, InterfaceCounters};
-use crate::system::tasks;
-use crate::system::time_format;
 
 /// Docker's interval between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,6 +9,8 @@ use scheduler::model::task::DesiredState;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::time_format;
 
 use super::container_details::{self, Sizes};
 use super::create::DEFAULT_NETWORK;
@@ -23,8 +25,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::drivers::image::{ContainerUse, ImageId, Prune};
-use crate::system::clock::wall_time;
-use crate::system::time_format;
 
 /// The filter `until`: only objects created before this time are removed.
 fn created_before(filters: &Filters) -> Result<Timestamp, EngineError> {

@@ -17,6 +17,7 @@ use scheduler::sha256::Sha256;
 use scheduler::state::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use wharfie_sys::time_format;
 
 use super::swarm::{labels_with_stack, out_of_sequence, version_of, wait_for_removed_services};
 use crate::api::Context;
@@ -25,7 +26,6 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::system::time_format;
 
 /// Swarm's limits.
 const MAX_SECRET_BYTES: usize = 500 << 10;

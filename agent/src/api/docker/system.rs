@@ -2,6 +2,10 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
+use wharfie_sys::body::Body;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::host_network;
+use wharfie_sys::time_format;
 
 use super::create::OWN_RUNTIME;
 use super::phase::{FreezerState, Phase};
@@ -15,10 +19,6 @@ use crate::api::version;
 use crate::drivers::cdi;
 use crate::drivers::image::{Credentials, ImageError, RegistryError};
 use crate::monitoring::TextFormat;
-use crate::system::body::Body;
-use crate::system::clock::wall_time;
-use crate::system::host_network;
-use crate::system::time_format;
 
 /// `GET`, `HEAD /_ping`
 pub(in crate::api) fn ping(context: &Context, method: &str) -> Response<Body> {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use scheduler::state::State;
 use serde::Serialize;
 use serde_json::{Value, json};
+use wharfie_sys::disk_usage;
+use wharfie_sys::time_format;
 
 use super::{containers, images, volumes};
 use crate::api::Context;
@@ -16,8 +18,6 @@ use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::version;
 use crate::build::CacheUsage;
-use crate::system::disk_usage;
-use crate::system::time_format;
 
 /// Values of the parameter `type`.
 const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];

@@ -15,6 +15,7 @@ use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use wharfie_sys::time_format;
 
 use super::config::DriverConfig;
 use super::lifecycle::wait_for_state;
@@ -28,7 +29,6 @@ use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::drivers::volume::StoredVolume;
 use crate::host::linux::first_to_mount;
-use crate::system::time_format;
 
 /// A volume in a list.
 pub(super) struct VolumeRow {

@@ -6,6 +6,7 @@ use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::task::Task;
 use scheduler::state::State;
 use serde_json::json;
+use wharfie_sys::tasks;
 
 use super::lookup;
 use crate::api::Context;
@@ -13,7 +14,6 @@ use crate::api::error::bad_request;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::system::tasks;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {

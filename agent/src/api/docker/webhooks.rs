@@ -26,16 +26,16 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::http_client;
+use wharfie_sys::time_format::unix_seconds;
 
 use self::signature::SigningKey;
 use super::event_history::{Event, EventSource};
 use super::events;
 use crate::api::Context;
 use crate::api::filters::Filters;
-use crate::system::clock::wall_time;
-use crate::system::error_chain::ErrorChain;
-use crate::system::http_client;
-use crate::system::time_format::unix_seconds;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_secs(1);

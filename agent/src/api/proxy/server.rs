@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
+use wharfie_sys::body::Body;
 
 use super::PREFIX;
 use crate::api::request::Origin;
 use crate::api::{Context, server};
 use crate::cluster::peer;
 use crate::cluster::peer::refuse;
-use crate::system::body::Body;
 
 /// Responds with 503 until [`ProxyServer::open`] is called: the port for other nodes opens before the
 /// API can serve anything. Does not keep the API's context alive.

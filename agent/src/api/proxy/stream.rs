@@ -10,13 +10,13 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use scheduler::model::node::NodeStatus;
 use tokio::io::{AsyncWriteExt as _, copy, split};
+use wharfie_sys::body::Body;
 
 use super::ProxyError;
 use crate::api::Context;
 use crate::api::proxy::target::{Target, node_down};
 use crate::api::response::ERROR_TRAILER;
 use crate::api::socket::Socket;
-use crate::system::body::Body;
 
 /// Returns when the node is down, or no longer part of the cluster. A frozen node keeps its
 /// connections open: without this check, its clients would wait for ever.

@@ -16,11 +16,11 @@ use tokio::io::AsyncBufReadExt as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use wharfie_sys::tasks;
 
 use super::target;
 use super::target::Target;
 use crate::api::Context;
-use crate::system::tasks;
 
 /// Pause before connecting again to a node whose stream ended.
 const RECONNECT_BACKOFF: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use scheduler::model::id::{ContainerId, NodeId};
 use scheduler::model::node::{Node, NodeStatus, Role};
 use scheduler::state::State;
+use wharfie_sys::time_format;
 
 use super::ProxyError;
 use crate::api::Context;
@@ -14,7 +15,6 @@ use crate::api::error::EngineError;
 use crate::api::request::{ApiRequest, Origin};
 use crate::cluster::peer::{PeerAddress, PeerError};
 use crate::drivers::container::spec::parse_signal;
-use crate::system::time_format;
 
 /// Another node that a request is forwarded to.
 #[derive(Clone, Debug)]

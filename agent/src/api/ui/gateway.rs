@@ -32,6 +32,11 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::{self, Body};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::listener::{self, ConnectionPermits, Listener, PermitLimits};
+use wharfie_sys::tasks;
+use wharfie_sys::time_format::unix_seconds;
 
 use super::session::{self, PassKind};
 use super::{USER_HEADER, guard};
@@ -41,11 +46,6 @@ use crate::api::remote::ServerTls;
 use crate::api::response::{self, ApiResult};
 use crate::api::x::ui_tokens::digest_of;
 use crate::cluster::identity::new_secret;
-use crate::system::body::{self, Body};
-use crate::system::clock::wall_time;
-use crate::system::listener::{self, ConnectionPermits, Listener, PermitLimits};
-use crate::system::tasks;
-use crate::system::time_format::unix_seconds;
 
 /// A page has two or three connections.
 const CONNECTION_LIMITS: PermitLimits = PermitLimits::shared(256);

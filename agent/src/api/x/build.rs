@@ -12,6 +12,9 @@ use http::Response;
 use tokio::sync::mpsc;
 use tokio_util::io::SyncIoBridge;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::login;
 use crate::api::Context;
@@ -23,9 +26,6 @@ use crate::build::{
     BuildError, BuildEvent, BuildRequest, Built, ContextListing, MissingFiles, compare_context,
     unpack_files,
 };
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// An empty line so often notices that the client's machine is gone, and keeps firewalls from dropping the idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);

@@ -24,6 +24,8 @@ use scheduler::model::cluster::Secret;
 use scheduler::model::data::Data;
 use scheduler::model::node::Role;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::time_format;
 
 use crate::api::Context;
 use crate::api::error::EngineError;
@@ -35,8 +37,6 @@ use crate::cluster::identity::{IdentityError, digest_of_pem, new_secret};
 use crate::cluster::info::{self, ClusterInfo, NodeView, TaskView};
 use crate::cluster::{self, ClusterError, InitRequest, JoinRequest, Tokens};
 use crate::cluster::{autolock, ca_rotation};
-use crate::system::error_chain::ErrorChain;
-use crate::system::time_format;
 
 /// `POST /x/cluster/leave`
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -26,6 +26,11 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 use tracing::warn;
+use wharfie_sys::body::CHUNK_BYTES;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
 
 use super::cluster::require_manager;
 use super::volumes::{self, Quiescence};
@@ -39,11 +44,6 @@ use crate::cluster::{ClusterBackup, InitRequest};
 use crate::drivers::container::files::Root;
 use crate::drivers::container::files::unpack::unpack_exactly;
 use crate::drivers::volume::Volumes;
-use crate::system::body::CHUNK_BYTES;
-use crate::system::clock::wall_time;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
-use crate::system::time_format;
 
 /// Data that waits for a slow client.
 const BUFFER_BYTES: usize = 256 << 10;

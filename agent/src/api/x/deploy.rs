@@ -18,6 +18,7 @@ use scheduler::model::stack::Stack;
 use scheduler::reconcile::data::awaited;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
+use wharfie_sys::clock::wall_time;
 
 use super::image_resolution::{Baseline, ResolvedImages};
 use super::pull_override::FilePolicies;
@@ -32,7 +33,6 @@ use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::rootless;
 use crate::api::ui::USER_HEADER;
-use crate::system::clock::wall_time;
 
 /// A deployment that was checked on this host, with the user's logins.
 pub(super) struct Prepared {

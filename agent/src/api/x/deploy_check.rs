@@ -8,6 +8,8 @@ use scheduler::model::container::{MountSource, Protocol, PublishMode, PublishedP
 use scheduler::model::http_route::{HttpRoute, INGRESS_PORTS, RouteTls};
 use scheduler::model::service::{ServiceMode, ServiceSpec};
 use scheduler::model::stack::Stack;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
 
 use crate::api::Context;
 use crate::api::error::EngineError;
@@ -18,8 +20,6 @@ use crate::drivers::http_ingress::{check_certificate, is_for_other_hosts, is_ing
 use crate::drivers::network;
 use crate::drivers::network::{NetworkError, PortOwner};
 use crate::host::linux::is_docker_socket;
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
 
 /// A reason why this host cannot run a service, with advice for the user.
 struct Problem {

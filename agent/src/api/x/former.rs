@@ -9,6 +9,7 @@ use scheduler::model::id::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use url::form_urlencoded::{Serializer, byte_serialize};
+use wharfie_sys::tasks;
 
 use crate::api::docker::logs::former_logs;
 use crate::api::frame::Grouping;
@@ -16,7 +17,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, EngineError, proxy};
 use crate::drivers::container::log::FormerContainer;
-use crate::system::tasks;
 
 /// A node that takes longer is left out.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -29,15 +29,15 @@ use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 use url::form_urlencoded;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format::{self, unix_seconds};
 
 use crate::api::error::bad_request;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, EngineError, proxy};
 use crate::monitoring::history::{NodeSeries, SeriesQuery};
-use crate::system::clock::wall_time;
-use crate::system::tasks;
-use crate::system::time_format::{self, unix_seconds};
 
 /// Time for a node to read its history. A day of a thousand containers takes a second or two.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -181,7 +181,7 @@ mod tests {
     use http::Request;
 
     use super::*;
-    use crate::system::body::Body;
+    use wharfie_sys::body::Body;
 
     /// Compares the query for parameters at second 100,000: `SINCE UNTIL STEP STACK SERVICES`.
     #[track_caller]

@@ -22,13 +22,13 @@ use scheduler::reconcile::data::survey::{
 use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
+use wharfie_sys::host_paths::contents;
+use wharfie_sys::tasks;
 
 use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, proxy};
-use crate::system::host_paths::contents;
-use crate::system::tasks;
 
 /// A network file system may hang: its node then counts as not responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

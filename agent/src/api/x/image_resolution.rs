@@ -28,6 +28,7 @@ use scheduler::model::stack::Stack;
 use scheduler::model::time::Timestamp;
 use scheduler::state::State;
 use tokio::time::timeout;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::login;
 use crate::api::Context;
@@ -36,7 +37,6 @@ use crate::distribution::puller;
 use crate::distribution::puller::ImageRequest;
 use crate::distribution::{LocalImage, pin_of};
 use crate::drivers::image::{Credentials, ImageError, Platform, Reference, RemoteImage};
-use crate::system::error_chain::ErrorChain;
 
 /// Time for a registry to answer. After it, each node resolves the image itself.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use http::Response;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
+use wharfie_sys::body::{Body, CHUNK_BYTES};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use crate::api::Context;
 use crate::api::error::{EngineError, bad_request};
@@ -12,9 +15,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::build::pack_files;
 use crate::drivers::image::{Digest, Image, ImageError, Reference, SaveOptions};
-use crate::system::body::{Body, CHUNK_BYTES};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// Data that waits for a slow client.
 const BUFFER_BYTES: usize = 256 << 10;

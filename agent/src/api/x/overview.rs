@@ -20,13 +20,13 @@ use scheduler::status::{self, ServiceStatus};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
+use wharfie_sys::tasks;
 
 use super::cluster;
 use crate::api::Context;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::cluster::info::{self, NodeView};
-use crate::system::tasks;
 
 /// Changes within this time become one line.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);

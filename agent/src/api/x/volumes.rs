@@ -36,6 +36,8 @@ use scheduler::reconcile::data::survey::Contents;
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
 
 use self::host::{ContainerHooks, ReadRequest};
 use self::lease::CopyLease;
@@ -48,8 +50,6 @@ use crate::api::error::EngineError;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, proxy};
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
 
 pub(in crate::api) use self::host::resume_paused;
 pub(in crate::api) use self::lease::abort_leftovers;

@@ -14,11 +14,11 @@ use scheduler::state::State;
 use scheduler::status::{self, StackStatus};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use crate::api::Context;
 use crate::api::response;
-use crate::system::body::Body;
-use crate::system::tasks;
 
 pub(super) use self::node_activity::host_activity;
 use self::node_activity::{NodeActivity, RemoteActivity};

@@ -12,10 +12,10 @@ use scheduler::dockerfile::{SourceUrl, redact_urls};
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::{FetchError, SourceCredentials, parse_url, write_error};
 use crate::drivers::image::http_client;
-use crate::system::error_chain::ErrorChain;
 
 const MAX_REDIRECTS: usize = 10;
 /// BuildKit's name for a file whose URL has none.

@@ -16,12 +16,12 @@ use std::time::Duration;
 use http::StatusCode;
 use scheduler::dockerfile::SourceUrl;
 use scheduler::dockerfile::plan::Sharing;
+use wharfie_sys::tasks::blocking;
 
 use super::download::{Downloaded, download, receive, request, set_attributes};
 use super::{FetchError, SourceCredentials};
 use crate::build::cache_mount::{CacheMounts, CacheRequest};
 use crate::drivers::image::digest::Hashing;
-use crate::system::tasks::blocking;
 
 /// Entries that no build has used for so long are removed.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);

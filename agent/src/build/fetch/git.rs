@@ -17,9 +17,9 @@ use scheduler::dockerfile::plan::GitSource;
 use scheduler::dockerfile::redact_urls;
 use tokio::process::Command;
 use url::Position;
+use wharfie_sys::host_network;
 
 use super::{FetchError, SourceCredentials, parse_url, write_error};
-use crate::system::host_network;
 
 const GIT_TIMEOUT: Duration = Duration::from_secs(600);
 

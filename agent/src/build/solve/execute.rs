@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use scheduler::dockerfile::plan::{Operation, Step, StepId};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks::blocking;
+use wharfie_sys::time_format;
 
 use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
 use crate::build::copy::{self, Source};
@@ -16,9 +19,6 @@ use crate::build::source_digest::SourceDigest;
 use crate::build::step_output::StepOutput;
 use crate::build::{BuildError, BuildEvent, fetch, run, source_date_epoch, unchanged};
 use crate::drivers::image::{CachedStep, DeferredContents, Digest, Durability};
-use crate::system::clock::wall_time;
-use crate::system::tasks::blocking;
-use crate::system::time_format;
 
 /// The result of a step that took so long is written to disk at once.
 const WORTH_KEEPING: Duration = Duration::from_secs(1);

@@ -20,11 +20,11 @@ use scheduler::sha256::Sha256;
 use scheduler::state::State;
 use tokio::time::timeout;
 use tracing::debug;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::{AcmeConfig, due, order};
 use crate::cluster::manager::ManagerHandle;
-use crate::system::clock::wall_time;
-use crate::system::error_chain::ErrorChain;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The authority says when to ask again, within these limits.

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use rcgen::KeyPair;
 use scheduler::model::id::NodeId;
 use thiserror::Error;
+use wharfie_sys::durable;
+use wharfie_sys::encryption::{EncryptionError, Encryptor, NodeKey};
 
 use super::{Credentials, Identity, IdentityError, new_key};
-use crate::system::durable;
-use crate::system::encryption::{EncryptionError, Encryptor, NodeKey};
 
 const IDENTITY_FILE: &str = "identity";
 const IDENTITY_COPY_FILE: &str = "identity.copy";

@@ -127,11 +127,7 @@ fn secrets_are_compared_as_a_whole() {
 #[test]
 fn the_store_encrypts_the_identity() {
     let root = tempfile::tempdir().unwrap();
-    let store = Store::new(
-        root.path(),
-        &crate::system::encryption::NodeKey::for_tests(),
-    )
-    .unwrap();
+    let store = Store::new(root.path(), &wharfie_sys::encryption::NodeKey::for_tests()).unwrap();
     assert!(store.identity().unwrap().is_none());
     let made = identity(&ca(), "n1", Role::Manager);
     store.save(&made.credentials).unwrap();

@@ -24,13 +24,13 @@ use nix::fcntl::{Flock, FlockArg};
 use scheduler::raft::{self, Entry, HardState, Members, PersistedState, SnapshotMeta, Write};
 use scheduler::state::State;
 use tokio::sync::mpsc::UnboundedSender;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::encryption::NodeKey;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::snapshot::{self, Snapshot, SnapshotHeader};
 use super::wal::{self, LogHeader, Records, Wal, WalError};
 use super::{ManagerConfig, ManagerError, StartMode};
-use crate::system::durable::Durability;
-use crate::system::encryption::NodeKey;
-use crate::system::error_chain::ErrorChain;
 
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -20,12 +20,12 @@ use scheduler::raft::raft_id;
 use scheduler::state::RequestId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use wharfie_sys::body::Body;
 
 use super::ManagerHandle;
 use crate::cluster::peer;
 use crate::cluster::peer::address_book::AddressBook;
 use crate::cluster::peer::{PeerAddress, Peers};
-use crate::system::body::Body;
 
 /// The path where the leader takes commands of other managers.
 pub const PATH: &str = "/peer/command";

@@ -9,10 +9,10 @@ use std::path::Path;
 use scheduler::raft::{HardState, SnapshotMeta};
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::durable::{self, Durability};
+use wharfie_sys::encryption::{KeySalt, NodeKey};
 
 use super::wal::WalError;
-use crate::system::durable::{self, Durability};
-use crate::system::encryption::{KeySalt, NodeKey};
 
 /// Its name in the manager's directory.
 pub(super) const FILE: &str = "snapshot";

@@ -14,14 +14,14 @@ use std::time::Duration;
 use scheduler::raft::{self, HardState, Members, SnapshotMeta};
 use scheduler::state::State;
 use tokio::sync::watch;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::disk::{Disk, DiskEvent};
 use super::snapshot::{self, Snapshot};
 use super::wal::WalError;
 use super::{ManagerConfig, ManagerError};
-use crate::system::durable::Durability;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// The changes of this time are written together.
 const WRITE_DELAY: Duration = Duration::from_secs(1);
@@ -113,7 +113,7 @@ pub(super) async fn keep(config: ManagerConfig, mut state_rx: watch::Receiver<Ar
 /// Writes a snapshot with which a group of one begins.
 pub(super) fn write(
     path: &Path,
-    key: &crate::system::encryption::NodeKey,
+    key: &wharfie_sys::encryption::NodeKey,
     id: u64,
     state: &State,
     durability: Durability,

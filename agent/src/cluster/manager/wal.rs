@@ -6,7 +6,7 @@
 //!             └────────┴────────┴─────────────────┘             └────────┴──────┴─────────┘
 //!
 //! The first frame holds the salt of the log's key in plaintext. The records of all other frames are encrypted
-//! ([`crate::system::encryption`]), since the log contains secrets.
+//! ([`wharfie_sys::encryption`]), since the log contains secrets.
 //!
 //! Numbers are little-endian. A frame is what one `fdatasync` made durable, and the next frame is not begun before: a
 //! write that a power cut has torn can only be the last frame, and no client had a reply to it. The start truncates
@@ -23,9 +23,8 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use scheduler::raft::{Entry, EntryKind, HardState, Members, PersistedState};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::system::durable;
-use crate::system::encryption::{EncryptionError, Encryptor, KeySalt, NodeKey, is_encrypted};
+use wharfie_sys::durable;
+use wharfie_sys::encryption::{EncryptionError, Encryptor, KeySalt, NodeKey, is_encrypted};
 
 /// Length and checksum of a frame.
 const FRAME_HEADER_BYTES: usize = 8;

@@ -18,10 +18,10 @@ use scheduler::model::node::Node;
 use scheduler::model::task::TaskStatus;
 use scheduler::state::State;
 use tokio::sync::{mpsc, watch};
+use wharfie_sys::tasks;
 
 use self::view::WorkerState;
 use super::{ManagerHandle, ManagerRequest, REQUEST_QUEUE_LEN};
-use crate::system::tasks;
 
 /// The latest status of each task of this node.
 pub type Statuses = Arc<BTreeMap<TaskId, TaskStatus>>;

@@ -13,10 +13,10 @@ use scheduler::raft::{Members, raft_id};
 use scheduler::state::{State, Table};
 use thiserror::Error;
 use tokio::sync::watch;
+use wharfie_sys::tasks;
 
 use super::CallerRole;
 use crate::cluster::identity::NodeCertificate;
-use crate::system::tasks;
 
 /// The reason to refuse a node with a valid certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

@@ -20,14 +20,14 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use super::error::{connection_error, handshake_error};
 use super::exchange::{read_response, set_caller_address, set_caller_program};
 use super::{Identities, PeerAddress, PeerError, UpgradedStream, post, socket};
 use crate::cluster::identity;
 use crate::cluster::identity::{Identity, IdentityError, Pin};
-use crate::system::body::Body;
-use crate::system::tasks;
 
 /// A node in the same cluster answers in milliseconds; on the other side of the world in half a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

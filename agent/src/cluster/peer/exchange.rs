@@ -10,10 +10,10 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::body::Body;
+use wharfie_sys::formats::Program;
 
 use super::{PeerAddress, PeerError};
-use crate::system::body::Body;
-use crate::system::formats::Program;
 
 /// Certificates, descriptions, lists of nodes.
 const MAX_JSON_BYTES: usize = 1 << 20;

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use wharfie_sys::body::Body;
 
 use super::exchange::{read_unauthenticated, refuse_caller_program};
 use super::{AdmissionError, Caller, CallerRole, refuse};
-use crate::system::body::Body;
 
 /// The role that a caller needs for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -26,6 +26,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+use wharfie_sys::body::Body;
+use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
+use wharfie_sys::tasks;
 
 use super::closable_stream::{ClosableStream, CloseHandle};
 use super::{
@@ -33,9 +36,6 @@ use super::{
     socket,
 };
 use crate::cluster::identity::NodeCertificate;
-use crate::system::body::Body;
-use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
-use crate::system::tasks;
 
 /// Enough for 10,000 nodes with three connections each.
 const MAX_MEMBER_CONNECTIONS: usize = 32_768;

@@ -10,12 +10,12 @@ use scheduler::model::id::NodeId;
 use scheduler::state::{Batch, Change, State};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::formats::Program;
 
 use super::*;
 use crate::cluster::identity;
 use crate::cluster::identity::tests::{ca, identity, identity_at};
 use crate::cluster::identity::{JoinToken, Pin, new_secret};
-use crate::system::formats::Program;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

@@ -24,7 +24,7 @@ async fn manager_that_knows(
     let manager = manager::start(ManagerConfig {
         dir: dir.to_owned(),
         node: node.clone(),
-        key: crate::system::encryption::NodeKey::for_tests(),
+        key: wharfie_sys::encryption::NodeKey::for_tests(),
         start_mode: StartMode::NewCluster,
         transport: None,
     })

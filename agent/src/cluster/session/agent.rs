@@ -24,6 +24,7 @@ use scheduler::task_report::Report;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, error, info, warn};
+use wharfie_sys::tasks;
 
 use crate::cluster::peer::{AdmissionError, Identities, PeerAddress, PeerError, Peers};
 use crate::cluster::session::connection::{self, Connection};
@@ -31,7 +32,6 @@ use crate::cluster::session::dispatcher::Dispatcher;
 use crate::cluster::session::leader_discovery::{LeaderSearch, SearchStep};
 use crate::cluster::session::message::{Duplicate, FromNode, Hello, ToNode, Welcome};
 use crate::node::{ManagerLink, SessionReport};
-use crate::system::tasks;
 
 /// For the connection to a manager and its answer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,11 +16,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::debug;
+use wharfie_sys::tasks;
 
 use crate::cluster::session::framing::{
     ChunkHeader, FrameAssembler, FrameSplitter, HEADER_BYTES, Lane, MAX_CHUNK_BYTES,
 };
-use crate::system::tasks;
 
 /// Frames that may wait. Urgent ones are small and rare.
 const FRAME_QUEUE_LEN: usize = 16;

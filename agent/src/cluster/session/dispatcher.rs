@@ -24,6 +24,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use crate::cluster::manager::ManagerHandle;
 use crate::cluster::peer;
@@ -34,8 +36,6 @@ use crate::cluster::session::admission::{LeaderInfo, check_hello};
 use crate::cluster::session::connection::{self, Connection};
 use crate::cluster::session::message::{FromNode, Hello, ToNode, Welcome};
 use crate::cluster::session::table::SessionTable;
-use crate::system::body::Body;
-use crate::system::tasks;
 
 /// For the first frame of a node.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -420,7 +420,7 @@ fn is_finished(update: Option<&JoinHandle<()>>) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::manager::{self, ManagerConfig, StartMode};
-    use crate::system::encryption::NodeKey;
+    use wharfie_sys::encryption::NodeKey;
 
     /// With a short heartbeat interval, a node would otherwise take its leader for silent.
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The frames that a node and the leader exchange. [`crate::system::formats`] says how they may change.
+//! The frames that a node and the leader exchange. [`wharfie_sys::formats`] says how they may change.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -14,10 +14,10 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 use scheduler::model::container::IdRange;
+use wharfie_sys::namespace::process_ids;
 
 use super::requirements::Ranges;
 use super::{RootlessError, failed};
-use crate::system::namespace::process_ids;
 
 /// The `argv[0]` of the process that holds new namespaces until the node is in them.
 pub(super) const HELPER: &str = "wharfie-namespaces";

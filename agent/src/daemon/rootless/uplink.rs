@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::warn;
+use wharfie_sys::host_network::{self, UPLINK_SUBNET};
+use wharfie_sys::namespace::process_ids;
 
 use super::namespaces::identity;
 use super::{RootlessError, failed};
-use crate::system::host_network::{self, UPLINK_SUBNET};
-use crate::system::namespace::process_ids;
 
 /// The `argv[0]` of the process.
 pub(super) const NAME: &str = "wharfie-uplink";

@@ -16,12 +16,12 @@ use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use wharfie_sys::error_chain::ErrorChain;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::drivers::image::artifact::{self, ArtifactError, Part};
 use crate::drivers::image::{Credentials, Digest, Reference, RegistryError, RegistryHosts};
-use crate::system::error_chain::ErrorChain;
 
 const ARTIFACT_TYPES: [&str; 3] = [
     "application/vnd.oci.image.config.v1+json",

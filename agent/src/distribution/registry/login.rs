@@ -18,8 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use thiserror::Error;
 use tokio::sync::Semaphore;
-
-use crate::system::tasks;
+use wharfie_sys::tasks;
 
 /// A long push must not need a second token.
 const TOKEN_LIFE: Duration = Duration::from_secs(3600);

@@ -16,13 +16,13 @@ use http::request::Parts;
 use http::{Method, Request, Response, Uri};
 use hyper::body::Incoming;
 use serde_json::Value;
+use wharfie_sys::body::{Body, collect};
 
 use super::read;
 use super::refusal::Refusal;
 use super::route::Route;
 use crate::cluster::peer::Caller;
 use crate::distribution::PeerImages;
-use crate::system::body::{Body, collect};
 
 /// `/peer/registry/NAME/v2/…`
 pub(in crate::distribution) const PATH: &str = "/peer/registry/";

@@ -20,6 +20,8 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use hyper::body::Incoming;
 use tokio::time::timeout;
+use wharfie_sys::body::{Body, collect};
+use wharfie_sys::tasks;
 
 use super::range::{arrived, piece_start};
 use super::read::{CONTENT_DIGEST, empty, set};
@@ -28,8 +30,6 @@ use super::uploads::ActiveUpload;
 use super::{HostedRegistry, managers, parameter, route};
 use crate::drivers::image::hosted::{HostedRecord, PushError, UploadedBlob};
 use crate::drivers::image::{Digest, PeerManifest, Reference, ThroughputGuard};
-use crate::system::body::{Body, collect};
-use crate::system::tasks;
 
 /// Far above real layers.
 const MAX_BLOB_BYTES: u64 = 64 << 30;

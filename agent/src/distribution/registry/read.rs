@@ -15,13 +15,13 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
+use wharfie_sys::body::Body;
 
 use super::range::{Wanted, wanted};
 use super::refusal::{Code, Refusal};
 use super::route::Route;
 use crate::drivers::image::hosted::HostedManifest;
 use crate::drivers::image::{Digest, Images, Reference};
-use crate::system::body::Body;
 
 pub(super) const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 /// Bytes that are read and sent in one go.

@@ -4,11 +4,11 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::json;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
 
 use crate::drivers::image::hosted::PushError;
 use crate::drivers::image::{ErrorKind, ImageError, StoreError};
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {

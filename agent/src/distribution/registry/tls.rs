@@ -12,12 +12,12 @@ use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
+use wharfie_sys::error_chain::ErrorChain;
 
 use crate::cluster::Membership;
 use crate::cluster::identity::{IdentityError, sign_server};
 use crate::cluster::manager::ManagerHandle;
 use crate::drivers::image::reference::host_of;
-use crate::system::error_chain::ErrorChain;
 
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Another one is signed after this time.

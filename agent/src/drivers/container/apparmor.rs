@@ -9,8 +9,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
+use wharfie_sys::namespace::in_user_namespace;
+
 use super::runtime_error::{ErrorContext, RuntimeError};
-use crate::system::namespace::in_user_namespace;
 
 /// The profile of containers that specify none.
 const DEFAULT: &str = "wharfie-default";

@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wharfie_sys::namespace::in_user_namespace;
 
 use super::Stats;
 use super::oci::LinuxResources;
 use super::runtime_error::{ErrorContext, RuntimeError};
-use crate::system::namespace::in_user_namespace;
 
 mod delegated;
 pub(super) mod shims;

@@ -10,6 +10,7 @@ use nix::sys::prctl::set_no_new_privs;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 use scheduler::model::container::SeccompProfile;
+use wharfie_sys::namespace::in_user_namespace;
 
 use super::apparmor;
 use super::capability::CapabilitySet;
@@ -19,7 +20,6 @@ use super::rlimit;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::seccomp;
 use super::user_namespace::IdMap;
-use crate::system::namespace::in_user_namespace;
 
 /// The confinement of one program.
 #[derive(Clone, Debug)]

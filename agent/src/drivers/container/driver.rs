@@ -14,6 +14,8 @@ use crate::drivers::container::oci::{LinuxResources, Spec};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::time::Timestamp;
 use tokio::sync::mpsc;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::blocking;
 
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
 use super::health::HealthRecord;
@@ -29,8 +31,6 @@ use super::{
     Stats, kernel, overlay, shim,
 };
 use crate::drivers::container::memfd_exe;
-use crate::system::durable::Durability;
-use crate::system::tasks::blocking;
 
 mod create;
 mod watch;

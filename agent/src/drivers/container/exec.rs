@@ -8,6 +8,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sched::CloneFlags;
 use nix::unistd::{Pid, setsid};
+use wharfie_sys::namespace::in_user_namespace;
 
 use super::ExecRequest;
 use super::cgroup::Cgroup;
@@ -18,7 +19,6 @@ use super::rootdir::RootDir;
 use super::runtime::{self, Spawned, Streams};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user::{self, UserFiles};
-use crate::system::namespace::in_user_namespace;
 
 // Account files belong to the image and may have any size; more than this is not read.
 const MAX_ACCOUNT_FILE_BYTES: u64 = 4 * 1024 * 1024;

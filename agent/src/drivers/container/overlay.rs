@@ -18,14 +18,14 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::Mode;
 use nix::unistd::{chdir, fchdir};
+use wharfie_sys::durable::Durability;
+use wharfie_sys::metadata::copy_metadata;
+use wharfie_sys::xattrs::{self, overlay_options};
 
 use super::kernel;
 use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user::layers::{OverlayEntry, look_up};
-use crate::system::durable::Durability;
-use crate::system::metadata::copy_metadata;
-use crate::system::xattrs::{self, overlay_options};
 
 /// What containers are for. A build step must see its image as it is, because what it copies up becomes a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

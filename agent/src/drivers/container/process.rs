@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::namespace::process_ids;
 
 use super::kernel;
-use crate::system::namespace::process_ids;
 
 /// A pid with the boot id and the start time of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,14 +15,14 @@ use nix::sys::socket::{setsockopt, sockopt};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::durable::Durability;
 
 use super::runtime_error::RuntimeError;
 use super::{ExecRequest, Exit};
-use crate::system::durable::Durability;
 
 /// An exec with more arguments and environment fails.
-pub(super) use crate::system::packet::MAX_PACKET_BYTES;
-pub(super) use crate::system::packet::{Packet, receive, send};
+pub(super) use wharfie_sys::packet::MAX_PACKET_BYTES;
+pub(super) use wharfie_sys::packet::{Packet, receive, send};
 
 /// Most bytes of stream data in one packet.
 pub(super) const CHUNK_BYTES: usize = 32 * 1024;

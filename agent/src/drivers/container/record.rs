@@ -19,10 +19,10 @@ use scheduler::model::id::TaskId;
 use scheduler::model::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::durable::{self, Durability};
 
 use super::process::ProcessId;
 use super::{ContainerImage, Exit, LogOptions, Stdin};
-use crate::system::durable::{self, Durability};
 
 pub(super) const CONFIG: &str = "config.json";
 pub(super) const BUNDLE: &str = "bundle.json";

@@ -12,6 +12,8 @@ use nix::fcntl::{AtFlags, OFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{FchmodatFlags, Mode, SFlag, fchmodat, fstat, major, makedev, minor, mknodat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, symlinkat, unlinkat};
+use wharfie_sys::namespace::in_user_namespace;
+use wharfie_sys::xattrs::overlay_options;
 
 use super::device::DeviceKind;
 use super::kernel::{self, MountChange, MountScope};
@@ -21,8 +23,6 @@ use super::rootdir::{RootDir, kind};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::spec::BINDABLE_PROC_FILES;
 use super::user_namespace::{IdMap, UserNamespace};
-use crate::system::namespace::in_user_namespace;
-use crate::system::xattrs::overlay_options;
 
 mod options;
 mod propagation;

@@ -20,6 +20,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, socketpair};
 use nix::sys::stat::{Mode, SFlag, fchmod};
 use nix::unistd::{Pid, Uid, chdir, fchdir, fchown, pivot_root, seteuid, sethostname, setsid};
+use wharfie_sys::namespace::in_user_namespace;
 
 use super::cgroup::{Cgroup, CgroupEntry};
 use super::confine::Confinement;
@@ -33,7 +34,6 @@ use super::rootfs::{self, Remap, SharedBinds};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user_namespace::{IdMap, OpenNamespace, UserNamespace};
 use super::{hook, init, sysctl};
-use crate::system::namespace::in_user_namespace;
 
 /// The container's ends of its standard streams.
 pub(super) enum Streams {

@@ -15,12 +15,12 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
+use wharfie_sys::tasks;
 
 use super::log::Stream;
 use super::protocol::{CHUNK_BYTES, Reply, Request, StreamTag};
 use super::shim_connection::ShimConnection;
 use super::{ContainerError, ExecRequest, kernel};
-use crate::system::tasks;
 
 /// A running exec.
 pub struct ExecSession {

@@ -21,6 +21,7 @@ use nix::sys::socket::{
 };
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{pipe2, setsid};
+use wharfie_sys::durable::Durability;
 
 use super::cgroup::Cgroup;
 use super::confine::Confinement;
@@ -36,7 +37,6 @@ use super::runtime::{self, Launch, Spawned, Streams};
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::spawner;
 use super::{LogOptions, Stdin};
-use crate::system::durable::Durability;
 
 mod client;
 mod server;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use wharfie_sys::namespace::in_user_namespace;
+
 use super::kernel;
 use super::oci::{LinuxNamespaceType, Spec};
 use super::runtime_error::{ErrorContext, RuntimeError};
-use crate::system::namespace::in_user_namespace;
 
 /// Sysctls of an IPC namespace. Source: runc `configs/validate`, `sysctl`.
 pub(super) const IPC: [&str; 8] = [

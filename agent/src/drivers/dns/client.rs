@@ -13,11 +13,11 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 use tracing::warn;
+use wharfie_sys::companion::{self, Companion};
+use wharfie_sys::tasks;
 
 use super::process::Request;
 use super::{DnsError, DnsView, PROCESS, Queries};
-use crate::system::companion::{self, Companion};
-use crate::system::tasks;
 
 /// The name servers of this host's containers.
 pub struct NameServers {

@@ -19,10 +19,10 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, interval};
+use wharfie_sys::namespace::NetworkNamespace;
+use wharfie_sys::{companion, tasks};
 
 use super::{Dns, DnsView};
-use crate::system::namespace::NetworkNamespace;
-use crate::system::{companion, tasks};
 
 /// The interval for finding containers that have ended while no node was there.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -14,8 +14,8 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::system::nfnetlink::{BatchMessage, exchange, open, transact};
-use crate::system::nft_batch::{Field, Hook, Rule, SUBSYSTEM, Table};
+use wharfie_sys::nfnetlink::{BatchMessage, exchange, open, transact};
+use wharfie_sys::nft_batch::{Field, Hook, Rule, SUBSYSTEM, Table};
 
 const TABLE: Table = Table {
     name: "wharfie_dns",

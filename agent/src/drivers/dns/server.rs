@@ -17,10 +17,10 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
+use wharfie_sys::tasks;
 
 use super::responder::{Reaction, Transport, respond, respond_error};
 use super::{Dns, DnsView, Upstream, redirect, upstream};
-use crate::system::tasks;
 
 /// The same address as Docker's embedded DNS server.
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);

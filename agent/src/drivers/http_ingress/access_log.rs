@@ -24,13 +24,13 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, hea
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use jiff::Timestamp;
+use wharfie_sys::listener::ConnectionPermit;
 
 use super::body::SharedBody;
 use super::http1::ContainerBody;
 use super::proxy::Reply;
 use super::requests::RequestCounters;
 use super::table::Route;
-use crate::system::listener::ConnectionPermit;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Lines that the disk has not taken yet.

@@ -19,8 +19,7 @@ use http::{Request, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep, timeout};
-
-use crate::system::tasks;
+use wharfie_sys::tasks;
 
 const MAX_LINGER: Duration = Duration::from_secs(30);
 

@@ -12,11 +12,11 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tracing::warn;
+use wharfie_sys::companion::{self, Companion};
+use wharfie_sys::tasks;
 
 use super::control::{Applied, Request};
 use super::{NAME, ServiceRequests};
-use crate::system::companion::{self, Companion};
-use crate::system::tasks;
 
 /// The ingress process of this host cannot be used.
 #[derive(Debug, Error)]

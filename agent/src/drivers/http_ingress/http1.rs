@@ -22,11 +22,11 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{self, Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::time::sleep;
+use wharfie_sys::tasks;
 
 use super::body::SharedBody;
 use super::connection::{ContainerStream, RequestError, connect};
 use super::proxy::MAX_HEADERS;
-use crate::system::tasks;
 
 /// Servers close idle connections themselves, some after two seconds: a request may cross with that.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -15,10 +15,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::time::timeout;
+use wharfie_sys::tasks;
 
 use super::body::SharedBody;
 use super::connection::{CONNECT_TIMEOUT, RequestError, connect};
-use crate::system::tasks;
 
 /// A connection without any traffic is asked whether it still works.
 const PING_INTERVAL: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{chroot, lchown};
 use std::path::Path;
 
-use crate::system::host_network;
+use wharfie_sys::host_network;
 
 /// The user and the group of the process. Neither Debian nor systemd allocates this id, and unlike `nobody` it is not shared
 /// with other programs.

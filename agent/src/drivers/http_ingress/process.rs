@@ -20,6 +20,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use wharfie_sys::host_network;
+use wharfie_sys::{companion, packet, tasks};
 
 use super::access_log::{self, AccessLog};
 use super::control::{Applied, Request};
@@ -27,8 +29,6 @@ use super::privileges::{self, Confine};
 use super::requests::RequestCounters;
 use super::server::Servers;
 use super::table::RouteTable;
-use crate::system::host_network;
-use crate::system::{companion, packet, tasks};
 
 /// The pause after a port could not be bound.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -28,6 +28,8 @@ use scheduler::model::http_route::BackendProtocol;
 use tokio::io::{AsyncWriteExt as _, copy, split};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
+use wharfie_sys::listener::ConnectionPermit;
+use wharfie_sys::tasks;
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
 use super::body::{BodyError, SharedBody};
@@ -36,8 +38,6 @@ use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
 use super::table::{Route, RouteTable, host_name};
 use super::{framing, headers};
-use crate::system::listener::ConnectionPermit;
-use crate::system::tasks;
 
 /// A request waits this long for a container that accepts it.
 const MAX_WAIT: Duration = Duration::from_secs(10);

@@ -28,13 +28,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
+use wharfie_sys::tasks;
 
 use super::access_log::AccessLog;
 use super::proxy::{MAX_HEADERS, Origin, Proxy};
 use super::table::RouteTable;
 use super::tls;
-use crate::system::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
-use crate::system::tasks;
 
 /// Connections of clients, and requests on HTTP/2 connections. An idle connection takes some 15 KB.
 const MAX_CONNECTIONS: usize = 20_000;

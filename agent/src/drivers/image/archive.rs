@@ -16,6 +16,8 @@ use serde_json::json;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
+use wharfie_sys::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_sys::tasks::blocking;
 
 use super::config::{ConfigError, ImageConfig};
 use super::decompress::{as_layer, decompress};
@@ -30,8 +32,6 @@ use super::{
     Reference,
 };
 use crate::drivers::image::metadata::LayerRecord;
-use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::tasks::blocking;
 
 mod platforms;
 mod save;

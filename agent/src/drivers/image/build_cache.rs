@@ -25,6 +25,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
+use wharfie_sys::tasks::blocking;
 
 pub(crate) use self::records::{Link, Records};
 
@@ -38,7 +39,6 @@ use super::{
     CachedSteps, Credentials, Digest, ImageError, Images, Progress, Reference, RegistryError,
     StoreError,
 };
-use crate::system::tasks::blocking;
 
 /// The annotation with the digest of a layer's uncompressed archive.
 const DIFF_ID: &str = "containerd.io/uncompressed";

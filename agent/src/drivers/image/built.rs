@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::dockerfile::image::ImageDocument;
+use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
 use super::archive::oci_manifest;
@@ -19,7 +20,6 @@ use super::pull::now;
 use super::push::manifest_type;
 use super::store::{StoreError, failed};
 use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
-use crate::system::tasks::blocking;
 
 /// The media type of a layer that is not compressed.
 pub(super) const PLAIN_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";

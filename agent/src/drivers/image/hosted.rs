@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
+use wharfie_sys::tasks::blocking;
 
 use super::manifest::{Descriptor, Document, MAX_MANIFEST_BYTES, ManifestError};
 use super::push::manifest_type;
@@ -23,7 +24,6 @@ use super::store::ContentStore;
 use super::{
     ContainerUse, Digest, ErrorKind, ImageError, ImageId, Images, MetadataView, Reference, Removal,
 };
-use crate::system::tasks::blocking;
 
 mod push;
 

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
 use super::archive::oci_manifest;
@@ -21,7 +22,6 @@ use super::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI
 use super::metadata::IndexRecord;
 use super::registry::Registry;
 use super::{Digest, Image, ImageError, ImageId, Images, Platform, Reference};
-use crate::system::tasks::blocking;
 
 const IN_TOTO: &str = "application/vnd.in-toto+json";
 

@@ -20,10 +20,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use thiserror::Error;
+use wharfie_sys::tarball::{TarError, TarKind, Tarball};
 
 use super::decompress::{Format, layer_content, read_ahead};
 use super::digest::{Digest, Hashing};
-use crate::system::tarball::{TarError, TarKind, Tarball};
 
 pub(super) mod deferred;
 pub(super) mod pack;

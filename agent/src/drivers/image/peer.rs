@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempPath};
 use thiserror::Error;
 use tokio::time::timeout;
+use wharfie_sys::tasks::blocking;
 
 use super::archive::oci_manifest;
 use super::config::ImageConfig;
@@ -36,7 +37,6 @@ use super::{
     Digest, DigestProof, Image, ImageError, ImageId, Images, LayerState, Platform, Progress,
     Reference,
 };
-use crate::system::tasks::blocking;
 
 /// Shorter than for registries, which are further away.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use wharfie_sys::tasks::blocking;
 
 use super::manifest::{Document, MAX_MANIFEST_BYTES};
 use super::metadata::MetadataStore;
 use super::store::ContentStore;
 use super::{Digest, ImageError, ImageId, Images, Reference};
-use crate::system::tasks::blocking;
 
 /// Two nested indexes and a manifest, as in a pull.
 const MAX_DOCUMENTS: usize = 3;

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::try_join_all;
 use tempfile::TempPath;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks::blocking;
 
 use super::built::LayerRecords;
 use super::config::{ConfigError, ImageConfig};
@@ -21,8 +23,6 @@ use super::{
     RemoteImage,
 };
 use crate::drivers::image::metadata::{ImageRecord, LayerRecord};
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks::blocking;
 
 /// The manifest and the config of an image, before its layers are pulled.
 struct ResolvedImage {

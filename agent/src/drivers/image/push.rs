@@ -15,6 +15,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tempfile::NamedTempFile;
+use wharfie_sys::tasks::blocking;
 
 use super::digest::Hashing;
 use super::index::image_manifest;
@@ -27,7 +28,6 @@ use super::{
     Credentials, Digest, Image, ImageError, Images, LayerState, Platform, Progress, ProgressEvent,
     Reference,
 };
-use crate::system::tasks::blocking;
 
 /// As dockerd's `max-concurrent-uploads`.
 pub(super) const MAX_CONCURRENT_UPLOADS: usize = 5;

@@ -21,13 +21,13 @@ use reqwest::header::{
 };
 use reqwest::{Client, Response, StatusCode, Url};
 use thiserror::Error;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::http_client;
 
 use super::credentials::Credentials;
 use super::digest::Digest;
 use super::manifest::{self, Descriptor};
 use super::reference::Reference;
-use crate::system::error_chain::ErrorChain;
-use crate::system::http_client;
 use hosts::{Certificates, Transport};
 
 mod auth;

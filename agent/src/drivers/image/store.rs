@@ -21,6 +21,7 @@ use std::sync::atomic::AtomicBool;
 
 use tempfile::{NamedTempFile, TempDir, TempPath};
 use thiserror::Error;
+use wharfie_sys::durable;
 
 use super::digest::{Digest, Hashing};
 use super::layer::pack::pack;
@@ -28,7 +29,6 @@ use super::layer::{self, LayerContent, LayerError, LayerLimits};
 use super::manifest::Descriptor;
 use super::reference::Reference;
 use crate::drivers::image::metadata::MetadataStore;
-use crate::system::durable;
 
 const UPGRADE_MARKER: &str = "layers.v2";
 

@@ -5,11 +5,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::*;
-
-use crate::system::body::Body;
-use crate::system::error_chain::ErrorChain;
 
 type Request = http::Request<Incoming>;
 type Response = http::Response<Body>;

@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use scheduler::assignment::AssignedNetwork;
+use wharfie_sys::nfnetlink::BatchMessage;
+use wharfie_sys::nft_batch::{Hook, Rule, Table};
 
 use super::address::Family;
-use crate::system::nfnetlink::BatchMessage;
-use crate::system::nft_batch::{Hook, Rule, Table};
 
 /// Sends the first packet of a connection to the chain of its service.
 const SERVICES: &str = "services";

@@ -12,11 +12,11 @@
 use std::os::fd::{AsFd, AsRawFd};
 
 use scheduler::model::network::ParentInterface;
+use wharfie_sys::namespace::NetworkNamespace;
 
 use super::netlink::{ChildInterface, Netlink};
 use super::record::InterfaceRecord;
 use super::{Endpoint, NetworkError, address, kernel};
-use crate::system::namespace::NetworkNamespace;
 
 /// The index of the host's interface.
 ///

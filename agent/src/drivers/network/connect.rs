@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use scheduler::assignment::AssignedInterface;
 use scheduler::model::container::PublishedPort;
 use scheduler::model::id::ContainerId;
+use wharfie_sys::namespace::NetworkNamespace;
 
 use super::address::{Instance, is_interface_name, parse_mac};
 use super::interface_removal::InterfaceDeleter;
@@ -18,7 +19,6 @@ use super::ports::{self, HeldPort};
 use super::record::{ContainerRecord, InterfaceRecord};
 use super::sysctl::{self, Ipv6};
 use super::{Connected, Endpoint, NetworkError, Networks, child, kernel, source_route};
-use crate::system::namespace::NetworkNamespace;
 
 /// Usually the kernel needs less than a millisecond.
 const CARRIER_TRIES: u32 = 200;

@@ -11,8 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{MsgFlags, recv, send};
-
-use crate::system::nfnetlink::{attribute, find, nested, open, request, split_message};
+use wharfie_sys::nfnetlink::{attribute, find, nested, open, request, split_message};
 
 mod draining;
 

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use scheduler::assignment::AssignedNetwork;
+use wharfie_sys::tasks;
 
 use super::{NetworkError, Networks, conntrack};
-use crate::system::tasks;
 
 /// The container behind each virtual IP.
 pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;

@@ -19,8 +19,7 @@ use nix::sys::socket::{MsgFlags, recv, send};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
-
-use crate::system::nfnetlink::{attribute, open, request, split_message};
+use wharfie_sys::nfnetlink::{attribute, open, request, split_message};
 
 const IPTABLES_TIMEOUT: Duration = Duration::from_secs(20);
 

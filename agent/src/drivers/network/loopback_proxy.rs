@@ -25,9 +25,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-
-use crate::system::listener::{self, ConnectionPermits, PermitLimits};
-use crate::system::tasks;
+use wharfie_sys::listener::{self, ConnectionPermits, PermitLimits};
+use wharfie_sys::tasks;
 
 mod udp;
 

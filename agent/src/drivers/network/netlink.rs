@@ -4,7 +4,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::RawFd;
 
-use crate::system::tasks;
 use futures::TryStreamExt;
 use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_route::AddressFamily;
@@ -24,6 +23,7 @@ use rtnetlink::{
 };
 use scheduler::model::network::{ChildKind, MacvlanMode};
 use tokio::sync::Mutex;
+use wharfie_sys::tasks;
 
 /// A netlink socket in one network namespace.
 pub(super) struct Netlink {

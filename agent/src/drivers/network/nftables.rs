@@ -22,13 +22,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+use wharfie_sys::namespace::in_user_namespace;
+use wharfie_sys::nfnetlink::{self, BatchMessage};
+use wharfie_sys::{nft_batch, tasks};
 
 use super::conntrack;
 use super::firewall::{Firewall, without_rewriting};
 use super::table_monitor::TableMonitor;
-use crate::system::namespace::in_user_namespace;
-use crate::system::nfnetlink::{self, BatchMessage};
-use crate::system::{nft_batch, tasks};
 
 /// An error of loading rules.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -4,9 +4,8 @@ use std::fs;
 use std::net::IpAddr;
 
 use scheduler::model::container::Protocol;
-
-use crate::system::host_network;
-use crate::system::namespace::process_ids;
+use wharfie_sys::host_network;
+use wharfie_sys::namespace::process_ids;
 
 /// The pid and name of the process with a socket on this port.
 ///

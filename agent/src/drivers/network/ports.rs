@@ -13,11 +13,11 @@ use nix::sys::socket::{
     listen, setsockopt, shutdown, socket, sockopt,
 };
 use scheduler::model::container::{Protocol, PublishedPort};
+use wharfie_sys::host_network;
 
 use super::{BoundPort, NetworkError, PortOwner, has_ipv6};
 use crate::drivers::network::loopback_proxy::LoopbackProxy;
 use crate::drivers::network::port_owner;
-use crate::system::host_network;
 
 /// A published port, bound until this value is dropped.
 pub(super) struct HeldPort {

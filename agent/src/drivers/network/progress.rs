@@ -5,9 +5,9 @@
 
 use scheduler::model::id::{ContainerId, NetworkId};
 use tokio::time::Instant;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::{Endpoint, NetworkError, Networks};
-use crate::system::error_chain::ErrorChain;
 
 /// The last change of a container's interfaces, unless it has succeeded.
 #[derive(Clone, Debug)]

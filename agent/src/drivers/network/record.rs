@@ -16,11 +16,11 @@ use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::network::Ipv6Subnet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::durable::{self, Durability};
 
 use super::BoundPort;
 use super::address::link_local;
 use super::netlink::Isolation;
-use crate::system::durable::{self, Durability};
 
 /// The part of a network that becomes kernel objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

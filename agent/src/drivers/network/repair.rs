@@ -25,13 +25,13 @@ use nix::sys::socket::{
 };
 use tokio::io::unix::AsyncFd;
 use tokio::time::{sleep, timeout};
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::netlink::{BridgePortKind, Isolation, Link};
 use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
 use super::table_monitor::{self, table_names};
 use super::{NetworkError, Networks, bridge, forwarding, iptables, kernel};
 use crate::drivers::network::firewall_conflict;
-use crate::system::error_chain::ErrorChain;
 
 /// Waits for further changes before it checks: a stack that starts changes many interfaces.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,8 +10,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket,
 };
 use tokio::io::unix::AsyncFd;
-
-use crate::system::nfnetlink::split_message;
+use wharfie_sys::nfnetlink::split_message;
 
 // `NFNLGRP_NFTABLES` is group 7; groups are bits, counted from 1.
 pub(super) const GROUPS: u32 = 1 << 6;

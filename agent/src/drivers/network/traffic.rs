@@ -7,9 +7,9 @@ use std::collections::HashMap;
 use std::fs;
 
 use scheduler::model::id::ContainerId;
+use wharfie_sys::interface_counters::{self, InterfaceCounters};
 
 use super::Networks;
-use crate::system::interface_counters::{self, InterfaceCounters};
 
 /// The bytes since the container was connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -20,10 +20,10 @@ use ipnet::Ipv6Net;
 use scheduler::model::id::NetworkId;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::tasks;
 
 use super::record::NetworkRecord;
 use super::{NetworkError, Networks, overlay, sysctl};
-use crate::system::tasks;
 
 /// The UDP port between nodes. WireGuard's usual one, 51820, is left to the host's own VPN.
 const PORT: u16 = 51830;

@@ -10,10 +10,10 @@ use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use scheduler::sha256::Sha256;
+use wharfie_sys::mount_table;
 
 use super::options::MountOptions;
 use super::{VolumeError, io_error};
-use crate::system::mount_table;
 
 /// Mounts a file system at the data directory, unless one is mounted there.
 pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeError> {

@@ -24,10 +24,10 @@ use nix::sys::stat::{
 };
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, Whence, fchownat, lseek, symlinkat};
+use wharfie_sys::xattrs::{belongs_to_file, overlay_options};
 use xattr::FileExt;
 
 use super::{VolumeError, io_error};
-use crate::system::xattrs::{belongs_to_file, overlay_options};
 
 /// The kernel's longest path (4,096 bytes) has no more directories.
 const MAX_DEPTH: u32 = 2048;

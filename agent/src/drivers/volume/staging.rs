@@ -19,12 +19,12 @@ use nix::unistd::syncfs;
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use tokio::runtime::Handle;
+use wharfie_sys::durable;
+use wharfie_sys::tasks;
 
 use super::{
     DataLock, RECORD, StoredVolume, VolumeError, Volumes, checked, delete, io_error, mounts,
 };
-use crate::system::durable;
-use crate::system::tasks;
 
 pub(super) const COPY: &str = ".copy-";
 pub(super) const RESTORED: &str = ".restored-";

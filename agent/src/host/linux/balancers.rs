@@ -14,11 +14,11 @@ use scheduler::assignment::{AssignedNetwork, Assignment, HttpIngress, IngressPor
 use scheduler::model::id::{ContainerId, NetworkId};
 use tokio::sync::watch;
 use tracing::warn;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::{LinuxHost, has_namespaces};
 use crate::drivers::network::{HttpListener, NetworkError};
 use crate::host::HostEvent;
-use crate::system::error_chain::ErrorChain;
 
 /// After an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use scheduler::assignment::Assignment;
 use scheduler::model::container::{BindCopy, ContainerSpec};
 use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_paths::has_files;
+use wharfie_sys::tasks::blocking;
 
 use crate::host::{OpError, Run};
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_paths::has_files;
-use crate::system::tasks::blocking;
 
 /// Unpacks the copy of a path, unless the node has the path itself. Returns the place of the copy.
 pub(super) async fn place(

@@ -10,12 +10,12 @@ use std::time::Duration;
 use scheduler::assignment::VirtualAddress;
 use scheduler::model::id::ContainerId;
 use tokio::time::{Instant, sleep, sleep_until};
+use wharfie_sys::tasks;
 
 use super::{LinuxHost, has_namespaces};
 use crate::drivers::container::{Phase, spec};
 use crate::drivers::image::Image;
 use crate::host::Run;
-use crate::system::tasks;
 
 /// For a container without a health check to listen. Programs that never do are not delayed for longer.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);

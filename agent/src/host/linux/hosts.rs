@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
 use scheduler::model::container::HostAddress;
-
-use crate::system::host_network;
+use wharfie_sys::host_network;
 
 const LOOPBACK: &str = "127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback

@@ -9,6 +9,9 @@ use scheduler::model::container::{
 };
 use scheduler::model::id::ContainerId;
 use scheduler::model::stack::current_name;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::tasks;
 
 use super::{LinuxHost, bind_copy, hosts, logging};
 use crate::distribution::puller::ImageRequest;
@@ -29,9 +32,6 @@ use crate::drivers::image::{Credentials, Image, Platform};
 use crate::drivers::secret::SecretFile;
 use crate::drivers::volume::Replica;
 use crate::host::{Done, OpError, Run};
-use crate::system::error_chain::ErrorChain;
-use crate::system::host_network;
-use crate::system::tasks;
 
 impl LinuxHost {
     pub(super) async fn prepare(&self, run: &Run) -> Result<Done, OpError> {

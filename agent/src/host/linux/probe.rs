@@ -8,6 +8,8 @@ use scheduler::model::task::Health;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::AbortHandle;
 use tracing::debug;
+use wharfie_sys::clock::Clock;
+use wharfie_sys::tasks;
 
 use super::{LinuxHost, health_event};
 use crate::drivers::container::health::{
@@ -15,8 +17,6 @@ use crate::drivers::container::health::{
 };
 use crate::drivers::container::{ContainerError, Containers, ExecRequest};
 use crate::host::Run;
-use crate::system::clock::Clock;
-use crate::system::tasks;
 
 /// Docker keeps this much of a probe's output.
 const MAX_OUTPUT_BYTES: u64 = 4096;

@@ -13,6 +13,7 @@ use scheduler::model::id::ContainerId;
 use scheduler::model::task::DesiredState;
 use scheduler::model::volume::is_generated_name;
 use scheduler::reconcile::slot;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::LinuxHost;
 use crate::distribution::puller::ImageRequest;
@@ -21,7 +22,6 @@ use crate::drivers::container::spec::{ResolvedMount, ResolvedSource, normalize_p
 use crate::drivers::container::user::layers;
 use crate::drivers::volume::{MountByName, StoredVolume};
 use crate::host::{OpError, Run};
-use crate::system::error_chain::ErrorChain;
 
 /// The volumes of a container, in its directory.
 const VOLUMES: &str = "volumes.json";

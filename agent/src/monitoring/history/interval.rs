@@ -5,12 +5,12 @@
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
+use wharfie_sys::time_format::unix_seconds;
 
 use crate::drivers::container::Usage;
 use crate::drivers::network::ContainerTraffic;
 use crate::monitoring::host_usage::HostUsage;
 use crate::monitoring::sampler::{ContainerSample, Sample};
-use crate::system::time_format::unix_seconds;
 
 /// The resources that a container has used in an interval. As JSON, an array in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use scheduler::model::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::time_format::unix_seconds;
 
 use super::interval::{ContainerInterval, Interval, ResourceUse};
-use crate::system::time_format::unix_seconds;
 
 /// The part of a history that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]

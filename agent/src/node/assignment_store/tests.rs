@@ -1,9 +1,9 @@
 use std::net::SocketAddr;
 
 use scheduler::model::id::NodeId;
+use wharfie_sys::encryption::NodeKey;
 
 use super::*;
-use crate::system::encryption::NodeKey;
 
 fn assignment(generation: u64) -> Assignment {
     let address: SocketAddr = "10.0.0.1:2377".parse().unwrap();

@@ -7,9 +7,9 @@
 use std::fmt;
 
 use scheduler::model::time::Timestamp;
+use wharfie_sys::time_format;
 
 use crate::api::docker::event_history::Event;
-use crate::system::time_format;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
+use wharfie_sys::tasks;
 
 use crate::api::Context;
 use crate::api::docker::event_history::{Event, EventSource};
@@ -18,7 +19,6 @@ use crate::api::proxy;
 use crate::api::proxy::{NodeSubscription, SubscriptionEvent};
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::system::tasks;
 
 /// Time for the other nodes to send their history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);

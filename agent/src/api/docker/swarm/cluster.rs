@@ -15,6 +15,7 @@ use scheduler::raft::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use scheduler::reconcile::allocate::subnet;
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::time_format::rfc3339;
 
 use super::version_of;
 use crate::api::Context;
@@ -25,7 +26,6 @@ use crate::cluster;
 use crate::cluster::advertise;
 use crate::cluster::identity::subject_and_key;
 use crate::cluster::peer::DEFAULT_PORT;
-use crate::system::time_format::rfc3339;
 
 pub(super) const NANOS_PER_MILLI: u64 = 1_000_000;
 pub(super) const NANOS_PER_HOUR: u64 = 3_600_000_000_000;

@@ -17,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 use url::form_urlencoded;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::{tasks, time_format};
 
 use crate::api::docker::{logs, lookup};
 use crate::api::error::EngineError;
@@ -26,8 +28,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::api::{Context, proxy};
-use crate::system::clock::wall_time;
-use crate::system::{tasks, time_format};
 
 /// A longer line reaches the client in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;

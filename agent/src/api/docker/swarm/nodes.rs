@@ -9,6 +9,7 @@ use scheduler::model::node::{Availability, Node, Role};
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use wharfie_sys::time_format::rfc3339;
 
 use super::cluster::{node_address, tls_info};
 use super::{out_of_sequence, version_of};
@@ -20,7 +21,6 @@ use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
 use crate::cluster::info::{self, ManagerStatus, NodeView};
-use crate::system::time_format::rfc3339;
 
 /// The part of a node that users change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ use scheduler::model::task::{DesiredState, Task, TaskState};
 use scheduler::reconcile::{restart, slot};
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::time_format::{rfc3339, rfc3339_or_never};
 
 use super::describe;
 use super::name::ServiceName;
@@ -21,7 +22,6 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::system::time_format::{rfc3339, rfc3339_or_never};
 
 /// `GET /services`
 pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {

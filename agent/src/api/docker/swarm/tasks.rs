@@ -11,6 +11,7 @@ use scheduler::model::service::{Service, ServiceMode, ServiceSpec};
 use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
 use scheduler::state::State;
 use serde_json::{Value, json};
+use wharfie_sys::time_format::rfc3339;
 
 use super::name::ServiceName;
 use super::{describe, services, version_of};
@@ -20,7 +21,6 @@ use crate::api::filters::Filters;
 use crate::api::request::ApiRequest;
 use crate::api::response;
 use crate::api::response::ApiResult;
-use crate::system::time_format::rfc3339;
 
 /// A task of a service, with the definition that it runs.
 pub(super) struct ServiceTask<'a> {

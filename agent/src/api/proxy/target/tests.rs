@@ -1,7 +1,7 @@
 use http::Request;
+use wharfie_sys::body::Body;
 
 use super::*;
-use crate::system::body::Body;
 
 #[track_caller]
 fn check(method: &str, path: &str, expected: bool) {

@@ -23,6 +23,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use tracing::warn;
+use wharfie_sys::body::Body;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
 
 use super::Chunks;
 use crate::api::Context;
@@ -35,11 +40,6 @@ use crate::drivers::container::files::with_host_directory;
 use crate::drivers::container::{ContainerError, Containers};
 use crate::host::OpError;
 use crate::host::linux::run_hook;
-use crate::system::body::Body;
-use crate::system::clock::wall_time;
-use crate::system::durable;
-use crate::system::error_chain::ErrorChain;
-use crate::system::tasks;
 
 /// Directories in the data root, with a file for each container.
 const PAUSED: &str = "paused-for-copy";

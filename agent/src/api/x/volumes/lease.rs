@@ -24,6 +24,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use wharfie_sys::tasks;
 
 use super::Chunks;
 use super::users::VolumeUsers;
@@ -31,7 +32,6 @@ use crate::api::Context;
 use crate::api::docker::lifecycle::wait_for_state;
 use crate::api::error::EngineError;
 use crate::cluster::manager::ManagerHandle;
-use crate::system::tasks;
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);

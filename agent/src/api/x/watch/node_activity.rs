@@ -16,13 +16,13 @@ use scheduler::status::{PullStatus, ServicePhase, StackStatus};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::interval;
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use crate::api::proxy;
 use crate::api::proxy::{NodeSubscription, SubscriptionEvent};
 use crate::api::{Context, response};
 use crate::host::ObjectRef;
-use crate::system::body::Body;
-use crate::system::tasks;
 
 /// Between two checks for changes on this node.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(100);

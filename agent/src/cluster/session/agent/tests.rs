@@ -23,7 +23,7 @@ async fn manager(dir: &Path) -> ManagerHandle {
     let manager = manager::start(ManagerConfig {
         dir: dir.to_owned(),
         node: node(),
-        key: crate::system::encryption::NodeKey::for_tests(),
+        key: wharfie_sys::encryption::NodeKey::for_tests(),
         start_mode: StartMode::NewCluster,
         transport: None,
     })

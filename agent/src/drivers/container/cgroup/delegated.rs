@@ -9,10 +9,10 @@ use std::path::PathBuf;
 
 use nix::unistd::{AccessFlags, access};
 use scheduler::model::container::Resources;
+use wharfie_sys::namespace::in_user_namespace;
 
 use super::{CgroupLayout, cgroup_controllers};
 use crate::drivers::container::oci::{LinuxCpu, LinuxResources};
-use crate::system::namespace::in_user_namespace;
 
 /// The layout of the mounts that this process may write to. Without any, it is v1 without a tree.
 pub(super) fn layout(mounts: &str) -> (CgroupLayout, Option<PathBuf>) {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use crate::drivers::container::oci::Spec;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use scheduler::model::id::{ContainerId, TaskId};
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::blocking;
 
 use super::watch::wait_for_shim;
 use super::{
@@ -20,8 +22,6 @@ use crate::drivers::container::record;
 use crate::drivers::container::record::RunRecord;
 use crate::drivers::container::shim_connection::ShimConnection;
 use crate::drivers::container::{ContainerError, Created, kernel, shim};
-use crate::system::durable::Durability;
-use crate::system::tasks::blocking;
 
 impl Containers {
     /// Creates the namespaces, and the process that waits in them, for a new run.

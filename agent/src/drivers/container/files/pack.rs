@@ -20,13 +20,13 @@ use nix::fcntl::{OFlag, open, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, minor};
 use nix::sys::statfs::fstatfs;
 use tar::{EntryType, Header};
+use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
 use self::journal::Journal;
 use super::Root;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
 use crate::drivers::container::user_namespace::IdMap;
-use crate::system::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
 /// One descriptor stays open for each level.
 const MAX_DEPTH: usize = 256;

@@ -8,9 +8,9 @@ use nix::fcntl::{OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
 use scheduler::model::time::Timestamp;
 use serde::Serialize;
+use wharfie_sys::time_format;
 
 use super::Root;
-use crate::system::time_format;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerPath {

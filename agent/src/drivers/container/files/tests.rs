@@ -3,11 +3,12 @@ use std::io::{Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::time::{Duration, UNIX_EPOCH};
 
+use wharfie_sys::tarball::Tarball;
+
 use super::Root;
 use super::pack::{EntryNames, MountContents, pack, pack_exactly};
 use super::path::ContainerPath;
 use super::unpack::{unpack, unpack_exactly};
-use crate::system::tarball::Tarball;
 
 /// `cap_net_raw+ep`, revision 2: see capabilities(7).
 const CAPABILITY: [u8; 20] = [1, 0, 0, 2, 0, 32, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -23,12 +23,12 @@ use nix::unistd::{
     Gid, LinkatFlags, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat,
 };
 use thiserror::Error;
+use wharfie_sys::namespace::is_mapped;
+use wharfie_sys::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_sys::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node, unescape_name};
 
 use super::Root;
 use super::path::{ContainerPath, file_name, file_type};
-use crate::system::namespace::is_mapped;
-use crate::system::tarball::{TarEntry, TarError, TarKind, Tarball};
-use crate::system::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node, unescape_name};
 
 /// An error while unpacking. Earlier entries of the archive stay in the container.
 #[derive(Debug, Error)]

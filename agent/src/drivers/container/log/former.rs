@@ -16,10 +16,10 @@ use scheduler::model::task::LastFailure;
 use scheduler::model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use url::form_urlencoded::byte_serialize;
+use wharfie_sys::durable;
 
 use super::files::{MAX_FILES, name};
 use crate::drivers::container::LOG;
-use crate::system::durable;
 
 /// As much as one file of a container's own log: one container must not push out all others.
 const MAX_CONTAINER_BYTES: u64 = 20 * 1024 * 1024;

@@ -25,10 +25,10 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use scheduler::model::time::Timestamp;
 use tokio::io::unix::AsyncFd;
 use tokio_util::sync::CancellationToken;
+use wharfie_sys::tasks::blocking;
 
 use super::files::{self, OpenFile};
 use super::{LastTime, LogEntry, LogTag, Stream, TAG_AT, TEXT_AT, TIME_LEN, parse_entry};
-use crate::system::tasks::blocking;
 
 /// Bytes read at once: several times the longest entry. The allocator would map more memory anew for each client.
 const CHUNK_BYTES: usize = 64 * 1024;

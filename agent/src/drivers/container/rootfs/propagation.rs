@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MsFlags, mount};
+use wharfie_sys::mount_table;
 
 use super::open_path;
 use super::options::MountOptions;
@@ -20,7 +21,6 @@ use crate::drivers::container::kernel::{self, MountChange, MountScope};
 use crate::drivers::container::oci::Mount;
 use crate::drivers::container::rootdir::RootDir;
 use crate::drivers::container::runtime_error::{ErrorContext, RuntimeError};
-use crate::system::mount_table;
 
 const ACTION: &str = "share mounts with the host below";
 

@@ -13,6 +13,8 @@ use nix::sys::socket::MsgFlags;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use scheduler::model::time::Timestamp;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable::Durability;
 
 use super::Container;
 use super::client::{Client, ClientRole, accept};
@@ -29,8 +31,6 @@ use crate::drivers::container::record::ExitRecord;
 use crate::drivers::container::runtime::Streams;
 use crate::drivers::container::runtime_error::RuntimeError;
 use crate::drivers::container::{ExecRequest, Exit};
-use crate::system::clock::wall_time;
-use crate::system::durable::Durability;
 
 // After the container has exited, the shim waits this long for an attached client that reads nothing, then exits.
 // A slow client loses no output, and only delays the removal of the container.

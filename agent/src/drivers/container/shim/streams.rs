@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::unistd::{read, write};
+use wharfie_sys::clock::wall_time;
 
 use super::would_block;
 use crate::drivers::container::Stdin;
@@ -19,7 +20,6 @@ use crate::drivers::container::kernel;
 use crate::drivers::container::log::{LogWriter, Stream};
 use crate::drivers::container::protocol::StreamTag;
 use crate::drivers::container::runtime_error::{ErrorContext, RuntimeError};
-use crate::system::clock::wall_time;
 
 // Above this, the shim reads no more input from clients until the container has read some.
 const MAX_PENDING_INPUT_BYTES: usize = 256 * 1024;

@@ -14,7 +14,7 @@ use std::io::Read;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-use crate::system::xattrs::overlay_opaque;
+use wharfie_sys::xattrs::overlay_opaque;
 
 /// The kernel's limit for symlinks in one path. Source: path_resolution(7).
 const MAX_LINKS: u32 = 40;

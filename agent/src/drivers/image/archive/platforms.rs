@@ -8,6 +8,8 @@
 
 use std::sync::Arc;
 
+use wharfie_sys::tasks::blocking;
+
 use super::save::digests;
 use super::{ArchiveError, ArchiveFiles, ArchivedImage, SpooledFile, blob_name};
 use crate::drivers::image::built::PLAIN_LAYER;
@@ -15,7 +17,6 @@ use crate::drivers::image::manifest::{Document, IndexEntry, MAX_MANIFEST_BYTES};
 use crate::drivers::image::metadata::{IndexRecord, LayerRecord};
 use crate::drivers::image::store::ContentStore;
 use crate::drivers::image::{Digest, Image, ImageError, Images, Progress, Reference};
-use crate::system::tasks::blocking;
 
 /// An index with all that it names.
 pub(super) struct ArchivedIndex {

@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
+use wharfie_sys::tasks::blocking;
 
 use super::super::decompress::{Format, decompress};
 use super::super::manifest::{Descriptor, OCI_INDEX, OCI_MANIFEST};
 use super::super::store::{ContentStore, failed};
 use super::super::{Digest, Image, ImageError, Images, MetadataView, Platform, Reference};
 use super::{ArchiveError, index_entry, oci_manifest};
-use crate::system::tasks::blocking;
 
 /// The parts of images that an archive leaves out; none by default.
 #[derive(Debug, Default)]

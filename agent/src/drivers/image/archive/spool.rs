@@ -11,6 +11,7 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::AtomicBool;
 
 use tempfile::{NamedTempFile, TempPath};
+use wharfie_sys::durable;
 
 use super::ArchiveError;
 use crate::drivers::image::ImageError;
@@ -19,7 +20,6 @@ use crate::drivers::image::digest::{Digest, Hashing};
 use crate::drivers::image::layer::LayerLimits;
 use crate::drivers::image::manifest::Descriptor;
 use crate::drivers::image::store::{ContentStore, UnpackedLayer, failed};
-use crate::system::durable;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Offset of `ustar` in the header of a tar archive.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempPath};
+use wharfie_sys::tasks::blocking;
 
 use super::super::digest::Hashing;
 use super::super::store::{ContentStore, failed};
@@ -21,7 +22,6 @@ use super::{
     CacheError, Descriptor, Digest, ImageError, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, OCI_INDEX,
     RegistryError, to_json,
 };
-use crate::system::tasks::blocking;
 
 /// The annotation with the tag of a manifest.
 const TAG: &str = "org.opencontainers.image.ref.name";

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use tempfile::{NamedTempFile, TempPath};
 use thiserror::Error;
+use wharfie_sys::tasks::blocking;
 
 use super::{HostedRecord, Links, describe, read_links};
 use crate::drivers::image::config::{ConfigError, ImageConfig};
@@ -26,7 +27,6 @@ use crate::drivers::image::pull::now;
 use crate::drivers::image::recovery::uncompressed_digest;
 use crate::drivers::image::store::{StoreError, failed};
 use crate::drivers::image::{Digest, Image, ImageError, Images, Progress, Reference};
-use crate::system::tasks::blocking;
 
 /// The metadata is written anew with each push, and must stay small.
 const MAX_ARTIFACTS: usize = 10_000;

@@ -11,7 +11,7 @@ use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::system::durable;
+use wharfie_sys::durable;
 
 /// Smaller files are copied at once.
 const MIN_BYTES: u64 = 1 << 20;

@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, major, minor};
 use tar::{Builder, EntryType, Header};
+use wharfie_sys::durable;
+use wharfie_sys::xattrs::{self, Xattrs, overlay_opaque};
 
 use super::deferred::DeferredContents;
 use super::tree::{MAX_DEPTH, TOO_DEEP};
-use crate::system::durable;
-use crate::system::xattrs::{self, Xattrs, overlay_opaque};
 
 /// With so many files, the disk begins to write a new layer while it is packed.
 const WRITEBACK_FILES: u64 = 1000;

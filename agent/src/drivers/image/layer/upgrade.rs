@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
+use wharfie_sys::tarball::{TarEntry, TarKind, Tarball};
+use wharfie_sys::xattrs::{self, CAPABILITY};
 
 use super::pack::normalized_target;
-use crate::system::tarball::{TarEntry, TarKind, Tarball};
-use crate::system::xattrs::{self, CAPABILITY};
 
 /// A file with properties that its archive lacks.
 struct Excess {

@@ -3,10 +3,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::FutureExt as _;
 use futures::stream;
+use wharfie_sys::error_chain::ErrorChain;
 
 use super::*;
 use crate::drivers::image::{ImportOptions, RegistryHosts};
-use crate::system::error_chain::ErrorChain;
 
 /// A fault of one provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@ use std::process::Command;
 use nix::sched::{CloneFlags, unshare};
 use scheduler::assignment::{AssignedNetwork, VirtualAddress};
 use scheduler::model::id::NetworkId;
+use wharfie_sys::nfnetlink::{open, transact};
+use wharfie_sys::nft_batch::SUBSYSTEM;
 
 use super::{Balanced, StaleTargets};
-use crate::system::nfnetlink::{open, transact};
-use crate::system::nft_batch::SUBSYSTEM;
 
 type Services<'a> = &'a [(&'a str, &'a [&'a str])];
 

@@ -12,10 +12,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use wharfie_sys::nfnetlink::{attribute, nested, request};
+
 use super::{
     Entry, Flow, MARK, MESSAGE_NEW, STATUS, TIMEOUT, TUPLE_ORIGINAL, TUPLE_REPLY, udp_tuple,
 };
-use crate::system::nfnetlink::{attribute, nested, request};
 
 /// The lifetime of a copy, like the default of `drain_timeout`. Answers do not prolong it.
 const LIFETIME_SECONDS: u32 = 5;

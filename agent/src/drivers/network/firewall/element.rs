@@ -13,11 +13,12 @@
 
 use std::net::IpAddr;
 
+use wharfie_sys::nfnetlink::{BatchMessage, attribute, nested, zero_terminated};
+use wharfie_sys::nft_batch::SUBSYSTEM;
+
 use super::Firewall;
 use super::set::Set;
 use crate::drivers::network::address::parse_mac;
-use crate::system::nfnetlink::{BatchMessage, attribute, nested, zero_terminated};
-use crate::system::nft_batch::SUBSYSTEM;
 
 const NEW_ELEMENTS: u16 = SUBSYSTEM << 8 | 12;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM << 8 | 14;

@@ -17,8 +17,7 @@ use nix::sys::socket::{
 use nix::sys::time::{TimeVal, TimeValLike};
 use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use tokio::sync::{mpsc, oneshot};
-
-use crate::system::tasks::{self, blocking};
+use wharfie_sys::tasks::{self, blocking};
 
 // Deletions that can wait at once; all of them are deleted together.
 const QUEUE_LEN: usize = 1024;

@@ -28,10 +28,10 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
+use wharfie_sys::listener::ConnectionPermits;
+use wharfie_sys::{host_network, tasks};
 
 use crate::drivers::network::conntrack;
-use crate::system::listener::ConnectionPermits;
-use crate::system::{host_network, tasks};
 
 /// The kernel's own timeout of a UDP flow (`nf_conntrack_udp_timeout_stream`).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -10,11 +10,11 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use nix::sys::socket::SockProtocol;
-
-use super::{Config, KEEPALIVE_SECONDS, Key, PORT, Peer, inner_address, public_key};
-use crate::system::nfnetlink::{
+use wharfie_sys::nfnetlink::{
     self, attribute, attributes, exchange, find, nested, request, zero_terminated,
 };
+
+use super::{Config, KEEPALIVE_SECONDS, Key, PORT, Peer, inner_address, public_key};
 
 const GET_DEVICE: u8 = 0;
 const SET_DEVICE: u8 = 1;

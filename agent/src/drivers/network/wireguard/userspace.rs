@@ -24,10 +24,10 @@ use std::time::Duration;
 use nix::sys::socket::{setsockopt, sockopt};
 use serde::{Deserialize, Serialize};
 use tokio::time::{interval, sleep};
+use wharfie_sys::companion::{self, Companion};
 
 use self::device::Device;
 use super::{Config, PORT};
-use crate::system::companion::{self, Companion};
 
 /// The `argv[0]` of the process.
 const NAME: &str = "wharfie-wireguard";

@@ -6,8 +6,8 @@ use nix::sched::{CloneFlags, unshare};
 
 use super::*;
 use crate::drivers::network::address::Family;
-use crate::system::nfnetlink::{open, transact};
 use scheduler::model::container::Protocol;
+use wharfie_sys::nfnetlink::{open, transact};
 
 #[track_caller]
 fn check(set: Set, element: &str, expected: &str) {

@@ -6,7 +6,7 @@ use std::path::Path;
 use scheduler::reconcile::data::survey::Contents;
 
 /// What is at a path; `None` if nothing is.
-pub(crate) fn contents(path: impl AsRef<Path>) -> Option<Contents> {
+pub fn contents(path: impl AsRef<Path>) -> Option<Contents> {
     match fs::read_dir(&path).map(|mut entries| entries.next().is_none()) {
         Ok(true) => Some(Contents::EmptyDirectory),
         Ok(false) => Some(Contents::Files),
@@ -15,6 +15,6 @@ pub(crate) fn contents(path: impl AsRef<Path>) -> Option<Contents> {
 }
 
 /// True for a file, or a directory that is not empty. A node creates empty directories for bind mounts by itself.
-pub(crate) fn has_files(path: impl AsRef<Path>) -> bool {
+pub fn has_files(path: impl AsRef<Path>) -> bool {
     contents(path) == Some(Contents::Files)
 }

@@ -17,18 +17,18 @@ use hyper_util::rt::TokioTimer;
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-pub(crate) use self::permits::{ConnectionPermit, ConnectionPermits, PermitLimits};
+pub use self::permits::{ConnectionPermit, ConnectionPermits, PermitLimits};
 use super::tasks;
 
 /// The limit for the head of an HTTP/1 request, as in nginx.
-pub(crate) const MAX_HEAD_BYTES: usize = 32 << 10;
+pub const MAX_HEAD_BYTES: usize = 32 << 10;
 /// The pause after an error of accept(2), such as too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// A client that acknowledges or reads nothing for this long is disconnected.
 const SEND_TIMEOUT_MILLIS: u32 = 60_000;
 
 /// A listening socket.
-pub(crate) trait Listener: Sync {
+pub trait Listener: Sync {
     type Stream;
 
     fn next_client(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
@@ -56,7 +56,7 @@ impl Listener for UnixListener {
 ///
 /// A handler is cancelled when its permit is evicted. It may drop the permit once the client has authenticated: the
 /// connection no longer counts then.
-pub(crate) async fn serve<L: Listener>(
+pub async fn serve<L: Listener>(
     listener: &L,
     permits: &ConnectionPermits,
     handler: impl Fn(L::Stream, SocketAddr, ConnectionPermit) -> BoxFuture<'static, ()>,
@@ -69,7 +69,7 @@ pub(crate) async fn serve<L: Listener>(
 }
 
 /// The loop of [`serve`], for a server that starts its own tasks. They must end when their permit is evicted.
-pub(crate) async fn accept_all<L: Listener>(
+pub async fn accept_all<L: Listener>(
     listener: &L,
     permits: &ConnectionPermits,
     start: impl Fn(L::Stream, SocketAddr, ConnectionPermit),
@@ -93,7 +93,7 @@ pub(crate) async fn accept_all<L: Listener>(
 /// Disconnects clients that are gone or have stopped reading, and sends small responses without delay.
 ///
 /// Accepted sockets inherit these options. Source: tcp(7), `TCP_USER_TIMEOUT`.
-pub(crate) fn configure(listener: &TcpListener) {
+pub fn configure(listener: &TcpListener) {
     let configured = setsockopt(listener, sockopt::TcpNoDelay, &true)
         .and_then(|()| setsockopt(listener, sockopt::KeepAlive, &true))
         .and_then(|()| setsockopt(listener, sockopt::TcpUserTimeout, &SEND_TIMEOUT_MILLIS));
@@ -103,7 +103,7 @@ pub(crate) fn configure(listener: &TcpListener) {
 }
 
 /// An HTTP/1 server that waits at most `head_timeout` for the head of each request, and bounds its size.
-pub(crate) fn http1(head_timeout: Duration) -> http1::Builder {
+pub fn http1(head_timeout: Duration) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())

@@ -26,19 +26,19 @@ const BATCH_END: u16 = 17;
 
 /// A message of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BatchMessage {
-    pub(crate) kind: u16,
-    pub(crate) flags: i32,
-    pub(crate) family: u8,
-    pub(crate) attributes: Vec<u8>,
+pub struct BatchMessage {
+    pub kind: u16,
+    pub flags: i32,
+    pub family: u8,
+    pub attributes: Vec<u8>,
 }
 
 /// Opens a socket in the network namespace of the calling thread.
-pub(crate) fn open() -> io::Result<OwnedFd> {
+pub fn open() -> io::Result<OwnedFd> {
     open_for(SockProtocol::NetlinkNetFilter)
 }
 
-pub(crate) fn open_for(protocol: SockProtocol) -> io::Result<OwnedFd> {
+pub fn open_for(protocol: SockProtocol) -> io::Result<OwnedFd> {
     let socket = socket(
         AddressFamily::Netlink,
         SockType::Raw,
@@ -56,11 +56,7 @@ pub(crate) fn open_for(protocol: SockProtocol) -> io::Result<OwnedFd> {
 ///
 /// Returns the error of the first message that the kernel refused. Errors of others may follow, so that the socket must
 /// not be used again.
-pub(crate) fn transact(
-    socket: &OwnedFd,
-    subsystem: u16,
-    messages: &[BatchMessage],
-) -> io::Result<()> {
+pub fn transact(socket: &OwnedFd, subsystem: u16, messages: &[BatchMessage]) -> io::Result<()> {
     let mut batch = request(BATCH_BEGIN, 0, 0, subsystem, &[]);
     for (number, message) in (1..).zip(messages) {
         // The kernel acknowledges the last message, and with it all of them.
@@ -81,7 +77,7 @@ pub(crate) fn transact(
 }
 
 /// Sends a request, and reads the first response: an error, an acknowledgement or what was asked for.
-pub(crate) fn exchange(socket: &OwnedFd, request: &[u8]) -> io::Result<()> {
+pub fn exchange(socket: &OwnedFd, request: &[u8]) -> io::Result<()> {
     send(socket.as_raw_fd(), request, MsgFlags::empty())?;
     let mut response = [0; 4096];
     let length = recv(socket.as_raw_fd(), &mut response, MsgFlags::empty())?;
@@ -89,7 +85,7 @@ pub(crate) fn exchange(socket: &OwnedFd, request: &[u8]) -> io::Result<()> {
 }
 
 /// Sends a request, and returns the attributes of each response up to the end of a dump, or up to an acknowledgement.
-pub(crate) fn collect(socket: &OwnedFd, request: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+pub fn collect(socket: &OwnedFd, request: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     send(socket.as_raw_fd(), request, MsgFlags::empty())?;
     // The kernel splits dumps into parts of at most this size.
     let (mut responses, mut buffer) = (Vec::new(), vec![0; 32 * 1024]);
@@ -123,13 +119,7 @@ fn parse_response(response: &[u8]) -> io::Result<()> {
 }
 
 /// Builds a request. `resource` is 0, except at the beginning and end of a batch.
-pub(crate) fn request(
-    kind: u16,
-    flags: i32,
-    family: u8,
-    resource: u16,
-    attributes: &[u8],
-) -> Vec<u8> {
+pub fn request(kind: u16, flags: i32, family: u8, resource: u16, attributes: &[u8]) -> Vec<u8> {
     let mut message = ((attributes.len() + HEADERS_LEN) as u32)
         .to_ne_bytes()
         .to_vec();
@@ -144,7 +134,7 @@ pub(crate) fn request(
 }
 
 /// Appends an attribute.
-pub(crate) fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
+pub fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
     to.extend(((value.len() + 4) as u16).to_ne_bytes());
     to.extend(kind.to_ne_bytes());
     to.extend(value);
@@ -152,18 +142,18 @@ pub(crate) fn attribute(to: &mut Vec<u8>, kind: u16, value: &[u8]) {
 }
 
 /// A name as the value of an attribute.
-pub(crate) fn zero_terminated(name: &str) -> Vec<u8> {
+pub fn zero_terminated(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[0]].concat()
 }
 
 /// Appends an attribute that contains other attributes.
-pub(crate) fn nested(to: &mut Vec<u8>, kind: u16, attributes: &[u8]) {
+pub fn nested(to: &mut Vec<u8>, kind: u16, attributes: &[u8]) {
     attribute(to, kind | NESTED, attributes);
 }
 
 /// Splits off the first message: its type, its body (from the family on) and the remaining messages. `None` at
 /// the end, and for a malformed message.
-pub(crate) fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+pub fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let header = messages.get(..16)?;
     let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
     let body = messages.get(16..length)?;
@@ -172,13 +162,13 @@ pub(crate) fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 }
 
 /// The value of the first attribute of that kind.
-pub(crate) fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
+pub fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
     let (_, value) = attributes(bytes).find(|(own, _)| *own == kind)?;
     Some(value)
 }
 
 /// The kind and the value of each attribute, up to the first malformed one.
-pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let &[a, b, c, d] = bytes.first_chunk()?;
         let length = usize::from(u16::from_ne_bytes([a, b]));

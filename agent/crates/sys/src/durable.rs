@@ -19,13 +19,13 @@ use serde::de::DeserializeOwned;
 /// # Errors
 ///
 /// Returns the first thing that failed; the old file is then still there.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with(path, Durability::Synced, |file| file.write_all(bytes))
 }
 
 /// The content of a replaced file after a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Durability {
+pub enum Durability {
     /// The new content: the call returns when content and name are on the disk.
     Synced,
     /// The new content, the old one, or none. Other processes always see the old or the new one.
@@ -37,7 +37,7 @@ pub(crate) enum Durability {
 /// # Errors
 ///
 /// Returns the first thing that failed; the old file is then still there.
-pub(crate) fn replace_with(
+pub fn replace_with(
     path: &Path,
     durability: Durability,
     write: impl FnOnce(&mut File) -> io::Result<()>,
@@ -74,7 +74,7 @@ pub(crate) fn replace_with(
 /// # Errors
 ///
 /// Returns [`io::ErrorKind::ResourceBusy`] if another process is replacing the file, or the error of creating its successor.
-pub(crate) fn lock_replacement(path: &Path) -> io::Result<File> {
+pub fn lock_replacement(path: &Path) -> io::Result<File> {
     let new = with_suffix(path, ".new");
     let file = File::options()
         .write(true)
@@ -94,31 +94,31 @@ pub(crate) fn lock_replacement(path: &Path) -> io::Result<File> {
 }
 
 /// From this size on, [`start_writeback`] is worth its system call.
-pub(crate) const WRITEBACK_BYTES: u64 = 1 << 20;
+pub const WRITEBACK_BYTES: u64 = 1 << 20;
 
 /// Lets the disk begin with a file's new data while the caller goes on, so that a later sync has less to wait for. It promises
 /// nothing: that sync reports the errors (sync_file_range(2)).
 #[allow(unsafe_code)]
-pub(crate) fn start_writeback(file: &File) {
+pub fn start_writeback(file: &File) {
     // SAFETY: takes an open descriptor and numbers.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// The same for the whole file system that a file is on: one pass writes many small files faster than a call for each.
-pub(crate) fn start_file_system_writeback(file: File) {
+pub fn start_file_system_writeback(file: File) {
     // Without the thread, the later sync does all the work.
     let _ = std::thread::Builder::new().spawn(move || nix::unistd::syncfs(file));
 }
 
 /// The reason why a record cannot be read.
 #[derive(Debug)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     Io(io::Error),
     Damaged(serde_json::Error),
 }
 
 /// Reads a record; `None` if the file does not exist.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ReadError> {
+pub fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ReadError> {
     match fs::read(path) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
@@ -129,7 +129,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ReadEr
 }
 
 /// Replaces a record and its copy, and returns when the record is on the disk.
-pub(crate) fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
+pub fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
     let bytes = serde_json::to_vec(record)?;
     // A power cut may damage the copy, but never the copy and the record.
     replace_with(&copy_of(path), Durability::Atomic, |file| {
@@ -139,7 +139,7 @@ pub(crate) fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
 }
 
 /// Replaces a record on a full disk, in the space of its copy. The next [`write`] creates the copy again.
-pub(crate) fn write_without_copy(path: &Path, record: &impl Serialize) -> io::Result<()> {
+pub fn write_without_copy(path: &Path, record: &impl Serialize) -> io::Result<()> {
     let bytes = serde_json::to_vec(record)?;
     match fs::remove_file(copy_of(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -148,7 +148,7 @@ pub(crate) fn write_without_copy(path: &Path, record: &impl Serialize) -> io::Re
 }
 
 /// Reads a record. If it is missing or damaged, it is restored from its copy.
-pub(crate) fn restore<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub fn restore<T: DeserializeOwned>(path: &Path) -> Option<T> {
     if let Ok(Some(record)) = read(path) {
         return Some(record);
     }

@@ -11,7 +11,7 @@ use tower_service::Service;
 use super::host_network;
 
 /// A client that does not follow redirects, which could take credentials to other servers.
-pub(crate) fn builder() -> ClientBuilder {
+pub fn builder() -> ClientBuilder {
     static PROVIDER: OnceLock<()> = OnceLock::new();
     PROVIDER.get_or_init(|| {
         // Fails if another part of the process has installed one, which is as good.

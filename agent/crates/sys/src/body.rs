@@ -20,18 +20,18 @@ type BoxError = Box<dyn Error + Send + Sync>;
 pub struct Body(UnsyncBoxBody<Bytes, BoxError>);
 
 /// Each chunk of a stream costs a system call and a switch between threads.
-pub(crate) const CHUNK_BYTES: usize = 64 << 10;
+pub const CHUNK_BYTES: usize = 64 << 10;
 
 impl Body {
     /// Wraps another kind of body, such as [`hyper::body::Incoming`].
-    pub(crate) fn new<B>(body: B) -> Self
+    pub fn new<B>(body: B) -> Self
     where
         B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
         Self(body.map_err(Into::into).boxed_unsync())
     }
 
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         Self::new(Empty::new())
     }
 
@@ -49,9 +49,7 @@ impl Body {
     }
 
     /// The content without trailers.
-    pub(crate) fn into_data_stream(
-        self,
-    ) -> impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<> {
+    pub fn into_data_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<> {
         BodyDataStream::new(self).map(|piece| piece.map_err(io::Error::other))
     }
 }
@@ -61,7 +59,7 @@ impl Body {
 /// # Errors
 ///
 /// Returns the error of the connection, or one that says that the body is longer than `max_bytes`.
-pub(crate) async fn collect<B>(body: B, max_bytes: usize) -> Result<Bytes, BoxError>
+pub async fn collect<B>(body: B, max_bytes: usize) -> Result<Bytes, BoxError>
 where
     B: hyper::body::Body<Data = Bytes, Error: Into<BoxError>>,
 {

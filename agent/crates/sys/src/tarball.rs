@@ -29,21 +29,21 @@ const MAX_NAME_BYTES: usize = 4096;
 
 /// One entry of an archive.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct TarEntry {
+pub struct TarEntry {
     /// Unchecked: it may be absolute, contain `..`, or not be UTF-8.
-    pub(crate) name: Vec<u8>,
-    pub(crate) kind: TarKind,
+    pub name: Vec<u8>,
+    pub kind: TarKind,
     /// Permission bits with set-uid, set-gid and sticky.
-    pub(crate) mode: u32,
-    pub(crate) uid: u64,
-    pub(crate) gid: u64,
+    pub mode: u32,
+    pub uid: u64,
+    pub gid: u64,
     /// Seconds and nanoseconds since the Unix epoch.
-    pub(crate) modified: (i64, u32),
-    pub(crate) xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub modified: (i64, u32),
+    pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum TarKind {
+pub enum TarKind {
     File { size: u64 },
     Directory,
     Symlink { target: Vec<u8> },
@@ -55,7 +55,7 @@ pub(crate) enum TarKind {
 
 /// An error while reading an archive.
 #[derive(Debug, Error)]
-pub(crate) enum TarError {
+pub enum TarError {
     #[error("cannot read the archive")]
     Read(#[source] io::Error),
     /// Its first header is none.
@@ -75,7 +75,7 @@ pub(crate) enum TarError {
 
 /// Reads entries one after the other. [`Read`] returns the content of the current entry; the rest of it
 /// is skipped before the next one.
-pub(crate) struct Tarball<R> {
+pub struct Tarball<R> {
     reader: R,
     /// Unread bytes of the current entry: content and padding.
     content: u64,
@@ -102,7 +102,7 @@ struct Extensions {
 }
 
 impl<R: Read> Tarball<R> {
-    pub(crate) fn new(reader: R) -> Self {
+    pub fn new(reader: R) -> Self {
         Self {
             reader,
             content: 0,
@@ -115,17 +115,17 @@ impl<R: Read> Tarball<R> {
     }
 
     /// False while no header was found: the stream is empty.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub fn has_begun(&self) -> bool {
         self.is_tar
     }
 
     /// True after the block of zeros that follows the last entry. A stream that was cut between two entries has none.
-    pub(crate) fn has_end(&self) -> bool {
+    pub fn has_end(&self) -> bool {
         self.has_end
     }
 
     /// The next entry; `None` at the end of the archive.
-    pub(crate) fn next(&mut self) -> Result<Option<TarEntry>, TarError> {
+    pub fn next(&mut self) -> Result<Option<TarEntry>, TarError> {
         let mut extensions = Extensions::default();
         loop {
             self.skip_content()?;
@@ -146,13 +146,13 @@ impl<R: Read> Tarball<R> {
     }
 
     /// The stream that it reads from.
-    pub(crate) fn get_ref(&self) -> &R {
+    pub fn get_ref(&self) -> &R {
         &self.reader
     }
 
     /// Writes the content of the current entry to an empty file, as `io::copy` with fewer and larger writes, and keeps its
     /// holes. Returns the length of the file.
-    pub(crate) fn copy_content(&mut self, to: &mut File) -> io::Result<u64> {
+    pub fn copy_content(&mut self, to: &mut File) -> io::Result<u64> {
         let mut buffer = [0; 64 * 1024];
         loop {
             let hole = self.skip_hole();
@@ -172,7 +172,7 @@ impl<R: Read> Tarball<R> {
     }
 
     /// Reads the rest of the stream after the end mark. Returns true if it has other bytes than zeros.
-    pub(crate) fn has_trailing_data(mut self) -> Result<bool, TarError> {
+    pub fn has_trailing_data(mut self) -> Result<bool, TarError> {
         let mut buffer = [0; 16 * 1024];
         loop {
             match self.reader.read(&mut buffer).map_err(TarError::Read)? {
@@ -184,7 +184,7 @@ impl<R: Read> Tarball<R> {
     }
 
     /// Reads the rest of the stream: a layer's digest includes what follows the last entry.
-    pub(crate) fn drain(mut self) -> Result<R, TarError> {
+    pub fn drain(mut self) -> Result<R, TarError> {
         io::copy(&mut self.reader, &mut io::sink()).map_err(TarError::Read)?;
         Ok(self.reader)
     }
@@ -615,7 +615,7 @@ impl<R: Read> Read for Tarball<R> {
 }
 
 /// True if these bytes begin with a tar header in any format. The oldest format has no magic number, only a checksum.
-pub(crate) fn starts_with_header(bytes: &[u8]) -> bool {
+pub fn starts_with_header(bytes: &[u8]) -> bool {
     matches!(Tarball::new(bytes).header(), Ok(Some(_)))
 }
 

@@ -9,25 +9,25 @@ use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-pub(crate) const PATH: &str = "/proc/thread-self/mountinfo";
+pub const PATH: &str = "/proc/thread-self/mountinfo";
 
 /// One line of the mount table.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct MountEntry {
-    pub(crate) id: u64,
+pub struct MountEntry {
+    pub id: u64,
     /// Absolute, with all symbolic links resolved.
-    pub(crate) mount_point: PathBuf,
+    pub mount_point: PathBuf,
     /// Mounts and unmounts below this mount propagate to its peers (mount_namespaces(7)).
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
 }
 
 /// Returns all mounts, in the order of mounting.
-pub(crate) fn read() -> io::Result<Vec<MountEntry>> {
+pub fn read() -> io::Result<Vec<MountEntry>> {
     Ok(parse(&fs::read(PATH)?))
 }
 
 /// Returns the [`MountEntry::id`] of the mount that contains an open file.
-pub(crate) fn mount_id(file: impl AsFd) -> io::Result<u64> {
+pub fn mount_id(file: impl AsFd) -> io::Result<u64> {
     let number = file.as_fd().as_raw_fd();
     let info = fs::read_to_string(format!("/proc/thread-self/fdinfo/{number}"))?;
     info.lines()
@@ -36,7 +36,7 @@ pub(crate) fn mount_id(file: impl AsFd) -> io::Result<u64> {
 }
 
 /// Returns the path of an open file in the form that the mount table uses.
-pub(crate) fn real_path(file: impl AsFd) -> io::Result<PathBuf> {
+pub fn real_path(file: impl AsFd) -> io::Result<PathBuf> {
     let number = file.as_fd().as_raw_fd();
     fs::read_link(format!("/proc/thread-self/fd/{number}"))
 }

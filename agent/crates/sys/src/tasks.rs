@@ -11,19 +11,17 @@ use tokio::task::{JoinError, JoinHandle};
 
 /// Starts a task, as [`tokio::spawn`] does.
 #[expect(clippy::disallowed_methods, reason = "the place that it is for")]
-pub(crate) fn spawn<T: Send + 'static>(
-    future: impl Future<Output = T> + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(future.boxed())
 }
 
 /// Starts a task on another runtime of this process.
-pub(crate) fn spawn_on(runtime: &Handle, future: impl Future<Output = ()> + Send + 'static) {
+pub fn spawn_on(runtime: &Handle, future: impl Future<Output = ()> + Send + 'static) {
     runtime.spawn(future.boxed());
 }
 
 /// Starts `work` on tokio's pool of blocking threads, as [`tokio::task::spawn_blocking`] does.
-pub(crate) fn spawn_blocking<T: Send + 'static>(
+pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> BoxFuture<'static, Result<T, JoinError>> {
     let running = start_blocking(Box::new(move || Box::new(work())));
@@ -47,9 +45,7 @@ fn start_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<Any
 }
 
 /// Runs `work` on tokio's pool of blocking threads. A panic in it, or the end of the runtime, becomes an error.
-pub(crate) async fn blocking<T, E>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, E>
+pub async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, E>
 where
     T: Send + 'static,
     E: From<JoinError> + Send + 'static,

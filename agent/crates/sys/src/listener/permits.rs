@@ -12,14 +12,14 @@ use tokio_util::sync::CancellationToken;
 
 /// The maximum number of connections.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PermitLimits {
-    pub(crate) total: usize,
-    pub(crate) per_address: usize,
+pub struct PermitLimits {
+    pub total: usize,
+    pub per_address: usize,
 }
 
 impl PermitLimits {
     /// Limits for a listener whose clients may all come through one proxy.
-    pub(crate) const fn shared(total: usize) -> Self {
+    pub const fn shared(total: usize) -> Self {
         Self {
             total,
             per_address: total,
@@ -29,7 +29,7 @@ impl PermitLimits {
 
 /// The permits of one listener. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectionPermits(Arc<Mutex<Pool>>);
+pub struct ConnectionPermits(Arc<Mutex<Pool>>);
 
 #[derive(Debug)]
 struct Pool {
@@ -42,16 +42,16 @@ struct Pool {
 
 /// Held by a connection. Dropping it frees the permit.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit {
+pub struct ConnectionPermit {
     permits: ConnectionPermits,
     network: IpAddr,
     serial: u64,
     /// Cancelled when another connection has taken the permit.
-    pub(crate) evicted: CancellationToken,
+    pub evicted: CancellationToken,
 }
 
 impl ConnectionPermits {
-    pub(crate) fn new(limits: PermitLimits) -> Self {
+    pub fn new(limits: PermitLimits) -> Self {
         Self(Arc::new(Mutex::new(Pool {
             limits,
             taken: HashMap::new(),
@@ -61,12 +61,12 @@ impl ConnectionPermits {
     }
 
     /// Changes the limits for the permits that are taken from now on.
-    pub(crate) fn set_limits(&self, limits: PermitLimits) {
+    pub fn set_limits(&self, limits: PermitLimits) {
         self.pool().limits = limits;
     }
 
     /// Takes a permit, and evicts an older one if necessary.
-    pub(crate) fn take(&self, client: IpAddr) -> ConnectionPermit {
+    pub fn take(&self, client: IpAddr) -> ConnectionPermit {
         self.insert(network_of(client), CancellationToken::new())
     }
 
@@ -121,7 +121,7 @@ impl Pool {
 
 impl ConnectionPermit {
     /// Takes a further permit for this connection, such as for an HTTP/2 stream. Evicting either evicts the connection.
-    pub(crate) fn another(&self) -> Self {
+    pub fn another(&self) -> Self {
         self.permits.insert(self.network, self.evicted.clone())
     }
 }

@@ -29,17 +29,17 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The node's view of a companion.
-pub(crate) struct Companion {
+pub struct Companion {
     /// The `argv[0]` by which the program knows what it is to do.
-    pub(crate) name: &'static str,
-    pub(crate) socket: PathBuf,
+    pub name: &'static str,
+    pub socket: PathBuf,
     /// The arguments after the socket.
-    pub(crate) arguments: Vec<OsString>,
+    pub arguments: Vec<OsString>,
 }
 
 impl Companion {
     /// Starts the process, and asks it until it answers.
-    pub(crate) async fn start_and_ask<T, F>(&self, ask: impl Fn() -> F) -> io::Result<T>
+    pub async fn start_and_ask<T, F>(&self, ask: impl Fn() -> F) -> io::Result<T>
     where
         F: Future<Output = io::Result<T>>,
     {
@@ -74,15 +74,12 @@ impl Companion {
     }
 
     /// Sends a request, and returns the connection for the reply.
-    pub(crate) async fn send(&self, request: &impl Serialize) -> io::Result<UnixStream> {
+    pub async fn send(&self, request: &impl Serialize) -> io::Result<UnixStream> {
         send(&self.socket, request).await
     }
 
     /// Sends a request, and waits for the reply. A process that gives none is killed, and started again by the next request.
-    pub(crate) async fn request<T: DeserializeOwned>(
-        &self,
-        request: &impl Serialize,
-    ) -> io::Result<T> {
+    pub async fn request<T: DeserializeOwned>(&self, request: &impl Serialize) -> io::Result<T> {
         let mut stream = self.send(request).await?;
         let reply = receive(&mut stream).await;
         if let Err(error) = &reply
@@ -100,7 +97,7 @@ impl Companion {
     }
 
     /// Sends a request whose reply can be done without: `None` if the process does not run, is older, or takes longer.
-    pub(crate) async fn try_request<T: DeserializeOwned>(
+    pub async fn try_request<T: DeserializeOwned>(
         &self,
         request: &impl Serialize,
         limit: Duration,
@@ -114,21 +111,21 @@ impl Companion {
 }
 
 /// Sends a request to a companion's socket.
-pub(crate) async fn send(socket: &Path, request: &impl Serialize) -> io::Result<UnixStream> {
+pub async fn send(socket: &Path, request: &impl Serialize) -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(socket).await?;
     reply(&mut stream, request).await?;
     Ok(stream)
 }
 
 /// Writes a message.
-pub(crate) async fn reply(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+pub async fn reply(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     timeout(MESSAGE_TIMEOUT, stream.write_all(&line)).await?
 }
 
 /// Reads a message. Nothing may follow it on the connection before it was answered.
-pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
+pub async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = Vec::new();
     let mut reader = BufReader::new(stream);
     timeout(MESSAGE_TIMEOUT, reader.read_until(b'\n', &mut line)).await??;
@@ -136,7 +133,7 @@ pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io:
 }
 
 /// Binds a companion's socket, in the place of an older one's.
-pub(crate) fn listen(socket: &Path) -> io::Result<UnixListener> {
+pub fn listen(socket: &Path) -> io::Result<UnixListener> {
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, PermissionsExt::from_mode(0o600))?;
@@ -144,7 +141,7 @@ pub(crate) fn listen(socket: &Path) -> io::Result<UnixListener> {
 }
 
 /// Identifies the program that this process runs: an upgrade replaces the file.
-pub(crate) fn own_program() -> io::Result<String> {
+pub fn own_program() -> io::Result<String> {
     let file = std::fs::metadata("/proc/self/exe")?;
     Ok(format!("{}-{}-{}", file.dev(), file.ino(), file.mtime()))
 }

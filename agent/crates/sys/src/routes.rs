@@ -7,13 +7,13 @@ use ipnet::Ipv4Net;
 use super::host_network;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HostRoute {
-    pub(crate) interface: String,
-    pub(crate) network: Ipv4Net,
+pub struct HostRoute {
+    pub interface: String,
+    pub network: Ipv4Net,
 }
 
 /// The current routes, with those of a rootless node's own namespace; none if they cannot be read.
-pub(crate) fn host_routes() -> Vec<HostRoute> {
+pub fn host_routes() -> Vec<HostRoute> {
     let read = |table: &str| parse(&std::fs::read_to_string(table).unwrap_or_default());
     let mut routes = read(&host_network::table("route"));
     if host_network::is_rootless() {
@@ -23,7 +23,7 @@ pub(crate) fn host_routes() -> Vec<HostRoute> {
 }
 
 /// Leaves out the default route. The addresses are hexadecimal, in the byte order of the machine.
-pub(crate) fn parse(text: &str) -> Vec<HostRoute> {
+pub fn parse(text: &str) -> Vec<HostRoute> {
     let address = |hex: &str| {
         let number = u32::from_str_radix(hex, 16).ok()?;
         Some(Ipv4Addr::from(number.to_ne_bytes()))

@@ -169,8 +169,8 @@ impl NodeKey {
     }
 
     /// A fixed key for tests.
-    #[cfg(test)]
-    pub(crate) fn for_tests() -> Self {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn for_tests() -> Self {
         Self::from_bytes(&[7; KEY_LEN])
     }
 

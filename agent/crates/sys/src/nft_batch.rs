@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use super::nfnetlink::{BatchMessage, attribute, nested, request, zero_terminated};
 
 /// `NFNL_SUBSYS_NFTABLES`.
-pub(crate) const SUBSYSTEM: u16 = 10;
+pub const SUBSYSTEM: u16 = 10;
 
 const NEW_TABLE: u16 = SUBSYSTEM << 8;
 const GET_TABLE: u16 = SUBSYSTEM << 8 | 1;
@@ -27,45 +27,45 @@ const REGISTER: u32 = 1;
 
 /// A table of one address family. Its methods return the messages that change it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Table {
-    pub(crate) name: &'static str,
+pub struct Table {
+    pub name: &'static str,
     /// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
-    pub(crate) family: i32,
+    pub family: i32,
 }
 
 /// The place of a base chain on the way of a packet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Hook {
+pub struct Hook {
     /// `filter` or `nat`.
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// `NF_INET_LOCAL_OUT` or one of its like.
-    pub(crate) number: i32,
-    pub(crate) priority: i32,
+    pub number: i32,
+    pub priority: i32,
 }
 
 impl Table {
     /// A request that the kernel answers with `ENOENT` if the table does not exist.
-    pub(crate) fn query(self) -> Vec<u8> {
+    pub fn query(self) -> Vec<u8> {
         let message = self.message(GET_TABLE, 0, &[]);
         request(message.kind, 0, message.family, 0, &message.attributes)
     }
 
     /// Keeps a table that exists.
-    pub(crate) fn add(self) -> BatchMessage {
+    pub fn add(self) -> BatchMessage {
         self.message(NEW_TABLE, libc::NLM_F_CREATE, &[])
     }
 
-    pub(crate) fn delete(self) -> BatchMessage {
+    pub fn delete(self) -> BatchMessage {
         self.message(DELETE_TABLE, 0, &[])
     }
 
     /// Deletes the rules of all chains.
-    pub(crate) fn flush(self) -> BatchMessage {
+    pub fn flush(self) -> BatchMessage {
         self.message(DELETE_RULES, 0, &[])
     }
 
     /// Keeps a chain that exists. Without a hook, only rules lead to it.
-    pub(crate) fn add_chain(self, chain: &str, hook: Option<Hook>) -> BatchMessage {
+    pub fn add_chain(self, chain: &str, hook: Option<Hook>) -> BatchMessage {
         let mut attributes = text(3, chain);
         if let Some(hook) = hook {
             let place = [(1, hook.number), (2, hook.priority)];
@@ -77,16 +77,16 @@ impl Table {
     }
 
     /// Deletes the rules of a chain.
-    pub(crate) fn flush_chain(self, chain: &str) -> BatchMessage {
+    pub fn flush_chain(self, chain: &str) -> BatchMessage {
         self.message(DELETE_RULES, 0, &text(2, chain))
     }
 
     /// Deletes a chain with its rules. No rule may lead to it.
-    pub(crate) fn delete_chain(self, chain: &str) -> BatchMessage {
+    pub fn delete_chain(self, chain: &str) -> BatchMessage {
         self.message(DELETE_CHAIN, 0, &text(3, chain))
     }
 
-    pub(crate) fn append(self, chain: &str, rule: Rule) -> BatchMessage {
+    pub fn append(self, chain: &str, rule: Rule) -> BatchMessage {
         let mut attributes = text(2, chain);
         nested(&mut attributes, 4, &rule.0);
         let flags = libc::NLM_F_CREATE | libc::NLM_F_APPEND;
@@ -105,7 +105,7 @@ impl Table {
 
 /// A field of a packet, by its offset in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Field {
+pub enum Field {
     Network(u32),
     Transport(u32),
 }
@@ -121,11 +121,11 @@ impl Field {
 
 /// Conditions, and at the end an action. Each method quotes what `nft list` shows for it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rule(Vec<u8>);
+pub struct Rule(Vec<u8>);
 
 impl Rule {
     /// `ip saddr 127.0.0.11`, `th dport 53`
-    pub(crate) fn field_is(self, field: Field, expected: &[u8]) -> Self {
+    pub fn field_is(self, field: Field, expected: &[u8]) -> Self {
         let (base, offset) = field.base_and_offset();
         let length = expected.len() as u32;
         let load = numbers(&[(1, REGISTER), (2, base), (3, offset), (4, length)]);
@@ -133,23 +133,23 @@ impl Rule {
     }
 
     /// `ip daddr 10.1.0.9`, in a table of the address's family.
-    pub(crate) fn destination_is(self, address: IpAddr) -> Self {
+    pub fn destination_is(self, address: IpAddr) -> Self {
         let offset = if address.is_ipv4() { 16 } else { 24 };
         self.field_is(Field::Network(offset), &octets(address))
     }
 
     /// `meta l4proto tcp`
-    pub(crate) fn protocol_is(self, protocol: i32) -> Self {
+    pub fn protocol_is(self, protocol: i32) -> Self {
         self.meta(libc::NFT_META_L4PROTO).equals(&[protocol as u8])
     }
 
     /// `oif "lo"`: the loopback interface has the index 1 in each namespace.
-    pub(crate) fn leaves_by_loopback(self) -> Self {
+    pub fn leaves_by_loopback(self) -> Self {
         self.meta(libc::NFT_META_OIF).equals(&1_u32.to_ne_bytes())
     }
 
     /// `ct status dnat`
-    pub(crate) fn has_dnat(self) -> Self {
+    pub fn has_dnat(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;
         let load = numbers(&[(1, REGISTER), (2, libc::NFT_CT_STATUS.cast_unsigned())]);
         let mut mask = numbers(&[(1, REGISTER), (2, REGISTER), (3, 4)]);
@@ -160,13 +160,13 @@ impl Rule {
     }
 
     /// `numgen inc mod 3 0`: the first of each `count` packets that get here.
-    pub(crate) fn one_in(self, count: u32) -> Self {
+    pub fn one_in(self, count: u32) -> Self {
         let incremental = numbers(&[(1, REGISTER), (2, count), (3, 0)]);
         self.with("numgen", &incremental).equals(&[0; 4])
     }
 
     /// `th dport set 4`. `checksum` is the offset of the checksum in the field's header.
-    pub(crate) fn set_field(self, field: Field, value: &[u8], checksum: u32) -> Self {
+    pub fn set_field(self, field: Field, value: &[u8], checksum: u32) -> Self {
         const INTERNET_CHECKSUM: u32 = 1;
         let (base, offset) = field.base_and_offset();
         let write = [
@@ -181,7 +181,7 @@ impl Rule {
     }
 
     /// `goto to_10_1_0_9`
-    pub(crate) fn goto(self, chain: &str) -> Self {
+    pub fn goto(self, chain: &str) -> Self {
         let mut verdict = numbers(&[(1, libc::NFT_GOTO.cast_unsigned())]);
         verdict.extend(text(2, chain));
         let (mut data, mut immediate) = (Vec::new(), numbers(&[(1, VERDICT_REGISTER)]));
@@ -191,7 +191,7 @@ impl Rule {
     }
 
     /// `dnat to 10.1.0.2`
-    pub(crate) fn dnat(self, address: IpAddr) -> Self {
+    pub fn dnat(self, address: IpAddr) -> Self {
         let family = match address {
             IpAddr::V4(_) => libc::NFPROTO_IPV4,
             IpAddr::V6(_) => libc::NFPROTO_IPV6,
@@ -202,7 +202,7 @@ impl Rule {
     }
 
     /// `dnat to :4`, in a table of IPv4.
-    pub(crate) fn dnat_port(self, port: u16) -> Self {
+    pub fn dnat_port(self, port: u16) -> Self {
         let (kind, family) = (libc::NFT_NAT_DNAT, libc::NFPROTO_IPV4);
         let nat = [
             (1, kind.cast_unsigned()),
@@ -213,18 +213,18 @@ impl Rule {
     }
 
     /// `masquerade`
-    pub(crate) fn masquerade(self) -> Self {
+    pub fn masquerade(self) -> Self {
         self.with("masq", &[])
     }
 
     /// `reject with tcp reset`
-    pub(crate) fn reject_with_reset(self) -> Self {
+    pub fn reject_with_reset(self) -> Self {
         let kind = libc::NFT_REJECT_TCP_RST.cast_unsigned();
         self.with("reject", &numbers(&[(1, kind)]))
     }
 
     /// `reject`, by "destination unreachable" with this code.
-    pub(crate) fn reject_with_icmp(self, code: u8) -> Self {
+    pub fn reject_with_icmp(self, code: u8) -> Self {
         let mut reject = numbers(&[(1, libc::NFT_REJECT_ICMP_UNREACH.cast_unsigned())]);
         attribute(&mut reject, 2, &[code]);
         self.with("reject", &reject)

@@ -4,14 +4,14 @@
 //! Containers may change these trees meanwhile: deleted files are skipped, and a directory that was replaced by
 //! a symbolic link is not entered.
 
-use crate::system::tasks;
+use crate::tasks;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// The size of each tree, in bytes; 0 for one that does not exist.
-pub(crate) async fn of<K: Ord + Send + 'static>(
+pub async fn of<K: Ord + Send + 'static>(
     trees: Vec<(K, PathBuf)>,
 ) -> std::collections::BTreeMap<K, u64> {
     let count = move || {
@@ -23,7 +23,7 @@ pub(crate) async fn of<K: Ord + Send + 'static>(
 }
 
 /// The size of one tree, in bytes.
-pub(crate) fn tree(root: &Path) -> u64 {
+pub fn tree(root: &Path) -> u64 {
     let mut linked = BTreeSet::new();
     let mut pending = vec![root.to_owned()];
     let mut bytes = 0;

@@ -23,10 +23,10 @@ use tokio::sync::oneshot;
 use super::tasks;
 
 /// Names the file of the node's namespace to the processes of this program that the node starts in the host's.
-pub(crate) const NAMESPACE_VARIABLE: &str = "WHARFIE_ROOTLESS_NETNS";
+pub const NAMESPACE_VARIABLE: &str = "WHARFIE_ROOTLESS_NETNS";
 
 /// The network between the node's namespace and slirp4netns(1). It is link-local, so that it hides no other network.
-pub(crate) const UPLINK_SUBNET: &str = "169.254.2.0/24";
+pub const UPLINK_SUBNET: &str = "169.254.2.0/24";
 /// The third address of that network, at which slirp4netns passes queries to the host's name server.
 const UPLINK_NAME_SERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 2, 3);
 
@@ -41,7 +41,7 @@ static HOST: OnceLock<HostThread> = OnceLock::new();
 
 /// Leaves one thread in the host's namespace, and moves the caller to the one at `namespace`. The caller must be the only
 /// thread so far.
-pub(crate) fn leave(namespace: &Path) -> io::Result<()> {
+pub fn leave(namespace: &Path) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
     let (thread_tx, thread_rx) = mpsc::channel();
@@ -62,12 +62,12 @@ pub(crate) fn leave(namespace: &Path) -> io::Result<()> {
 }
 
 /// In a process that a rootless node has started: goes to the node's namespace. Does nothing in others.
-pub(crate) fn follow_node() -> io::Result<()> {
+pub fn follow_node() -> io::Result<()> {
     std::env::var_os(NAMESPACE_VARIABLE).map_or(Ok(()), |path| leave(Path::new(&path)))
 }
 
 /// True in the process of a rootless node.
-pub(crate) fn is_rootless() -> bool {
+pub fn is_rootless() -> bool {
     HOST.get().is_some()
 }
 
@@ -77,7 +77,7 @@ pub fn environment() -> Option<(&'static str, &'static Path)> {
 }
 
 /// Runs a future in the host's namespace, and so the tasks that it starts. It is cancelled with its caller.
-pub(crate) fn run<T: Send + 'static>(
+pub fn run<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, T> {
     let work = work.boxed();
@@ -106,7 +106,7 @@ pub fn call<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
 }
 
 /// The path of a table of the host's namespace, such as `route` (proc_pid_net(5)).
-pub(crate) fn table(name: &str) -> String {
+pub fn table(name: &str) -> String {
     match HOST.get() {
         Some(host) => format!("/proc/self/task/{}/net/{name}", host.thread),
         None => format!("/proc/net/{name}"),
@@ -114,7 +114,7 @@ pub(crate) fn table(name: &str) -> String {
 }
 
 /// The address at which a container reaches the host's programs. With root, that is the gateway of its network.
-pub(crate) fn address_behind(gateway: IpAddr) -> IpAddr {
+pub fn address_behind(gateway: IpAddr) -> IpAddr {
     if !is_rootless() {
         return gateway;
     }
@@ -128,7 +128,7 @@ pub(crate) fn address_behind(gateway: IpAddr) -> IpAddr {
 }
 
 /// The host's `/etc/resolv.conf`, for a container in the node's namespace.
-pub(crate) fn resolv_conf(of_host: String) -> String {
+pub fn resolv_conf(of_host: String) -> String {
     if is_rootless() {
         with_uplink_name_server(&of_host)
     } else {

@@ -6,10 +6,10 @@ use scheduler::compose::parse_duration;
 use scheduler::model::time::Timestamp;
 
 /// Docker's text for a time that is not set.
-pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
+pub const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// RFC 3339 in UTC, with as many fractional digits as needed.
-pub(crate) fn rfc3339(at: Timestamp) -> String {
+pub fn rfc3339(at: Timestamp) -> String {
     if at == Timestamp::EPOCH {
         return NEVER.to_owned();
     }
@@ -18,26 +18,26 @@ pub(crate) fn rfc3339(at: Timestamp) -> String {
 }
 
 /// RFC 3339 without fractions, as in the creation time of volumes.
-pub(crate) fn rfc3339_seconds(at: Timestamp) -> String {
+pub fn rfc3339_seconds(at: Timestamp) -> String {
     rfc3339(Timestamp::from_nanos(
         at.as_nanos() / 1_000_000_000 * 1_000_000_000,
     ))
 }
 
 /// RFC 3339, or [`NEVER`].
-pub(crate) fn rfc3339_or_never(at: Option<Timestamp>) -> String {
+pub fn rfc3339_or_never(at: Option<Timestamp>) -> String {
     at.map_or_else(|| NEVER.to_owned(), rfc3339)
 }
 
 /// Whole seconds since the epoch.
-pub(crate) fn unix_seconds(at: Timestamp) -> u64 {
+pub fn unix_seconds(at: Timestamp) -> u64 {
     at.as_nanos() / 1_000_000_000
 }
 
 /// Parses `since` and `until`: Unix seconds with an optional fraction, RFC 3339, or a duration before now.
 ///
 /// Returns `None` for other text. 0 means no limit.
-pub(crate) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
+pub fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     if let Some(at) = parse_seconds(text) {
         return Some(at);
     }
@@ -66,7 +66,7 @@ fn parse_seconds(text: &str) -> Option<Timestamp> {
 /// Formats a duration as `docker ps` does: `About a minute`, `3 hours`.
 ///
 /// Source: docker/go-units, `HumanDuration`.
-pub(crate) fn human(duration: Duration) -> String {
+pub fn human(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let minutes = seconds / 60;
     let hours = (duration.as_secs_f64() / 3600.0).round() as u64;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 
 /// Displays `error: cause: cause of the cause`. A cause that the text contains already is left out.
-pub(crate) struct ErrorChain<'a>(pub(crate) &'a dyn Error);
+pub struct ErrorChain<'a>(pub &'a dyn Error);
 
 impl fmt::Display for ErrorChain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

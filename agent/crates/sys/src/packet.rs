@@ -10,14 +10,14 @@ use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, UnixAddr, 
 use serde::de::DeserializeOwned;
 
 /// Largest message.
-pub(crate) const MAX_PACKET_BYTES: usize = 256 * 1024;
+pub const MAX_PACKET_BYTES: usize = 256 * 1024;
 /// The three standard streams of a program.
 const MAX_DESCRIPTORS: usize = 3;
 
 /// A received message.
-pub(crate) struct Packet {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) descriptors: Vec<OwnedFd>,
+pub struct Packet {
+    pub bytes: Vec<u8>,
+    pub descriptors: Vec<OwnedFd>,
 }
 
 impl Packet {
@@ -26,12 +26,12 @@ impl Packet {
     /// # Errors
     ///
     /// `EBADMSG` if it is not a valid message of type `T`.
-    pub(crate) fn parse<T: DeserializeOwned>(&self) -> nix::Result<T> {
+    pub fn parse<T: DeserializeOwned>(&self) -> nix::Result<T> {
         serde_json::from_slice(&self.bytes).map_err(|_| Errno::EBADMSG)
     }
 }
 
-pub(crate) fn send(
+pub fn send(
     socket: impl AsFd,
     bytes: &[u8],
     descriptors: &[BorrowedFd<'_>],
@@ -55,7 +55,7 @@ pub(crate) fn send(
 }
 
 /// Receives the next message; `None` if the other side has closed the connection.
-pub(crate) fn receive(socket: impl AsFd, flags: MsgFlags) -> nix::Result<Option<Packet>> {
+pub fn receive(socket: impl AsFd, flags: MsgFlags) -> nix::Result<Option<Packet>> {
     let mut bytes = vec![0; MAX_PACKET_BYTES];
     let mut space = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
     let (length, descriptors, truncated) = {

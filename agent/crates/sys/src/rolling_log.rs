@@ -21,15 +21,15 @@ const EXTENSION: &str = "jsonl";
 
 /// The bounds of a log. The last lines of a file may exceed `file_bytes`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogLimits {
-    pub(crate) files: usize,
-    pub(crate) file_bytes: u64,
+pub struct LogLimits {
+    pub files: usize,
+    pub file_bytes: u64,
     /// Lines of a longer time go to another file, so that old ones can be deleted.
-    pub(crate) file_duration: Duration,
+    pub file_duration: Duration,
 }
 
 #[derive(Debug)]
-pub(crate) struct RollingLog {
+pub struct RollingLog {
     directory: PathBuf,
     limits: LogLimits,
     pending: Vec<u8>,
@@ -46,7 +46,7 @@ struct CurrentFile {
 
 impl RollingLog {
     /// Creates nothing before the first flush.
-    pub(crate) fn new(directory: PathBuf, limits: LogLimits) -> Self {
+    pub fn new(directory: PathBuf, limits: LogLimits) -> Self {
         Self {
             directory,
             limits,
@@ -56,7 +56,7 @@ impl RollingLog {
     }
 
     /// Adds a line, which must not contain a line break.
-    pub(crate) fn push(&mut self, line: &[u8]) {
+    pub fn push(&mut self, line: &[u8]) {
         self.pending.extend_from_slice(line);
         self.pending.push(b'\n');
     }
@@ -66,7 +66,7 @@ impl RollingLog {
     /// # Errors
     ///
     /// Fails if the disk does, for example because it is full. The lines are lost then.
-    pub(crate) fn flush(&mut self, now: Timestamp) -> io::Result<()> {
+    pub fn flush(&mut self, now: Timestamp) -> io::Result<()> {
         let pending = std::mem::take(&mut self.pending);
         if pending.is_empty() {
             return Ok(());
@@ -86,7 +86,7 @@ impl RollingLog {
     /// # Errors
     ///
     /// Fails if a file cannot be read.
-    pub(crate) fn read(&self, since: Timestamp, mut handle: impl FnMut(&str)) -> io::Result<()> {
+    pub fn read(&self, since: Timestamp, mut handle: impl FnMut(&str)) -> io::Result<()> {
         let files = self.files();
         for (index, start) in files.iter().enumerate() {
             let end = files.get(index + 1);

@@ -22,7 +22,7 @@ pub(super) const THREAD_NAME: &str = "netns";
 
 /// True if this process is root of a user namespace only, as those of a rootless node are. The kernel then denies what
 /// concerns the whole machine: device nodes, device filters, `trusted.` attributes (user_namespaces(7)).
-pub(crate) fn in_user_namespace() -> bool {
+pub fn in_user_namespace() -> bool {
     static NESTED: OnceLock<bool> = OnceLock::new();
     *NESTED.get_or_init(|| {
         let map = std::fs::read_to_string("/proc/self/uid_map");
@@ -31,7 +31,7 @@ pub(crate) fn in_user_namespace() -> bool {
 }
 
 /// False for an owner that this process's user namespace lacks: the kernel would only say "invalid argument".
-pub(crate) fn is_mapped(uid: u32, gid: u32) -> bool {
+pub fn is_mapped(uid: u32, gid: u32) -> bool {
     static MAPS: LazyLock<[String; 2]> = LazyLock::new(|| {
         ["uid_map", "gid_map"]
             .map(|name| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default())
@@ -48,27 +48,27 @@ fn maps(map: &str, id: u32) -> bool {
 }
 
 /// The pids of all processes.
-pub(crate) fn process_ids() -> impl Iterator<Item = u32> {
+pub fn process_ids() -> impl Iterator<Item = u32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// A network namespace, kept alive by this value.
-pub(crate) struct NetworkNamespace(File);
+pub struct NetworkNamespace(File);
 
 impl NetworkNamespace {
     /// The namespace of a running process.
-    pub(crate) fn of(pid: u32) -> io::Result<Self> {
+    pub fn of(pid: u32) -> io::Result<Self> {
         File::open(format!("/proc/{pid}/ns/net")).map(Self)
     }
 
     /// Identifies the namespace as long as it exists.
-    pub(crate) fn inode(&self) -> io::Result<u64> {
+    pub fn inode(&self) -> io::Result<u64> {
         self.0.metadata().map(|metadata| metadata.ino())
     }
 
     /// True if it is the namespace of the calling thread.
-    pub(crate) fn is_ours(&self) -> io::Result<bool> {
+    pub fn is_ours(&self) -> io::Result<bool> {
         let ours = std::fs::metadata("/proc/thread-self/ns/net")?;
         let this = self.0.metadata()?;
         Ok((ours.dev(), ours.ino()) == (this.dev(), this.ino()))
@@ -76,7 +76,7 @@ impl NetworkNamespace {
 
     /// Runs `work` inside the namespace. It may block, and may create sockets for the caller's runtime.
     /// It must not use the runtime's pool of blocking threads: a thread that it starts stays in the namespace.
-    pub(crate) async fn run<T, F>(&self, work: F) -> io::Result<T>
+    pub async fn run<T, F>(&self, work: F) -> io::Result<T>
     where
         T: Send + 'static,
         F: FnOnce() -> io::Result<T> + Send + 'static,
@@ -107,16 +107,14 @@ impl NetworkNamespace {
 
 /// A new network namespace without a process of its own: a thread that waits keeps it. It ends with this value, and with
 /// this process.
-pub(crate) struct HeldNamespace {
+pub struct HeldNamespace {
     thread: u32,
     _held: std::sync::mpsc::Sender<()>,
 }
 
 impl HeldNamespace {
     /// `set_up` runs inside of it.
-    pub(crate) async fn new(
-        set_up: impl FnOnce() -> io::Result<()> + Send + 'static,
-    ) -> io::Result<Self> {
+    pub async fn new(set_up: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<Self> {
         let (created_tx, created_rx) = oneshot::channel();
         let (held_tx, held_rx) = std::sync::mpsc::channel::<()>();
         thread::Builder::new()
@@ -140,7 +138,7 @@ impl HeldNamespace {
     }
 
     /// Stands for a process in the namespace, as in `/proc/PID/ns/net`.
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.thread
     }
 }

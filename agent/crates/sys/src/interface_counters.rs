@@ -4,21 +4,21 @@
 
 /// The counters of one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traffic {
-    pub(crate) bytes: u64,
-    pub(crate) packets: u64,
-    pub(crate) errors: u64,
-    pub(crate) dropped: u64,
+pub struct Traffic {
+    pub bytes: u64,
+    pub packets: u64,
+    pub errors: u64,
+    pub dropped: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct InterfaceCounters {
-    pub(crate) received: Traffic,
-    pub(crate) sent: Traffic,
+pub struct InterfaceCounters {
+    pub received: Traffic,
+    pub sent: Traffic,
 }
 
 /// The interfaces with their names, without the loopback interface.
-pub(crate) fn parse(text: &str) -> impl Iterator<Item = (&str, InterfaceCounters)> {
+pub fn parse(text: &str) -> impl Iterator<Item = (&str, InterfaceCounters)> {
     text.lines().skip(2).filter_map(|line| {
         let (name, numbers) = line.split_once(':')?;
         let mut counters = [0; 16];

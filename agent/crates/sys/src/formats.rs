@@ -19,7 +19,7 @@ use thiserror::Error;
 
 /// A version of wharfie, with the generations that it understands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Program {
+pub struct Program {
     version: String,
     oldest: u32,
     newest: u32,
@@ -30,14 +30,14 @@ pub(crate) struct Program {
 #[error(
     "wharfie {own} does not understand {other}: upgrade all nodes to each release in between, one after the other"
 )]
-pub(crate) struct IncompatibleError {
+pub struct IncompatibleError {
     own: String,
     other: String,
 }
 
 impl Program {
     /// This program.
-    pub(crate) fn own() -> Self {
+    pub fn own() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             oldest: 1,
@@ -46,7 +46,7 @@ impl Program {
     }
 
     /// Parses the text that [`Display`](fmt::Display) writes, such as `2-3 0.4.0`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (generations, version) = text.trim_end().split_once(' ')?;
         let (oldest, newest) = generations.split_once('-')?;
         Some(Self {
@@ -56,14 +56,14 @@ impl Program {
         })
     }
 
-    pub(crate) fn version(&self) -> &str {
+    pub fn version(&self) -> &str {
         &self.version
     }
 
     /// # Errors
     ///
     /// Returns [`IncompatibleError`] if there is no generation that both programs understand.
-    pub(crate) fn check_peer(&self, other: &Self) -> Result<(), IncompatibleError> {
+    pub fn check_peer(&self, other: &Self) -> Result<(), IncompatibleError> {
         if self.oldest <= other.newest && other.oldest <= self.newest {
             return Ok(());
         }
@@ -74,7 +74,7 @@ impl Program {
     }
 
     /// True if this program can read the files that the other one has written.
-    pub(crate) fn can_read_files_of(&self, other: &Self) -> bool {
+    pub fn can_read_files_of(&self, other: &Self) -> bool {
         other.oldest <= self.newest
     }
 }

@@ -15,31 +15,31 @@ use xattr::FileExt as _;
 use super::namespace::in_user_namespace;
 
 /// The attribute with a file's capabilities.
-pub(crate) const CAPABILITY: &str = "security.capability";
+pub const CAPABILITY: &str = "security.capability";
 
 /// Extended attributes, by name.
-pub(crate) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+pub type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// True for an attribute that image layers carry: capabilities, ACLs and user attributes. Packing, unpacking, copying and
 /// comparing layers all use this definition.
-pub(crate) fn belongs_to_layer(name: &[u8]) -> bool {
+pub fn belongs_to_layer(name: &[u8]) -> bool {
     name == CAPABILITY.as_bytes()
         || name.starts_with(b"user.") && !is_user_overlay(name)
         || name.starts_with(b"system.posix_acl_")
 }
 
 /// The attributes of a file that [belong to a layer](belongs_to_layer). Does not follow a final symlink.
-pub(crate) fn of_path(path: &Path) -> io::Result<Xattrs> {
+pub fn of_path(path: &Path) -> io::Result<Xattrs> {
     read(xattr::list(path), |name| xattr::get(path, name))
 }
 
 /// Like [`of_path`], for an open file.
-pub(crate) fn of_file(file: &File) -> io::Result<Xattrs> {
+pub fn of_file(file: &File) -> io::Result<Xattrs> {
     read(file.list_xattr(), |name| file.get_xattr(name))
 }
 
 /// Like [`of_path`], for a descriptor that was opened with `O_PATH`.
-pub(crate) fn of_descriptor(file: BorrowedFd<'_>) -> io::Result<Xattrs> {
+pub fn of_descriptor(file: BorrowedFd<'_>) -> io::Result<Xattrs> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     read(xattr::list_deref(&path), |name| {
         xattr::get_deref(&path, name)
@@ -47,19 +47,19 @@ pub(crate) fn of_descriptor(file: BorrowedFd<'_>) -> io::Result<Xattrs> {
 }
 
 /// The names of all attributes of a file. Does not follow a final symlink.
-pub(crate) fn names(path: &Path) -> io::Result<Vec<OsString>> {
+pub fn names(path: &Path) -> io::Result<Vec<OsString>> {
     Ok(Vec::from_iter(
         if_supported(xattr::list(path))?.into_iter().flatten(),
     ))
 }
 
 /// The value of [`CAPABILITY`]. Does not follow a final symlink.
-pub(crate) fn capability(path: &Path) -> io::Result<Option<Vec<u8>>> {
+pub fn capability(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(if_supported(xattr::get(path, CAPABILITY))?.flatten())
 }
 
 /// Sets the layer attributes of a symlink, FIFO or device, which cannot be opened. Linux has no user attributes for these.
-pub(crate) fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) -> io::Result<()> {
+pub fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) -> io::Result<()> {
     for (key, value) in all {
         if belongs_to_layer(key) && !key.starts_with(b"user.") {
             let path = Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name);
@@ -70,7 +70,7 @@ pub(crate) fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) ->
 }
 
 /// A name as part of a PAX key, which ends at the first `=`. GNU tar 1.34 uses these escapes; image layers have none.
-pub(crate) fn escape_name(name: &[u8]) -> Vec<u8> {
+pub fn escape_name(name: &[u8]) -> Vec<u8> {
     let escaped = name.iter().flat_map(|byte| match byte {
         b'%' => b"%25",
         b'=' => b"%3D",
@@ -80,7 +80,7 @@ pub(crate) fn escape_name(name: &[u8]) -> Vec<u8> {
 }
 
 /// Undoes [`escape_name`]. Any other `%` stays.
-pub(crate) fn unescape_name(mut escaped: &[u8]) -> Vec<u8> {
+pub fn unescape_name(mut escaped: &[u8]) -> Vec<u8> {
     let mut name = Vec::new();
     loop {
         let (byte, rest) = match escaped {
@@ -95,7 +95,7 @@ pub(crate) fn unescape_name(mut escaped: &[u8]) -> Vec<u8> {
 }
 
 /// `None` on a file system without extended attributes.
-pub(crate) fn if_supported<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn if_supported<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(None),
         result => result.map(Some),
@@ -119,13 +119,13 @@ fn read(
 
 /// True for an attribute that a copy of the file has on another host, too: capabilities, access lists, those of users.
 /// Those of overlayfs and SELinux labels belong to the host.
-pub(crate) fn belongs_to_file(name: &[u8]) -> bool {
+pub fn belongs_to_file(name: &[u8]) -> bool {
     !name.starts_with(b"trusted.") && name != b"security.selinux" && !is_user_overlay(name)
 }
 
 /// True for an attribute that the backup of a volume has. A volume may hold the layers of another container engine, whose
 /// removed files would come back without the attributes of overlayfs.
-pub(crate) fn belongs_to_volume(name: &[u8]) -> bool {
+pub fn belongs_to_volume(name: &[u8]) -> bool {
     name != b"security.selinux"
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn is_user_overlay(name: &[u8]) -> bool {
 }
 
 /// The attribute of a directory that hides those of lower layers.
-pub(crate) fn overlay_opaque() -> &'static str {
+pub fn overlay_opaque() -> &'static str {
     if in_user_namespace() {
         "user.overlay.opaque"
     } else {
@@ -147,7 +147,7 @@ pub(crate) fn overlay_opaque() -> &'static str {
 /// stand beside it.
 ///
 /// Source: kernel `filesystems/overlayfs.rst`, "User xattr".
-pub(crate) fn overlay_options(options: &str) -> String {
+pub fn overlay_options(options: &str) -> String {
     if in_user_namespace() {
         options.replace(",redirect_dir=off", "") + ",userxattr"
     } else {

@@ -10,7 +10,7 @@ use std::path::Path;
 use super::xattrs;
 
 /// Copies owner, mode, modification time and the extended attributes that layers carry. Neither path may be a symlink.
-pub(crate) fn copy_metadata(from: &Path, to: &Path) -> io::Result<()> {
+pub fn copy_metadata(from: &Path, to: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(from)?;
     // First, because a new owner clears setuid bits and capabilities.
     chown(to, Some(metadata.uid()), Some(metadata.gid()))?;

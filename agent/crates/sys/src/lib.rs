@@ -1,0 +1,28 @@
+//! Small tools that several modules share: files, clocks, namespaces, netlink, errors.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub mod body;
+pub mod clock;
+pub mod companion;
+pub mod disk_usage;
+pub mod durable;
+pub mod encryption;
+pub mod error_chain;
+pub mod formats;
+pub mod host_network;
+pub mod host_paths;
+pub mod http_client;
+pub mod interface_counters;
+pub mod listener;
+pub mod metadata;
+pub mod mount_table;
+pub mod namespace;
+pub mod nfnetlink;
+pub mod nft_batch;
+pub mod packet;
+pub mod rolling_log;
+pub mod routes;
+pub mod tarball;
+pub mod tasks;
+pub mod time_format;
+pub mod xattrs;
