@@ -123,7 +123,6 @@ pub(crate) use result_files::{pack_files, visit_files};
 pub use sandbox::{SandboxConfig, Sandboxes};
 pub(crate) use sent_context::compare as compare_context;
 pub use sent_context::{ContextEntry, ContextListing, FileName, MissingFiles, list_context};
-pub(crate) use step_network::is_step_network;
 
 /// Files of clients stay for so long after their last build. BuildKit's value.
 const CLIENT_FILES_AGE: Duration = Duration::from_secs(48 * 3600);

@@ -12,7 +12,6 @@ mod host_shutdown;
 mod kept_sockets;
 pub mod log;
 mod node_id;
-pub(crate) mod node_info;
 pub mod preflight;
 mod process;
 mod role;
@@ -54,16 +53,16 @@ use crate::node::assignment_store::{self, AssignmentStore, AssignmentStoreError,
 
 pub use self::config::DaemonConfig;
 pub use self::kept_sockets::KeptSockets;
-pub use self::node_info::{GenericResources, ResourcesError};
 pub use self::stop_containers::stop_containers;
 pub use self::user_remap::{UserRemapError, user_remap};
+pub use crate::host::linux::node_info::{GenericResources, ResourcesError};
 
 use self::drivers::{is_default_instance, open_drivers};
-use self::node_info::OwnDescription;
 use self::preflight::HostCapabilities;
 use self::process::Pidfile;
 use self::role::{NodeRole, RoleConfig};
 use self::tasks::{Channels, TaskConfig, Tasks};
+use crate::host::linux::node_info::OwnDescription;
 
 /// The reason for the end of a node that had no error.
 #[derive(Debug)]

@@ -20,10 +20,10 @@ use scheduler::model::id::{ContainerId, NetworkId, TaskId};
 use scheduler::model::task::Health;
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
-use wharfie_sys::error_chain::ErrorChain;
 
-use crate::drivers::container::Exit;
-use crate::drivers::container::log::FormerContainer;
+use scheduler::model::run::Exit;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::error_chain::ErrorChain;
 
 /// The containers, networks and volumes of this host, as the node knows them.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -16,7 +16,6 @@ mod host_shutdown;
 mod offline_restart;
 mod operations;
 pub mod plan;
-pub(crate) mod reachability;
 mod reporter;
 pub mod task_status;
 
@@ -31,14 +30,14 @@ use scheduler::task_report::{FormerPath, Report};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
-use wharfie_sys::clock::Clock;
 
-use crate::drivers::container::Exit;
 use crate::host::{
     ContainerPhase, Draining, Hooks, Host, HostContainer, HostEvent, ObjectRef, Observed, OpError,
 };
 use crate::node::assignment_store::{LastKnown, OfflineRestarts};
 use crate::node::plan::{AssignmentSource, Wanted, plan};
+use scheduler::model::run::Exit;
+use wharfie_sys::clock::Clock;
 
 pub use self::host_shutdown::HostShutdown;
 use self::offline_restart::{OfflineRestarter, RestartDecision};

@@ -15,6 +15,7 @@ pub mod node;
 pub mod node_health;
 pub mod quantity;
 pub mod rollout;
+pub mod run;
 pub mod schedule;
 pub mod service;
 pub mod stack;

@@ -12,6 +12,8 @@ pub(crate) mod resource_usage;
 pub mod shared_map;
 
 mod index;
+#[cfg(feature = "testing")]
+pub mod testing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use agent::drivers::container::log::Stream;
 use agent::drivers::container::oci::Spec;
 use agent::drivers::container::{
-    Bundle, Containers, ExecRequest, Exit, ExitEvent, LogFiles, LogOptions, Phase, Stdin,
+    Bundle, Containers, ExecRequest, ExitEvent, LogFiles, LogOptions, Phase, Stdin,
 };
 use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::run::Exit;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;

@@ -12,12 +12,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use agent::drivers::container::Exit;
 use agent::host::{
     ContainerPhase, Done, Hooks, Host, HostContainer, HostEvent, Observed, Op, OpError, Run,
 };
 use scheduler::assignment::{AssignedNetwork, Assignment};
 use scheduler::model::id::{ContainerId, NetworkId, TaskId};
+use scheduler::model::run::Exit;
 use scheduler::model::service::RestartCondition;
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;

@@ -48,8 +48,6 @@ pub(super) mod secrets;
 pub(super) mod swarm;
 pub(super) mod system;
 mod terminal;
-#[cfg(test)]
-pub(crate) mod testing;
 pub(super) mod usage;
 pub(super) mod volumes;
 pub(super) mod wait;

@@ -19,10 +19,6 @@ use scheduler::dockerfile::plan::{
 use scheduler::model::container::{ContainerSpec, HostAddress, NamespaceMode};
 use scheduler::model::id::TaskId;
 use tokio::task::JoinSet;
-use wharfie_sys::error_chain::ErrorChain;
-use wharfie_sys::host_network;
-use wharfie_sys::metadata::copy_metadata;
-use wharfie_sys::tasks::blocking;
 
 use super::cache_mount::{CacheMount, CacheRequest};
 use super::copy::{self, Source};
@@ -36,10 +32,15 @@ use crate::drivers::container::spec::{
     SpecInput,
 };
 use crate::drivers::container::user::{self, UserError, UserFiles, layers};
-use crate::drivers::container::{ContainerError, Exit, device};
+use crate::drivers::container::{ContainerError, device};
 use crate::drivers::dns;
 use crate::drivers::image::Platform;
 use crate::drivers::secret::SecretFile;
+use scheduler::model::run::Exit;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::metadata::copy_metadata;
+use wharfie_sys::tasks::blocking;
 
 /// As in BuildKit: some scripts look for it.
 const HOSTNAME: &str = "buildkitsandbox";

@@ -16,7 +16,6 @@ use scheduler::model::container::ContainerDefaults;
 use scheduler::model::id::ContainerId;
 use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
-use wharfie_sys::tasks;
 
 use super::cache_mount::CacheMounts;
 use super::fetch::DownloadCache;
@@ -24,11 +23,13 @@ use super::step_network::StepNetwork;
 use crate::drivers::container::files::Root;
 use crate::drivers::container::spec::BuiltSpec;
 use crate::drivers::container::{
-    Bundle, ContainerError, Containers, Exit, ExitEvent, LogOptions, Stdin, cgroup_parent,
+    Bundle, ContainerError, Containers, ExitEvent, LogOptions, Stdin, cgroup_parent,
 };
 use crate::drivers::dns::NameServers;
 use crate::drivers::network::Networks;
 use crate::drivers::secret::Secrets;
+use scheduler::model::run::Exit;
+use wharfie_sys::tasks;
 
 /// The parent of the steps' cgroups.
 const CGROUP_PARENT: &str = "/wharfie";

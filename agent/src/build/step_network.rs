@@ -14,6 +14,7 @@ use ipnet::{IpNet, Ipv4Net};
 use scheduler::assignment::{AssignedInterface, AssignedNetwork};
 use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::network::mac_of;
+use scheduler::model::network::{BUILD_NETWORK, is_build_network};
 use tracing::warn;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::namespace::HeldNamespace;
@@ -24,7 +25,6 @@ use crate::drivers::container::every_group;
 use crate::drivers::dns::{DnsView, NameServers, Upstream};
 use crate::drivers::network::{Endpoint, Networks};
 
-const ID: &str = "build";
 /// Of each subnet, the first address is the bridge's.
 const PREFIX_LEN: u8 = 24;
 
@@ -89,11 +89,6 @@ impl Drop for UsedNamespace {
     }
 }
 
-/// True for the network of build steps, which no assignment has.
-pub(crate) fn is_step_network(id: &NetworkId) -> bool {
-    id.as_str() == ID
-}
-
 impl StepNetwork {
     pub(super) fn new(networks: Arc<Networks>, dns: Arc<NameServers>) -> Arc<Self> {
         Arc::new(Self {
@@ -116,19 +111,19 @@ impl StepNetwork {
                 .networks
                 .networks_of(&container)
                 .iter()
-                .any(is_step_network)
+                .any(is_build_network)
             {
                 self.disconnect(&container).await;
             }
         }
         let observed = self.networks.observe().await.unwrap_or_default();
-        if observed.iter().any(|network| is_step_network(&network.id)) {
+        if observed.iter().any(|network| is_build_network(&network.id)) {
             self.remove().await;
         }
     }
 
     async fn remove(&self) {
-        if let Err(error) = self.networks.remove(&NetworkId::new(ID)).await {
+        if let Err(error) = self.networks.remove(&NetworkId::new(BUILD_NETWORK)).await {
             warn!(error = %ErrorChain(&error), "cannot remove the network of build steps");
         }
     }
@@ -293,8 +288,8 @@ fn free_network() -> Result<AssignedNetwork, BuildError> {
     })?;
     Ok(AssignedNetwork {
         parent: None,
-        id: NetworkId::new(ID),
-        name: ID.into(),
+        id: NetworkId::new(BUILD_NETWORK),
+        name: BUILD_NETWORK.into(),
         subnet: IpNet::V4(subnet),
         gateway: Ipv4Addr::from(u32::from(subnet.network()) + 1).into(),
         ipv6: None,

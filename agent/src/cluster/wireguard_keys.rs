@@ -10,13 +10,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use scheduler::model::network::WireGuardKey;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 use wharfie_sys::durable;
 use wharfie_sys::encryption::{EncryptionError, Encryptor, NodeKey};
 
 use super::identity::Identity;
-use crate::drivers::network::wireguard::Key;
 
 /// A rotation of the CA may bring several certificates before an assignment arrives.
 const KEPT: usize = 4;
@@ -26,7 +26,7 @@ struct StoredKeys {
     /// The CA and the start of the certificate that the newest key was made for.
     certificate: Option<(String, SystemTime)>,
     /// The newest last.
-    private_keys: Vec<Key>,
+    private_keys: Vec<WireGuardKey>,
 }
 
 pub(crate) struct WireGuardKeyStore {
@@ -50,7 +50,7 @@ impl WireGuardKeyStore {
     }
 
     /// The private keys, the newest last. That one is made for this certificate.
-    pub(crate) fn keys_for(&mut self, identity: &Identity) -> Vec<Key> {
+    pub(crate) fn keys_for(&mut self, identity: &Identity) -> Vec<WireGuardKey> {
         let certificate = Some((identity.ca.clone(), identity.certificate.not_before));
         if self.stored.certificate != certificate {
             self.stored.certificate = certificate;

@@ -12,7 +12,7 @@ use scheduler::model::node::{AddressPool, NodeDescription};
 use crate::api::remote::RemoteAddress;
 use crate::cluster::acme::AcmeConfig;
 
-use super::node_info::{self, GenericResources};
+use crate::host::linux::node_info::{self, GenericResources};
 
 /// The settings of a node, with the names of dockerd's options.
 #[derive(Clone, Debug)]

@@ -23,7 +23,6 @@ use wharfie_sys::host_network;
 use wharfie_sys::tasks;
 
 use super::host_shutdown::{self, ShutdownChannels};
-use super::node_info::OwnDescription;
 use super::role::NodeRole;
 use super::{RunError, allocator};
 use crate::api;
@@ -41,11 +40,12 @@ use crate::drivers::container::ExitEvent;
 use crate::drivers::container::log::FormerLogs;
 use crate::drivers::network::{Networks, wireguard};
 use crate::host::OpError;
+use crate::host::linux::node_info::OwnDescription;
+use crate::host::linux::reachability::{self, ProbeChannels};
 use crate::host::linux::{Drivers, LinuxHost};
 use crate::monitoring::Monitoring;
 use crate::monitoring::host_health::{self, HealthChecks};
 use crate::node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRestarts};
-use crate::node::reachability::{self, ProbeChannels};
 use crate::node::{self, ManagerLink, NodeChannels, OperationErrors, SessionReport};
 
 /// Reports are sent at most once an iteration of the node loop: the session falls behind only without a connection.

@@ -62,6 +62,7 @@ use std::path::PathBuf;
 
 use crate::drivers::container::oci::Spec;
 use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::run::Exit;
 use scheduler::model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -155,18 +156,6 @@ pub enum Phase {
         started_at: Timestamp,
     },
     Ended(Exit),
-}
-
-/// The result of a run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exit {
-    /// 0 to 255; 128 + n for signal n; 125 to 127 if the program could not be started, as in Docker.
-    pub code: i32,
-    pub oom_killed: bool,
-    pub started_at: Option<Timestamp>,
-    pub finished_at: Timestamp,
-    /// The reason why the program could not be started, or why its exit code is unknown.
-    pub error: Option<String>,
 }
 
 /// Sent once for each run that ends while this agent watches it.

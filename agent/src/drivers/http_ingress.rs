@@ -42,7 +42,7 @@ pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
 pub use tls::is_for_other_hosts;
-pub(crate) use tls::{ACME_TLS, preference, validity};
+pub(crate) use tls::preference;
 
 /// The `argv[0]` by which the program knows that it is the ingress.
 const NAME: &str = "wharfie-ingress";

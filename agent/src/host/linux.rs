@@ -12,6 +12,8 @@
 //! | [`hook`] | commands that accompany a container's life |
 //! | [`share`] | volumes of other containers, files of images |
 //! | [`hosts`] | the text of `/etc/hosts` (pure) |
+//! | [`reachability`] | probes of the overlay networks |
+//! | [`node_info`] | the description of this machine for its registration |
 
 mod api_socket;
 mod balancers;
@@ -20,8 +22,10 @@ mod connections;
 mod hook;
 mod hosts;
 mod logging;
+pub(crate) mod node_info;
 mod prepare;
 mod probe;
+pub(crate) mod reachability;
 mod run;
 mod share;
 
@@ -38,18 +42,15 @@ use std::time::Duration;
 use scheduler::assignment::{AssignedNetwork, Assignment};
 use scheduler::model::container::ContainerDefaults;
 use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::network::is_build_network;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tracing::warn;
-use wharfie_sys::clock::Clock;
-use wharfie_sys::tasks;
 
 use super::{
     AnonymousVolumes, ContainerPhase, Done, Host, HostContainer, HostEvent, Observed, Op, OpError,
 };
-use crate::build::is_step_network;
 use crate::distribution::puller::Puller;
-use crate::drivers::container::log::FormerContainer;
 use crate::drivers::container::{Containers, ExitEvent, ObservedContainer, Phase as DriverPhase};
 use crate::drivers::dns::NameServers;
 use crate::drivers::http_ingress::IngressProcess;
@@ -57,6 +58,9 @@ use crate::drivers::image::Images;
 use crate::drivers::network::Networks;
 use crate::drivers::secret::Secrets;
 use crate::drivers::volume::Volumes;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::clock::Clock;
+use wharfie_sys::tasks;
 
 /// The drivers of this machine.
 pub struct Drivers {
@@ -200,7 +204,7 @@ impl LinuxHost {
             observed.containers.insert(id, container);
         }
         let networks = drivers.networks.observe().await?.into_iter();
-        for network in networks.filter(|network| !is_step_network(&network.id)) {
+        for network in networks.filter(|network| !is_build_network(&network.id)) {
             observed.networks.insert(network.id, None);
         }
         for (name, volume) in drivers.volumes.list().await? {
@@ -263,7 +267,7 @@ impl LinuxHost {
     /// Releases the interfaces, ports and secrets of containers that ended while no agent was running.
     async fn release_exited(&self, observed: &Observed) {
         let networks = &self.drivers.networks;
-        let is_own = |id: &ContainerId| !networks.networks_of(id).iter().any(is_step_network);
+        let is_own = |id: &ContainerId| !networks.networks_of(id).iter().any(is_build_network);
         for id in networks.containers().into_iter().filter(is_own) {
             let alive = observed
                 .containers

@@ -9,7 +9,7 @@ use scheduler::model::time::Timestamp;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::{Done, Host, HostEvent, Observed, Op, OpError};
-use crate::drivers::container::Exit;
+use scheduler::model::run::Exit;
 
 pub struct SimulatedHost {
     observed: Observed,

@@ -11,16 +11,16 @@ use scheduler::model::task::DesiredState;
 use scheduler::model::time::Timestamp;
 use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
-use wharfie_sys::tasks;
 
 use super::{NodeLoop, task_status};
-use crate::drivers::container::Exit;
 use crate::host::{
     ContainerPhase, Done, Hooks, Host, HostContainer, ObjectRef, Op, OpError, Run, StopStage,
     Stopping,
 };
 use crate::node::plan::is_kill;
 use crate::node::task_status::Activity;
+use scheduler::model::run::Exit;
+use wharfie_sys::tasks;
 
 /// The wait after the first failure of an operation; it doubles up to the maximum.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(200);

@@ -22,13 +22,13 @@ use scheduler::model::id::{ContainerId, NetworkId};
 use scheduler::model::task::{DesiredState, StopRequest};
 use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
+use scheduler::notation;
 use scheduler::reconcile::restart;
 
-use crate::drivers::container::log::FormerContainer;
-use crate::drivers::container::spec::parse_signal;
 use crate::host::{
     AnonymousVolumes, ContainerPhase, Draining, Hooks, HostContainer, Observed, Op, Run, StopStage,
 };
+use scheduler::model::run::FormerContainer;
 
 /// Docker's time between the stop signal and the kill.
 const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
@@ -594,7 +594,7 @@ fn stop_timeout(request: Option<&StopRequest>, grace: Duration) -> Option<Durati
 /// True if the container is to be killed, without hooks or a grace period.
 pub fn is_kill(request: Option<&StopRequest>) -> bool {
     let signal = request.and_then(|request| request.signal.as_deref());
-    let number = signal.and_then(|text| parse_signal(text).ok());
+    let number = signal.and_then(notation::signal::parse);
     number == Some(libc::SIGKILL)
 }
 

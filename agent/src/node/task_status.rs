@@ -8,9 +8,9 @@ use scheduler::model::id::ContainerId;
 use scheduler::model::task::{DesiredState, Fault, TaskState, TaskStatus};
 use scheduler::model::time::Timestamp;
 
-use crate::drivers::container::Exit;
 use crate::host::{ContainerPhase, Draining, Hooks, HostContainer, Observed, Op};
 use crate::node::plan::waits_for;
+use scheduler::model::run::Exit;
 
 /// The operation on a task's container that is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,17 @@ use super::id::{NetworkId, NodeId};
 use super::lease::Leases;
 use super::time::Timestamp;
 
+/// The id and the name of the network of build steps. Each node has its own, which no assignment contains.
+pub const BUILD_NETWORK: &str = "build";
+
+/// True for the network of build steps.
+pub fn is_build_network(id: &NetworkId) -> bool {
+    id.as_str() == BUILD_NETWORK
+}
+
+/// A private or public Curve25519 key for encrypted networks.
+pub type WireGuardKey = [u8; 32];
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {

@@ -2,6 +2,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod body;
+pub mod certificate;
 pub mod clock;
 pub mod companion;
 pub mod disk_usage;

@@ -279,7 +279,7 @@ pub(in crate::api) async fn images(context: &Context, request: &ApiRequest) -> A
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::docker::testing::draw;
+    use scheduler::state::testing::draw;
 
     #[test]
     fn a_container_that_run_is_about_to_start_is_not_stopped() {

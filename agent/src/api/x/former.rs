@@ -9,14 +9,14 @@ use scheduler::model::id::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use url::form_urlencoded::{Serializer, byte_serialize};
-use wharfie_sys::tasks;
 
 use crate::api::docker::logs::former_logs;
 use crate::api::frame::Grouping;
 use crate::api::request::ApiRequest;
 use crate::api::response::{self, ApiResult};
 use crate::api::{Context, EngineError, proxy};
-use crate::drivers::container::log::FormerContainer;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::tasks;
 
 /// A node that takes longer is left out.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,6 +11,7 @@ use scheduler::model::time::Timestamp;
 use scheduler::reconcile::slot;
 use scheduler::state::State;
 use serde::{Deserialize, Serialize};
+use wharfie_sys::certificate::validity;
 use wharfie_sys::clock::wall_time;
 
 use super::cluster;
@@ -21,7 +22,7 @@ use crate::api::docker::lookup;
 use crate::api::docker::phase::FreezerState;
 use crate::api::error::EngineError;
 use crate::api::response::{self, ApiResult};
-use crate::drivers::http_ingress::{check_certificate, preference, validity};
+use crate::drivers::http_ingress::{check_certificate, preference};
 
 /// The host names of all stacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,11 +15,12 @@ use scheduler::model::http_route::{
 };
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
+use wharfie_sys::certificate::ACME_TLS;
+use wharfie_sys::certificate::validity;
 
 use super::any_certificate::AnyCertificate;
 use super::{AcmeConfig, renewal};
 use crate::cluster::manager::ManagerHandle;
-use crate::drivers::http_ingress::{ACME_TLS, validity};
 
 /// For this host to reach the name, while all nodes learn the challenge.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);

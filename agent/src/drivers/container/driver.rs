@@ -14,12 +14,10 @@ use crate::drivers::container::oci::{LinuxResources, Spec};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::time::Timestamp;
 use tokio::sync::mpsc;
-use wharfie_sys::durable::Durability;
-use wharfie_sys::tasks::blocking;
 
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
 use super::health::HealthRecord;
-use super::log::{FormerContainer, FormerLogs};
+use super::log::FormerLogs;
 use super::overlay::Purpose;
 use super::protocol::{Reply, Request};
 use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
@@ -27,10 +25,14 @@ use super::session::{self, AttachInput, AttachOutput, ExecSession};
 use super::shim_connection::ShimConnection;
 use super::spawner::Spawner;
 use super::{
-    Bundle, ContainerError, ExecRequest, Exit, ExitEvent, ImageUse, ObservedContainer, Phase,
-    Stats, kernel, overlay, shim,
+    Bundle, ContainerError, ExecRequest, ExitEvent, ImageUse, ObservedContainer, Phase, Stats,
+    kernel, overlay, shim,
 };
 use crate::drivers::container::memfd_exe;
+use scheduler::model::run::Exit;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::blocking;
 
 mod create;
 mod watch;

@@ -16,7 +16,7 @@ mod message;
 mod read;
 mod write;
 
-pub use former::{FormerContainer, FormerLogs};
+pub use former::FormerLogs;
 pub(super) use forward::LogForwarder;
 pub use forward::probe_receiver;
 pub use message::LogForwarding;

@@ -15,10 +15,11 @@ use nix::sys::socket::{setsockopt, sockopt};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::time::Timestamp;
 use serde::{Deserialize, Serialize};
-use wharfie_sys::durable::Durability;
 
+use super::ExecRequest;
 use super::runtime_error::RuntimeError;
-use super::{ExecRequest, Exit};
+use scheduler::model::run::Exit;
+use wharfie_sys::durable::Durability;
 
 /// An exec with more arguments and environment fails.
 pub(super) use wharfie_sys::packet::MAX_PACKET_BYTES;

@@ -19,10 +19,11 @@ use scheduler::model::id::TaskId;
 use scheduler::model::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use wharfie_sys::durable::{self, Durability};
 
 use super::process::ProcessId;
-use super::{ContainerImage, Exit, LogOptions, Stdin};
+use super::{ContainerImage, LogOptions, Stdin};
+use scheduler::model::run::Exit;
+use wharfie_sys::durable::{self, Durability};
 
 pub(super) const CONFIG: &str = "config.json";
 pub(super) const BUNDLE: &str = "bundle.json";

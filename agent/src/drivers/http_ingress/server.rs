@@ -28,6 +28,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use wharfie_sys::certificate::ACME_TLS;
 use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 use wharfie_sys::tasks;
 
@@ -175,7 +176,7 @@ impl Server {
             let accepted = timeout(HEAD_TIMEOUT, self.tls.accept(stream)).await;
             if let Ok(Ok(stream)) = accepted
                 // An authority wants no more than the handshake.
-                && stream.get_ref().1.alpn_protocol() != Some(tls::ACME_TLS)
+                && stream.get_ref().1.alpn_protocol() != Some(ACME_TLS)
             {
                 let origin = Origin::new(client, "https", permit);
                 self.serve_http(TokioIo::new(stream), origin).await;

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::ServerConfig;
@@ -12,9 +11,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use scheduler::model::time::Timestamp;
 use scheduler::sha256::Sha256;
 use tokio::sync::watch;
+use wharfie_sys::certificate::{ACME_TLS, validity};
 
 use super::table::{RouteTable, host_name};
 
@@ -42,18 +41,6 @@ pub fn is_for_other_hosts(chain: &str, host: &str) -> bool {
     }
 }
 
-/// The time in which the first certificate of a chain is valid; `None` if it cannot be read.
-pub(crate) fn validity(chain: &str) -> Option<(Timestamp, Timestamp)> {
-    let (_, pem) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
-    let certificate = pem.parse_x509().ok()?;
-    let time = |time: x509_parser::time::ASN1Time| {
-        let seconds = u64::try_from(time.timestamp()).ok()?;
-        Some(Timestamp::EPOCH.plus(Duration::from_secs(seconds)))
-    };
-    let validity = certificate.validity();
-    Some((time(validity.not_before)?, time(validity.not_after)?))
-}
-
 /// Orders the certificates of one host name; the greatest is served. That is the one that expires last, among those that
 /// cover the name. Every node chooses the same, whatever its clock says.
 pub(crate) fn preference<'a>(chain: &'a str, host: &str) -> impl Ord + use<'a> {
@@ -74,11 +61,6 @@ fn parse(chain: &str, key: &str) -> Result<CertifiedKey, String> {
         .map_err(|_| "the kind of key is not supported".to_owned())?;
     Ok(CertifiedKey::new(chain, key))
 }
-
-/// The protocol by which an authority asks for the certificate of a challenge.
-///
-/// Source: RFC 8737, section 3.
-pub(crate) const ACME_TLS: &[u8] = b"acme-tls/1";
 
 /// The certificate that answers a challenge over TLS.
 ///

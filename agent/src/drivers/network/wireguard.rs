@@ -18,6 +18,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use boringtun::x25519::{PublicKey, StaticSecret};
 use ipnet::Ipv6Net;
 use scheduler::model::id::NetworkId;
+use scheduler::model::network::WireGuardKey;
 use scheduler::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 use wharfie_sys::tasks;
@@ -37,7 +38,7 @@ const INNER_PREFIX: [u8; 8] = [0xfd, 0x77, 0x68, 0x61, 0x72, 0x66, 0, 0];
 const MIN_MTU: u32 = 1280;
 
 /// A private or public key of Curve25519.
-pub type Key = [u8; 32];
+pub type Key = WireGuardKey;
 
 pub fn public_key(private: &Key) -> Key {
     PublicKey::from(&StaticSecret::from(*private)).to_bytes()

@@ -4,10 +4,10 @@ use std::time::Instant;
 use scheduler::model::id::ContainerId;
 
 use super::*;
-use crate::api::docker::testing::draw;
 use crate::drivers::container::Usage;
 use crate::monitoring::host_usage::HostUsage;
 use crate::monitoring::sampler::ContainerSample;
+use scheduler::state::testing::draw;
 
 const START: u64 = 1_000_000;
 

@@ -7,10 +7,10 @@ use scheduler::model::service::{Service, ServiceMode, ServiceSpec};
 use scheduler::state::{Batch, Change};
 
 use super::*;
-use crate::api::docker::testing::draw;
 use crate::drivers::container::Usage;
 use crate::drivers::network::ContainerTraffic;
 use crate::monitoring::host_usage::HostUsage;
+use scheduler::state::testing::draw;
 
 /// Puts the drawn containers on node `a`, each into a service of the stack `shop` with two replicas.
 fn state(shorthand: &str) -> State {

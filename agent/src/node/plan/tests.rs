@@ -9,10 +9,10 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 
 use super::{AssignmentSource, Wanted, plan, shorthand};
-use crate::drivers::container::Exit;
 use crate::host::{
     ContainerPhase, Draining, Hooks, HostContainer, Observed, Op, StopStage, Stopping,
 };
+use scheduler::model::run::Exit;
 
 /// Draws a situation and compares the steps: `wanted` is a line of tasks such as
 /// `web:2=running` (container `web`, its task 2), `current` a line such as `web:1=ended`; both may

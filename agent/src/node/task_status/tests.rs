@@ -2,9 +2,9 @@ use scheduler::model::task::{DesiredState, Fault};
 use scheduler::model::time::Timestamp;
 
 use super::{Activity, ended, status};
-use crate::drivers::container::Exit;
 use crate::host::{ContainerPhase, HostContainer, Observed, StopStage, Stopping};
 use crate::node::plan::shorthand;
+use scheduler::model::run::Exit;
 
 /// Compares the status of task 1 of `web`, written as `State: reason`.
 #[track_caller]

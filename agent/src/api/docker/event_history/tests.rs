@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::docker::testing::draw;
+use scheduler::state::testing::draw;
 
 fn state(version: u64, shorthand: &str) -> State {
     let mut state = draw(shorthand);

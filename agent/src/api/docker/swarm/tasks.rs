@@ -328,7 +328,7 @@ fn generic_resources(task: &Task) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::docker::testing::draw;
+    use scheduler::state::testing::draw;
 
     #[test]
     fn a_task_counts_as_running_once_it_is_healthy() {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::docker::testing::draw;
+use scheduler::state::testing::draw;
 
 /// Compares the exit code after each shorthand; `-` while the wait goes on.
 #[track_caller]

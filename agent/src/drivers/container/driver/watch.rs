@@ -8,9 +8,6 @@ use std::time::Duration;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use scheduler::model::id::{ContainerId, TaskId};
 use tokio::io::Interest;
-use wharfie_sys::clock::wall_time;
-use wharfie_sys::durable::Durability;
-use wharfie_sys::tasks::{self, blocking};
 
 use super::{Containers, io_error};
 use crate::drivers::container::cgroup;
@@ -20,7 +17,11 @@ use crate::drivers::container::protocol::{Reply, Request};
 use crate::drivers::container::record;
 use crate::drivers::container::record::{ExitRecord, RunRecord, StateRecord};
 use crate::drivers::container::shim_connection::ShimConnection;
-use crate::drivers::container::{ContainerError, Exit, ExitEvent, Phase, kernel};
+use crate::drivers::container::{ContainerError, ExitEvent, Phase, kernel};
+use scheduler::model::run::Exit;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::{self, blocking};
 
 // After its container was killed, a shim only has to write the exit record.
 const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(10);

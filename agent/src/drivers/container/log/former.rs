@@ -11,10 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use scheduler::model::id::ContainerId;
-use scheduler::model::task::LastFailure;
-use scheduler::model::time::Timestamp;
-use serde::{Deserialize, Serialize};
+use scheduler::model::run::FormerContainer;
 use url::form_urlencoded::byte_serialize;
 use wharfie_sys::durable;
 
@@ -27,19 +24,6 @@ const MAX_STACK_BYTES: u64 = 5 * MAX_CONTAINER_BYTES;
 const MAX_CONTAINERS: usize = 100;
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 const RECORD: &str = "container.json";
-
-/// A removed container whose log is kept.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerContainer {
-    pub id: ContainerId,
-    pub name: String,
-    pub stack: String,
-    pub service: String,
-    pub slot: u32,
-    /// Creation of its last task, by the leader's clock.
-    pub created_at: Timestamp,
-    pub failure: Option<Box<LastFailure>>,
-}
 
 /// The directory with the logs of all stacks on this node.
 #[derive(Clone, Debug)]
@@ -170,6 +154,9 @@ fn size(file: &Path) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use scheduler::model::id::ContainerId;
+    use scheduler::model::time::Timestamp;
+
     use super::*;
 
     #[test]

@@ -13,13 +13,12 @@ use nix::sys::socket::MsgFlags;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use scheduler::model::time::Timestamp;
-use wharfie_sys::clock::wall_time;
-use wharfie_sys::durable::Durability;
 
 use super::Container;
 use super::client::{Client, ClientRole, accept};
 use super::streams::OutputRead;
 use super::would_block;
+use crate::drivers::container::ExecRequest;
 use crate::drivers::container::exec::RunningContainer;
 use crate::drivers::container::kernel;
 use crate::drivers::container::protocol;
@@ -30,7 +29,9 @@ use crate::drivers::container::record;
 use crate::drivers::container::record::ExitRecord;
 use crate::drivers::container::runtime::Streams;
 use crate::drivers::container::runtime_error::RuntimeError;
-use crate::drivers::container::{ExecRequest, Exit};
+use scheduler::model::run::Exit;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable::Durability;
 
 // After the container has exited, the shim waits this long for an attached client that reads nothing, then exits.
 // A slow client loses no output, and only delays the removal of the container.

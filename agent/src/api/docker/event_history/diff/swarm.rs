@@ -156,7 +156,7 @@ mod tests {
     use scheduler::state::{Batch, Change};
 
     use super::*;
-    use crate::api::docker::testing::draw;
+    use scheduler::state::testing::draw;
 
     fn state(changes: Vec<Change>) -> State {
         let mut state = State::default();

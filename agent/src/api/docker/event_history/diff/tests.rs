@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::docker::testing::draw;
+use scheduler::state::testing::draw;
 
 /// Compares the actions between two shorthands, in their order.
 #[track_caller]

@@ -1,22 +1,23 @@
 //! States drawn as text, for tests. Each line is one run: `c running exit=3 health=healthy on=net`.
+#![allow(clippy::unwrap_used, reason = "a wrong drawing fails its test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use scheduler::model::id::{ContainerId, NetworkId, ServiceId, TaskId};
-use scheduler::model::lease::Leases;
-use scheduler::model::network::{Attachment, Network, NetworkSpec};
-use scheduler::model::rollout::Rollout;
-use scheduler::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
-use scheduler::model::task::{
+use crate::model::id::{ContainerId, NetworkId, ServiceId, TaskId};
+use crate::model::lease::Leases;
+use crate::model::network::{Attachment, Network, NetworkSpec};
+use crate::model::rollout::Rollout;
+use crate::model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
+use crate::model::task::{
     DesiredState, Health, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
-use scheduler::model::time::Timestamp;
-use scheduler::state::{Batch, Change, State};
+use crate::model::time::Timestamp;
+use crate::state::{Batch, Change, State};
 
 /// Creates one standalone container for each name; a repeated name is a later run of the container.
-pub(crate) fn draw(shorthand: &str) -> State {
+pub fn draw(shorthand: &str) -> State {
     let mut changes = Vec::new();
     let lines = shorthand
         .lines()

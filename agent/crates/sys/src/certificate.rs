@@ -1,0 +1,22 @@
+//! What the ingress and the ACME client both need to know about certificates.
+
+use std::time::Duration;
+
+use scheduler::model::time::Timestamp;
+
+/// The protocol by which an authority asks for the certificate of a challenge.
+///
+/// Source: RFC 8737, section 3.
+pub const ACME_TLS: &[u8] = b"acme-tls/1";
+
+/// The time in which the first certificate of a chain is valid; `None` if it cannot be read.
+pub fn validity(chain: &str) -> Option<(Timestamp, Timestamp)> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let time = |time: x509_parser::time::ASN1Time| {
+        let seconds = u64::try_from(time.timestamp()).ok()?;
+        Some(Timestamp::EPOCH.plus(Duration::from_secs(seconds)))
+    };
+    let validity = certificate.validity();
+    Some((time(validity.not_before)?, time(validity.not_after)?))
+}

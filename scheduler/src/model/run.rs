@@ -1,0 +1,32 @@
+//! What remains of a container's run on its node: the exit status, and the record that goes with a kept log.
+
+use serde::{Deserialize, Serialize};
+
+use super::id::ContainerId;
+use super::task::LastFailure;
+use super::time::Timestamp;
+
+/// The result of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exit {
+    /// 0 to 255; 128 + n for signal n; 125 to 127 if the program could not be started, as in Docker.
+    pub code: i32,
+    pub oom_killed: bool,
+    pub started_at: Option<Timestamp>,
+    pub finished_at: Timestamp,
+    /// The reason why the program could not be started, or why its exit code is unknown.
+    pub error: Option<String>,
+}
+
+/// A removed container whose log is kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerContainer {
+    pub id: ContainerId,
+    pub name: String,
+    pub stack: String,
+    pub service: String,
+    pub slot: u32,
+    /// Creation of its last task, by the leader's clock.
+    pub created_at: Timestamp,
+    pub failure: Option<Box<LastFailure>>,
+}
