@@ -19,30 +19,30 @@ const ACTING: [&str; 8] = [
 
 /// The agent's modules that decide and never act.
 const PURE: [&str; 24] = [
-    "agent/src/distribution/registry/range.rs",
-    "agent/src/distribution/registry/route.rs",
-    "agent/src/node/offline_restart.rs",
-    "agent/src/cluster/manager/worker/view.rs",
-    "agent/src/cluster/session/admission.rs",
-    "agent/src/cluster/session/framing.rs",
-    "agent/src/cluster/session/message.rs",
-    "agent/src/cluster/session/leader_discovery.rs",
-    "agent/src/node/plan.rs",
-    "agent/src/node/task_status.rs",
-    "agent/src/drivers/container/spec.rs",
-    "agent/src/drivers/container/health.rs",
-    "agent/src/drivers/image/reference.rs",
-    "agent/src/drivers/dns/zones.rs",
-    "agent/src/monitoring/exposition.rs",
-    "agent/src/monitoring/history/interval.rs",
-    "agent/src/monitoring/history/series.rs",
-    "agent/src/monitoring/page.rs",
-    "agent/src/monitoring/schedule.rs",
-    "agent/src/api/docker/swarm/describe.rs",
-    "agent/src/api/docker/swarm/name.rs",
-    "agent/src/api/docker/swarm/translate.rs",
-    "agent/src/api/ui/guard.rs",
-    "agent/src/api/ui/session.rs",
+    "agent/crates/distribution/src/registry/range.rs",
+    "agent/crates/distribution/src/registry/route.rs",
+    "agent/crates/node/src/offline_restart.rs",
+    "agent/crates/cluster/src/manager/worker/view.rs",
+    "agent/crates/cluster/src/session/admission.rs",
+    "agent/crates/cluster/src/session/framing.rs",
+    "agent/crates/cluster/src/session/message.rs",
+    "agent/crates/cluster/src/session/leader_discovery.rs",
+    "agent/crates/node/src/plan.rs",
+    "agent/crates/node/src/task_status.rs",
+    "agent/crates/runtime/src/spec.rs",
+    "agent/crates/runtime/src/health.rs",
+    "agent/crates/image/src/reference.rs",
+    "agent/crates/dns/src/zones.rs",
+    "agent/crates/host/src/monitoring/exposition.rs",
+    "agent/crates/host/src/monitoring/history/interval.rs",
+    "agent/crates/host/src/monitoring/history/series.rs",
+    "agent/crates/host/src/monitoring/page.rs",
+    "agent/crates/host/src/monitoring/schedule.rs",
+    "agent/crates/api/src/docker/swarm/describe.rs",
+    "agent/crates/api/src/docker/swarm/name.rs",
+    "agent/crates/api/src/docker/swarm/translate.rs",
+    "agent/crates/api/src/ui/guard.rs",
+    "agent/crates/api/src/ui/session.rs",
 ];
 
 fn root() -> &'static Path {
@@ -78,7 +78,7 @@ fn is_test(path: &Path) -> bool {
 
 #[test]
 fn every_file_says_what_it_is() {
-    let silent: Vec<String> = ["scheduler/src", "agent/src", "cli/src", "tests"]
+    let silent: Vec<String> = ["scheduler", "agent", "cli", "tests"]
         .into_iter()
         .flat_map(sources)
         .filter(|path| path.starts_with(root().join("tests")) || !is_test(path))
@@ -109,32 +109,17 @@ fn deciding_modules_do_not_act() {
     assert_eq!(acting, Vec::<String>::new());
 }
 
-/// Only `host/linux.rs` puts drivers together.
+/// Only the host, the builder and the API put drivers together.
 #[test]
-fn drivers_do_not_import_each_other() {
-    let folder = "agent/src/drivers";
-    let drivers: Vec<String> = fs::read_dir(root().join(folder))
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.is_dir())
-        .map(|path| path.file_name().unwrap().to_str().unwrap().to_owned())
-        .collect();
-    let mut imports = Vec::new();
-    for path in sources(folder).into_iter().filter(|path| !is_test(path)) {
-        let name = name(&path);
-        let below = name.trim_start_matches(folder).trim_start_matches('/');
-        let own = below.split(['/', '.']).next().unwrap();
-        let text = fs::read_to_string(&path).unwrap();
-        let others = drivers.iter().filter(|driver| *driver != own);
-        for other in others {
-            if text.contains(&format!("drivers::{other}::"))
-                || text.contains(&format!("drivers::{other};"))
-            {
-                imports.push(format!("{name} imports {other}"));
-            }
-        }
+fn drivers_do_not_depend_on_each_other() {
+    for driver in ["dns", "image", "ingress", "network", "runtime", "volume"] {
+        let manifest = root().join(format!("agent/crates/{driver}/Cargo.toml"));
+        let manifest = fs::read_to_string(manifest).unwrap();
+        let others: Vec<&str> = (manifest.lines())
+            .filter(|line| line.starts_with("wharfie-") && !line.starts_with("wharfie-sys"))
+            .collect();
+        assert_eq!(others, Vec::<&str>::new(), "dependencies of {driver}");
     }
-    assert_eq!(imports, Vec::<String>::new());
 }
 
 #[test]

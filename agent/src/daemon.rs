@@ -30,39 +30,37 @@ use scheduler::model::node::Role;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use wharfie_api::Events;
+use wharfie_api::proxy::ProxyServer;
+use wharfie_builder::{Builder, SandboxConfig, Sandboxes};
+use wharfie_cluster::autolock::{self, KeyFile};
+use wharfie_cluster::identity::{IdentityStoreError, Store};
+use wharfie_cluster::manager::{ManagerError, is_log_readable};
+use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
+use wharfie_cluster::{ClusterError, Membership, MembershipConfig, transition};
+use wharfie_distribution::registry::{HostedRegistry, RegistryServerError};
+use wharfie_host::ApiSockets;
+use wharfie_host::Drivers;
+use wharfie_host::monitoring::{Monitoring, host_health};
+use wharfie_host::node_info::OwnDescription;
+use wharfie_network::networkd;
+use wharfie_node::assignment_store::{self, AssignmentStore, AssignmentStoreError, LastKnown};
 use wharfie_sys::clock::{Clock, wall_time};
 use wharfie_sys::encryption::{EncryptionError, NodeKey};
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::spawn;
 
-use crate::api;
-use crate::api::Events;
-use crate::api::proxy::ProxyServer;
-use crate::build::{Builder, SandboxConfig, Sandboxes};
-use crate::cluster::autolock::{self, KeyFile};
-use crate::cluster::identity::{IdentityStoreError, Store};
-use crate::cluster::manager::{ManagerError, is_log_readable};
-use crate::cluster::wireguard_keys::WireGuardKeyStore;
-use crate::cluster::{ClusterError, Membership, MembershipConfig, transition};
-use crate::distribution::registry::{HostedRegistry, RegistryServerError};
-use crate::drivers::network::networkd;
-use crate::host::linux::ApiSockets;
-use crate::host::linux::Drivers;
-use crate::monitoring::{Monitoring, host_health};
-use crate::node::assignment_store::{self, AssignmentStore, AssignmentStoreError, LastKnown};
-
 pub use self::config::DaemonConfig;
 pub use self::kept_sockets::KeptSockets;
 pub use self::stop_containers::stop_containers;
 pub use self::user_remap::{UserRemapError, user_remap};
-pub use crate::host::linux::node_info::{GenericResources, ResourcesError};
+pub use wharfie_host::node_info::{GenericResources, ResourcesError};
 
 use self::drivers::{is_default_instance, open_drivers};
 use self::preflight::HostCapabilities;
 use self::process::Pidfile;
 use self::role::{NodeRole, RoleConfig};
 use self::tasks::{Channels, TaskConfig, Tasks};
-use crate::host::linux::node_info::OwnDescription;
 
 /// The reason for the end of a node that had no error.
 #[derive(Debug)]
@@ -94,15 +92,15 @@ pub enum RunError {
         source: io::Error,
     },
     #[error("cannot take over the containers")]
-    Containers(#[from] crate::drivers::container::ContainerError),
+    Containers(#[from] wharfie_runtime::ContainerError),
     #[error("cannot open the image store")]
-    Images(#[from] crate::drivers::image::ImageError),
+    Images(#[from] wharfie_image::ImageError),
     #[error("cannot take over the networks")]
-    Networks(#[from] crate::drivers::network::NetworkError),
+    Networks(#[from] wharfie_network::NetworkError),
     #[error("cannot open the volumes")]
-    Volumes(#[from] crate::drivers::volume::VolumeError),
+    Volumes(#[from] wharfie_volume::VolumeError),
     #[error("cannot delete the secrets of containers")]
-    Secrets(#[from] crate::drivers::secret::SecretError),
+    Secrets(#[from] wharfie_volume::secret::SecretError),
     #[error(
         "container {container} was killed, but does not end: a process in it may wait for a disk"
     )]
@@ -112,9 +110,9 @@ pub enum RunError {
     #[error("cannot register the node")]
     Register(#[source] scheduler::control_plane::CommandError),
     #[error("cannot observe the host: {0}")]
-    Host(crate::host::OpError),
+    Host(wharfie_node::host::OpError),
     #[error(transparent)]
-    Listen(#[from] api::ListenError),
+    Listen(#[from] wharfie_api::ListenError),
     #[error("cannot use the node's key")]
     Key(#[from] EncryptionError),
     #[error(
@@ -135,8 +133,8 @@ pub enum RunError {
     AssignmentStore(#[from] AssignmentStoreError),
 }
 
-impl From<crate::host::OpError> for RunError {
-    fn from(error: crate::host::OpError) -> Self {
+impl From<wharfie_node::host::OpError> for RunError {
+    fn from(error: wharfie_node::host::OpError) -> Self {
         Self::Host(error)
     }
 }
@@ -226,7 +224,7 @@ async fn serve(
         &config.data_root,
     );
     let own_description = Arc::new(OwnDescription::new(config.description()));
-    let context = Arc::new(api::Context {
+    let context = Arc::new(wharfie_api::Context {
         own_description: own_description.clone(),
         node: node.clone(),
         description: config.description(),
@@ -261,7 +259,7 @@ async fn serve(
 
     let mut remote = Vec::new();
     for address in &config.remote {
-        let listener = api::remote::bind(address).await;
+        let listener = wharfie_api::remote::bind(address).await;
         remote.push(listener.map_err(|source| RunError::Remote {
             address: address.address.clone(),
             source,
@@ -331,7 +329,7 @@ async fn open_sockets(
     for path in &config.listen {
         let listener = match before.take(path) {
             Some(listener) => listener,
-            None => api::listen(path, config.group.as_deref()).await?,
+            None => wharfie_api::listen(path, config.group.as_deref()).await?,
         };
         if let Err(error) = kept.add(path, &listener) {
             warn!(%error, "clients will not be able to connect during a restart");
@@ -371,7 +369,7 @@ async fn unlock_key(
     warn!("this manager is locked: it does nothing before `wharfie cluster unlock`");
     notify_systemd();
     tokio::select! {
-        (key, unlock_key) = api::locked::wait_for_unlock(data_root, &listeners) => {
+        (key, unlock_key) = wharfie_api::locked::wait_for_unlock(data_root, &listeners) => {
             autolock::remember(exec_root, Some(&unlock_key));
             Ok(Some(key))
         }

@@ -31,13 +31,4 @@
 //! [`node::plan`], [`node::task_status`] and most of [`cluster::session`].
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
-pub mod api;
-pub mod backup;
-pub mod build;
-pub mod cluster;
 pub mod daemon;
-pub mod distribution;
-pub mod drivers;
-pub mod host;
-pub mod monitoring;
-pub mod node;

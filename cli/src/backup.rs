@@ -55,7 +55,7 @@ pub(crate) struct PassphraseArgs {
 impl EncryptionArgs {
     fn passphrase(&self) -> Result<Option<String>, CliError> {
         if let Some(path) = &self.passphrase.passphrase_file {
-            return Ok(Some(agent::backup::read_passphrase(path)?));
+            return Ok(Some(wharfie_backup::read_passphrase(path)?));
         }
         if !self.encrypt {
             return Ok(None);
@@ -149,7 +149,7 @@ fn data_of(frame: Frame<Bytes>) -> io::Result<Bytes> {
         Err(frame) => frame,
     };
     let trailers = frame.trailers_ref();
-    match trailers.and_then(|trailers| trailers.get(agent::api::ERROR_TRAILER)) {
+    match trailers.and_then(|trailers| trailers.get(wharfie_api::ERROR_TRAILER)) {
         Some(reason) => {
             let reason = String::from_utf8_lossy(reason.as_bytes()).into_owned();
             Err(io::Error::other(NodeError(reason)))
@@ -160,14 +160,14 @@ fn data_of(frame: Frame<Bytes>) -> io::Result<Bytes> {
 
 fn store(input: impl Read, file: &Path, passphrase: Option<&str>) -> io::Result<()> {
     if is_standard(file) {
-        return agent::backup::store(input, io::stdout().lock(), passphrase);
+        return wharfie_backup::store(input, io::stdout().lock(), passphrase);
     }
     // A device or a pipe must not be replaced by a file.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
         let device = File::options().write(true).open(file)?;
-        return agent::backup::store(input, device, passphrase);
+        return wharfie_backup::store(input, device, passphrase);
     }
-    agent::backup::store_file(input, &link_target(file)?, passphrase)
+    wharfie_backup::store_file(input, &link_target(file)?, passphrase)
 }
 
 /// Opens a backup, which may still be compressed. Asks for the passphrase of an encrypted one.
@@ -181,8 +181,8 @@ pub(crate) fn open(
         let opened = File::open(file);
         Box::new(opened.with_context(|| format!("cannot read {}", file.display()))?)
     };
-    let opened = agent::backup::open(input, move || match passphrase.passphrase_file {
-        Some(path) => agent::backup::read_passphrase(&path),
+    let opened = wharfie_backup::open(input, move || match passphrase.passphrase_file {
+        Some(path) => wharfie_backup::read_passphrase(&path),
         None => ask("Passphrase: "),
     });
     Ok(opened.with_context(|| format!("cannot open the backup {}", file.display()))?)
@@ -256,7 +256,7 @@ mod tests {
         let reason = "service `db`: backup.before command failed"
             .parse()
             .unwrap();
-        let name = hyper::header::HeaderName::from_static(agent::api::ERROR_TRAILER);
+        let name = hyper::header::HeaderName::from_static(wharfie_api::ERROR_TRAILER);
         let trailers = Frame::trailers(HeaderMap::from_iter([(name, reason)]));
         let error = stored(vec![data(), trailers], CancellationToken::new()).await;
         assert!(error.contains("backup.before command"), "{error}");

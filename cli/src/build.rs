@@ -14,7 +14,7 @@ mod request;
 pub(crate) mod services;
 mod ssh;
 
-use agent::build::{BuildEvent, BuildRequest, ManifestDescriptor};
+use wharfie_builder::{BuildEvent, BuildRequest, ManifestDescriptor};
 
 use crate::connect::{Body, Client, JsonLines, body_of, credentials};
 use crate::error::CliError;
@@ -61,7 +61,7 @@ pub(crate) async fn build(
     let text = serde_json::to_vec(request)
         .map_err(|error| CliError::new(format!("cannot encode the request: {error}")))?;
     let mut headers = vec![("content-type", "application/json".to_owned())];
-    let names = agent::build::remote_names(request);
+    let names = wharfie_builder::remote_names(request);
     let logins = credentials::for_images(names.iter().map(String::as_str));
     headers.extend(logins.map(|logins| ("x-registry-config", logins)));
     let body: Body = body_of(std::io::Cursor::new(text));

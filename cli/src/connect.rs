@@ -11,8 +11,6 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Once;
 
-use agent::api::remote::{ClientProof, TlsFiles};
-use agent::api::{OWN_USER_AGENT, STALE_HEADER};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::body::{Bytes, Incoming};
@@ -26,6 +24,8 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
+use wharfie_api::remote::{ClientProof, TlsFiles};
+use wharfie_api::{OWN_USER_AGENT, STALE_HEADER};
 
 use self::dry_run::{Change, JsonBody};
 use crate::args::Global;
@@ -288,7 +288,7 @@ impl Client {
         self.exchange(build_request(method, path, None)?).await
     }
 
-    /// Opens an archive. The node may report an error in a trailer, with the name [`agent::api::ERROR_TRAILER`].
+    /// Opens an archive. The node may report an error in a trailer, with the name [`wharfie_api::ERROR_TRAILER`].
     pub(crate) async fn download(&self, path: &str) -> Result<Response<Incoming>, ApiError> {
         let mut request = build_request(Method::GET, path, None)?;
         let trailers = HeaderValue::from_static("trailers");

@@ -6,13 +6,13 @@ mod failure_report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use agent::api::x::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
 use hyper::Method;
 use scheduler::model::rollout::RolloutPhase;
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::plan::Plan;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use serde::Serialize;
+use wharfie_api::x::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
 
 use crate::connect::{ApiError, Client};
 use crate::converge;

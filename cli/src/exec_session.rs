@@ -12,6 +12,7 @@ use futures::future::select_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+use wharfie_api::detach::{DetachScanner, ScannedInput};
 
 use crate::connect::{ApiError, Client, Demultiplexer, Hijacked, escape, url};
 use crate::error::CliError;
@@ -20,10 +21,8 @@ use crate::terminal::{self, RawMode, Size};
 
 mod container;
 
-pub(crate) use agent::api::detach::DetachKeys;
 pub(crate) use container::{AfterExit, AttachedOutputs, ContainerSession, SignalTarget};
-
-use agent::api::detach::{DetachScanner, ScannedInput};
+pub(crate) use wharfie_api::detach::DetachKeys;
 
 const INPUT_RETRY_DELAY: Duration = Duration::from_millis(5);
 

@@ -10,11 +10,11 @@ use scheduler::model::id::ContainerId;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
-use agent::api::x::FormerLog;
 use http_body_util::BodyExt;
 use hyper::body::{Buf, Bytes, Incoming};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
+use wharfie_api::x::FormerLog;
 
 use crate::connect::{ApiError, ByteLines, Client, Demultiplexer, Framing, StdStream, escape, url};
 use crate::converge::stack_path;

@@ -46,17 +46,17 @@ use crate::project::Context;
 
 fn main() -> ExitCode {
     // First of all: a container's shim must not start threads, and has no command line.
-    if agent::drivers::container::shim::is_shim() {
-        return agent::drivers::container::shim::run();
+    if wharfie_runtime::shim::is_shim() {
+        return wharfie_runtime::shim::run();
     }
-    if agent::drivers::dns::is_name_server() {
-        return agent::drivers::dns::run();
+    if wharfie_dns::is_name_server() {
+        return wharfie_dns::run();
     }
-    if agent::drivers::http_ingress::is_ingress() {
-        return agent::drivers::http_ingress::run(agent::drivers::container::confine_self);
+    if wharfie_ingress::is_ingress() {
+        return wharfie_ingress::run(wharfie_runtime::confine_self);
     }
-    if agent::drivers::network::wireguard::userspace::is_wireguard() {
-        return agent::drivers::network::wireguard::userspace::run();
+    if wharfie_network::wireguard::userspace::is_wireguard() {
+        return wharfie_network::wireguard::userspace::run();
     }
     if let Some(code) = agent::daemon::rootless::run_helper() {
         return code;

@@ -8,8 +8,8 @@
 
 use std::net::SocketAddr;
 
-use agent::cluster::info::{ClusterInfo, NodeView};
 use scheduler::model::node::{NodeState, Role};
+use wharfie_cluster::info::{ClusterInfo, NodeView};
 
 use crate::connect::Client;
 use crate::output;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use agent::api::remote::TlsFiles;
 use clap::builder::FalseyValueParser;
+use wharfie_api::remote::TlsFiles;
 
 use crate::connect::{Endpoint, TLS_PORT, with_port};
 

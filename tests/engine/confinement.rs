@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use agent::drivers::container::{ContainerError, ExecRequest};
 use serde_json::json;
+use wharfie_runtime::{ContainerError, ExecRequest};
 
 use crate::support::{Host, mount};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use agent::drivers::container::{ContainerError, Phase};
 use scheduler::model::id::ContainerId;
 use serde_json::json;
+use wharfie_runtime::{ContainerError, Phase};
 
 use crate::support::{Host, Running, eventually, mount};
 

@@ -8,11 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use agent::drivers::container::capability::CapabilitySet;
-use agent::drivers::container::spec::{EtcFiles, ImageDefaults, Namespaces, SpecInput, build};
-use agent::drivers::container::user::ResolvedUser;
 use scheduler::model::container::ContainerSpec;
 use serde_json::{Value, json};
+use wharfie_runtime::capability::CapabilitySet;
+use wharfie_runtime::spec::{EtcFiles, ImageDefaults, Namespaces, SpecInput, build};
+use wharfie_runtime::user::ResolvedUser;
 
 use crate::support::{Host, new_id};
 

@@ -1,9 +1,9 @@
 //! Standard streams: logs, attached clients, terminals.
 
-use agent::drivers::container::log::Stream;
-use agent::drivers::container::{ExecRequest, Stdin};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wharfie_runtime::log::Stream;
+use wharfie_runtime::{ExecRequest, Stdin};
 
 use crate::support::{Host, TIMEOUT, read_all};
 

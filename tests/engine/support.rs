@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent::drivers::container::log::Stream;
-use agent::drivers::container::oci::Spec;
-use agent::drivers::container::{
-    Bundle, Containers, ExecRequest, ExitEvent, LogFiles, LogOptions, Phase, Stdin,
-};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::run::Exit;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
+use wharfie_runtime::log::Stream;
+use wharfie_runtime::oci::Spec;
+use wharfie_runtime::{
+    Bundle, Containers, ExecRequest, ExitEvent, LogFiles, LogOptions, Phase, Stdin,
+};
 
 /// All waits end after this time. They usually take far less, but the machine may be loaded.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -220,9 +220,9 @@ impl Config {
             "CAP_SETUID",
             "CAP_SETGID",
         ];
-        let seccomp = agent::drivers::container::seccomp::for_container(
+        let seccomp = wharfie_runtime::seccomp::for_container(
             &scheduler::model::container::SeccompProfile::Default,
-            agent::drivers::container::capability::CapabilitySet::container_default(),
+            wharfie_runtime::capability::CapabilitySet::container_default(),
         )
         .unwrap();
         let spec = json!({
@@ -331,7 +331,7 @@ pub(crate) fn mount(target: &str, kind: &str, source: &str, options: &[&str]) ->
 }
 
 /// Reads the output of an attached container until it exits.
-pub(crate) async fn read_all(output: &mut agent::drivers::container::AttachOutput) -> String {
+pub(crate) async fn read_all(output: &mut wharfie_runtime::AttachOutput) -> String {
     let mut text = Vec::new();
     while let Some((stream, bytes)) = tokio::time::timeout(TIMEOUT, output.next()).await.unwrap() {
         if stream == Stream::Stderr {

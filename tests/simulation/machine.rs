@@ -12,9 +12,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use agent::host::{
-    ContainerPhase, Done, Hooks, Host, HostContainer, HostEvent, Observed, Op, OpError, Run,
-};
 use scheduler::assignment::{AssignedNetwork, Assignment};
 use scheduler::model::id::{ContainerId, NetworkId, TaskId};
 use scheduler::model::run::Exit;
@@ -23,6 +20,9 @@ use scheduler::model::time::Timestamp;
 use scheduler::model::volume::VolumeSpec;
 use scheduler::reconcile::slot;
 use tokio::sync::mpsc;
+use wharfie_node::host::{
+    ContainerPhase, Done, Hooks, Host, HostContainer, HostEvent, Observed, Op, OpError, Run,
+};
 use wharfie_sys::clock::Clock;
 
 use crate::commands::MISSING_IMAGE;

@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::node::assignment_store::{LastKnown, OfflineRestarts};
-use agent::node::{ManagerLink, NodeChannels, SessionReport, run};
 use scheduler::assignment::Assignment;
 use scheduler::model::id::TaskId;
 use scheduler::model::time::Timestamp;
@@ -20,6 +18,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use wharfie_node::assignment_store::{LastKnown, OfflineRestarts};
+use wharfie_node::{ManagerLink, NodeChannels, SessionReport, run};
 use wharfie_sys::clock::Clock;
 
 use crate::invariants::Sabotage;

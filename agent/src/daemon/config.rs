@@ -8,11 +8,9 @@ use scheduler::compose::settings::{
 };
 use scheduler::model::container::ContainerDefaults;
 use scheduler::model::node::{AddressPool, NodeDescription};
-
-use crate::api::remote::RemoteAddress;
-use crate::cluster::acme::AcmeConfig;
-
-use crate::host::linux::node_info::{self, GenericResources};
+use wharfie_api::remote::RemoteAddress;
+use wharfie_cluster::acme::AcmeConfig;
+use wharfie_host::node_info::{self, GenericResources};
 
 /// The settings of a node, with the names of dockerd's options.
 #[derive(Clone, Debug)]

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use scheduler::model::container::ContainerDefaults;
 use tokio::sync::mpsc;
 use tracing::warn;
+use wharfie_cluster::Membership;
+use wharfie_distribution::PeerImages;
+use wharfie_distribution::image_policy::ImagePolicy;
+use wharfie_distribution::puller::Puller;
+use wharfie_dns::NameServers;
+use wharfie_host::{ApiSockets, Drivers};
+use wharfie_image::{Images, RegistryHosts, UsedImage, UsedImages};
+use wharfie_ingress::IngressProcess;
+use wharfie_network::{Instance, Networks, NetworksConfig, networkd};
+use wharfie_runtime::{Containers, ExitEvent, apparmor};
 use wharfie_sys::clock::Clock;
 use wharfie_sys::tasks::blocking;
+use wharfie_volume::Volumes;
+use wharfie_volume::secret::Secrets;
 
 use super::{DaemonConfig, RunError};
-use crate::cluster::Membership;
-use crate::distribution::PeerImages;
-use crate::distribution::image_policy::ImagePolicy;
-use crate::distribution::puller::Puller;
-use crate::drivers::container::{Containers, ExitEvent, apparmor};
-use crate::drivers::dns::NameServers;
-use crate::drivers::http_ingress::IngressProcess;
-use crate::drivers::image::{Images, RegistryHosts, UsedImage, UsedImages};
-use crate::drivers::network::{Instance, Networks, NetworksConfig, networkd};
-use crate::drivers::secret::Secrets;
-use crate::drivers::volume::Volumes;
-use crate::host::linux::{ApiSockets, Drivers};
 
 /// True for the node with the default data root. Other nodes on the same machine, as in tests, do not change the
 /// machine's configuration.

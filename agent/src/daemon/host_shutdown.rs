@@ -13,8 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-
-use crate::node::{HostShutdown, ManagerLink};
+use wharfie_node::{HostShutdown, ManagerLink};
 
 /// Enough for a few steps of a rolling replacement with health checks.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ const MAX_LOG_BYTES: u64 = 10 << 20;
 ///
 /// # Errors
 ///
-/// Returns an error if `filter` is invalid: `info`, `warn,agent::drivers::network=debug`, …
+/// Returns an error if `filter` is invalid: `info`, `warn,wharfie_network=debug`, …
 pub fn start(filter: &str, data_root: &Path) -> Result<(), ParseError> {
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| filter.to_owned());
     let filter: Targets = filter.parse()?;

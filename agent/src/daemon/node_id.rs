@@ -2,7 +2,7 @@
 //!
 //! The file may get lost, or be empty after a power cut. The node must keep its id all the same, and finds it in its
 //! certificate, or on a standalone host in the manager's log
-//! ([`ManagerError::OtherNode`](crate::cluster::manager::ManagerError::OtherNode)).
+//! ([`ManagerError::OtherNode`](wharfie_cluster::manager::ManagerError::OtherNode)).
 
 use std::fs;
 use std::io;
@@ -10,10 +10,10 @@ use std::path::Path;
 
 use scheduler::model::id::NodeId;
 use tracing::warn;
+use wharfie_cluster::identity::Store;
 use wharfie_sys::durable;
 
 use super::RunError;
-use crate::cluster::identity::Store;
 
 /// Returns the id of this node; a new one if there is none.
 pub(super) fn read_or_create(root: &Path, store: &Store) -> Result<NodeId, RunError> {

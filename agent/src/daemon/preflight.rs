@@ -13,8 +13,6 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use wharfie_sys::host_network;
 
-use crate::drivers::{container, network};
-
 /// The first kernel with all features that the engine needs: `openat2` came with 5.6, `mount_setattr`, which makes mounts
 /// read-only in one step, with 5.12.
 const MIN_KERNEL: (u32, u32) = (5, 12);
@@ -53,11 +51,11 @@ impl HostCapabilities {
     pub fn probe() -> Self {
         Self {
             kernel: kernel_version(),
-            nft: network::has_nft(),
+            nft: wharfie_network::has_nft(),
             overlay: has_overlay(),
-            bridge: network::supports_interface(network::InterfaceKind::Bridge),
-            veth: network::supports_interface(network::InterfaceKind::Veth),
-            controllers: container::cgroup_controllers(),
+            bridge: wharfie_network::supports_interface(wharfie_network::InterfaceKind::Bridge),
+            veth: wharfie_network::supports_interface(wharfie_network::InterfaceKind::Veth),
+            controllers: wharfie_runtime::cgroup_controllers(),
             is_rootless: host_network::is_rootless(),
         }
     }

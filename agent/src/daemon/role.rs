@@ -11,19 +11,19 @@ use scheduler::assignment::Assignment;
 use scheduler::control_plane::Command;
 use scheduler::model::node::{Availability, Node, NodeStatus, Role};
 use tokio::sync::watch;
+use wharfie_api::proxy;
+use wharfie_api::proxy::ProxyServer;
+use wharfie_cluster::manager::worker::{self, Statuses};
+use wharfie_cluster::manager::{self, ManagerConfig, ManagerHandle, StartMode, forward};
+use wharfie_cluster::peer::{Admission, RequiredRole, Router};
+use wharfie_cluster::session::{self, Dispatcher};
+use wharfie_cluster::transition::{self, Transition};
+use wharfie_cluster::{Membership, PeerTransport};
+use wharfie_distribution::PeerImages;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
 use super::{DaemonConfig, RunError};
-use crate::api::proxy;
-use crate::api::proxy::ProxyServer;
-use crate::cluster::manager::worker::{self, Statuses};
-use crate::cluster::manager::{self, ManagerConfig, ManagerHandle, StartMode, forward};
-use crate::cluster::peer::{Admission, RequiredRole, Router};
-use crate::cluster::session::{self, Dispatcher};
-use crate::cluster::transition::{self, Transition};
-use crate::cluster::{self, Membership, PeerTransport};
-use crate::distribution::PeerImages;
 
 /// The parts of a node that its role depends on.
 pub(super) struct RoleConfig<'a> {
@@ -60,19 +60,19 @@ impl NodeRole {
             config.api_proxy.handler(),
         );
         let router = config.peer_images.blob_routes(router);
-        let router = cluster::reconnect_routes(router, &membership);
+        let router = wharfie_cluster::reconnect_routes(router, &membership);
         let role = match membership.role() {
             Some(Role::Worker) => Self::open_worker(config, router).await?,
             Some(Role::Manager) | None => Self::open_manager(config, router).await?,
         };
         let local_manager = role.dispatcher.as_ref().map(|_| role.manager.clone());
-        tasks::spawn(cluster::keep_certificate_valid(
+        tasks::spawn(wharfie_cluster::keep_certificate_valid(
             membership.clone(),
             local_manager,
             assignment_rx,
             last_known,
         ));
-        tasks::spawn(cluster::watch_host_addresses(membership));
+        tasks::spawn(wharfie_cluster::watch_host_addresses(membership));
         Ok(role)
     }
 
@@ -103,19 +103,20 @@ impl NodeRole {
             membership.address_book().clone(),
             membership.peers().clone(),
         );
-        tasks::spawn(cluster::contact_down_nodes(
+        tasks::spawn(wharfie_cluster::contact_down_nodes(
             membership.clone(),
             manager.clone(),
         ));
-        let router = cluster::join_routes(router, &manager);
+        let router = wharfie_cluster::join_routes(router, &manager);
         let router = config.peer_images.manager_routes(router, manager.states());
-        let router = cluster::raft_routes(router, node, &manager, membership.address_book())
-            .route(session::PATH, RequiredRole::Member, dispatcher.handler())
-            .route(
-                forward::PATH,
-                RequiredRole::Manager,
-                forward::handler(manager.clone()),
-            );
+        let router =
+            wharfie_cluster::raft_routes(router, node, &manager, membership.address_book())
+                .route(session::PATH, RequiredRole::Member, dispatcher.handler())
+                .route(
+                    forward::PATH,
+                    RequiredRole::Manager,
+                    forward::handler(manager.clone()),
+                );
         let admission = Admission::Manager {
             state_rx: manager.states(),
             raft_status_rx: manager.raft_status(),
@@ -197,6 +198,6 @@ async fn register(
         return registered.map(drop).map_err(RunError::Register);
     }
     let (membership, manager) = (membership.clone(), manager.clone());
-    tasks::spawn(async move { cluster::register_manager(membership, manager).await });
+    tasks::spawn(async move { wharfie_cluster::register_manager(membership, manager).await });
     Ok(())
 }

@@ -12,14 +12,14 @@ use std::time::Duration;
 use scheduler::assignment::HttpIngress;
 use scheduler::model::id::ContainerId;
 use tokio::time::{Instant, sleep};
+use wharfie_ingress::IngressProcess;
+use wharfie_network::{Instance, Networks, NetworksConfig, networkd};
+use wharfie_runtime::{Containers, Phase};
+use wharfie_volume::Volumes;
+use wharfie_volume::secret::Secrets;
 
 use super::drivers::{is_default_instance, own_program};
 use super::{DaemonConfig, RunError, data_formats, process};
-use crate::drivers::container::{Containers, Phase};
-use crate::drivers::http_ingress::IngressProcess;
-use crate::drivers::network::{Instance, Networks, NetworksConfig, networkd};
-use crate::drivers::secret::Secrets;
-use crate::drivers::volume::Volumes;
 
 /// For the kernel to end killed processes, which may wait for a disk.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);

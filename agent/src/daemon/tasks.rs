@@ -18,6 +18,27 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use wharfie_api::backup_schedule;
+use wharfie_api::remote::RemoteListener;
+use wharfie_cluster::acme::{self, AcmeConfig};
+use wharfie_cluster::manager::worker::Statuses;
+use wharfie_cluster::peer::Identities;
+use wharfie_cluster::session::{self, SessionConfig};
+use wharfie_cluster::wireguard_keys::WireGuardKeyStore;
+use wharfie_cluster::{Membership, autolock};
+use wharfie_distribution::follow;
+use wharfie_distribution::registry::HostedRegistry;
+use wharfie_host::monitoring::Monitoring;
+use wharfie_host::monitoring::host_health::{self, HealthChecks};
+use wharfie_host::node_info::OwnDescription;
+use wharfie_host::reachability::{self, ProbeChannels};
+use wharfie_host::{Drivers, LinuxHost};
+use wharfie_network::{Networks, wireguard};
+use wharfie_node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRestarts};
+use wharfie_node::host::OpError;
+use wharfie_node::{ManagerLink, NodeChannels, OperationErrors, SessionReport};
+use wharfie_runtime::ExitEvent;
+use wharfie_runtime::log::FormerLogs;
 use wharfie_sys::clock::Clock;
 use wharfie_sys::host_network;
 use wharfie_sys::tasks;
@@ -25,28 +46,6 @@ use wharfie_sys::tasks;
 use super::host_shutdown::{self, ShutdownChannels};
 use super::role::NodeRole;
 use super::{RunError, allocator};
-use crate::api;
-use crate::api::remote::RemoteListener;
-use crate::backup::schedule;
-use crate::cluster::acme::{self, AcmeConfig};
-use crate::cluster::manager::worker::Statuses;
-use crate::cluster::peer::Identities;
-use crate::cluster::session::{self, SessionConfig};
-use crate::cluster::wireguard_keys::WireGuardKeyStore;
-use crate::cluster::{self, Membership, autolock};
-use crate::distribution::follow;
-use crate::distribution::registry::HostedRegistry;
-use crate::drivers::container::ExitEvent;
-use crate::drivers::container::log::FormerLogs;
-use crate::drivers::network::{Networks, wireguard};
-use crate::host::OpError;
-use crate::host::linux::node_info::OwnDescription;
-use crate::host::linux::reachability::{self, ProbeChannels};
-use crate::host::linux::{Drivers, LinuxHost};
-use crate::monitoring::Monitoring;
-use crate::monitoring::host_health::{self, HealthChecks};
-use crate::node::assignment_store::{self, AssignmentStore, LastKnown, OfflineRestarts};
-use crate::node::{self, ManagerLink, NodeChannels, OperationErrors, SessionReport};
 
 /// Reports are sent at most once an iteration of the node loop: the session falls behind only without a connection.
 const REPORT_QUEUE_LEN: usize = 64;
@@ -121,7 +120,7 @@ pub(super) struct TaskConfig {
     pub(super) last_known: LastKnown,
     /// Assignments from managers that are safe on disk.
     pub(super) assignment_rx: watch::Receiver<Arc<Assignment>>,
-    pub(super) context: Arc<api::Context>,
+    pub(super) context: Arc<wharfie_api::Context>,
     pub(super) monitoring: Monitoring,
     pub(super) metrics: MetricsSettings,
     /// The directories whose free space is checked.
@@ -211,13 +210,13 @@ impl Tasks {
         background
             .spawn(autolock::follow(config.context.key_file.clone(), manager.states()).boxed());
         if let Some(settings) = config.backup {
-            background.spawn(schedule::run(config.context.clone(), settings).boxed());
+            background.spawn(backup_schedule::run(config.context.clone(), settings).boxed());
         }
         background.spawn(
             session::agent::run(SessionConfig {
                 node: config.node,
                 description_rx: config.own_description.subscribe(),
-                managers: cluster::known_managers(&config.membership, &manager),
+                managers: wharfie_cluster::known_managers(&config.membership, &manager),
                 announced_managers_rx: config.membership.announced_managers(),
                 identities: config.membership.identities(),
                 peers: config.membership.peers().clone(),
@@ -268,8 +267,8 @@ impl Tasks {
             host_shutdown: config.context.host_shutdown.clone(),
             shutdown: config.shutdown.clone(),
         };
-        let node_loop = node::run(host, config.clock, config.last_known, node_channels);
-        let api_server = api::serve(
+        let node_loop = wharfie_node::run(host, config.clock, config.last_known, node_channels);
+        let api_server = wharfie_api::serve(
             config.context,
             config.listeners,
             config.remote,

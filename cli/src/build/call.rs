@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use agent::build::BuildRequest;
 use scheduler::compose::Color;
 use scheduler::dockerfile::subrequest::Subrequest;
+use wharfie_builder::BuildRequest;
 
 use crate::error::CliError;
 use crate::output;
@@ -54,7 +54,7 @@ impl Call {
 
     /// Prints the answer. Findings of the checks make the command fail.
     pub(crate) fn run(self, request: &BuildRequest, color: Color) -> Result<ExitCode, CliError> {
-        let answered = agent::build::answer(request, self.subrequest, color);
+        let answered = wharfie_builder::answer(request, self.subrequest, color);
         let answer = answered.map_err(|error| {
             output::note(error.detail());
             CliError::new(error.to_string())

@@ -8,15 +8,15 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use agent::build::{
-    BuildRequest, ContextEntry, ContextListing, FileName, MissingFiles, list_context,
-};
 use nix::sys::stat::{major, minor};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::sha256::Sha256;
 use tar::{Builder, EntryType, Header};
 use tokio::sync::OnceCell;
 use tokio_util::io::SyncIoBridge;
+use wharfie_builder::{
+    BuildRequest, ContextEntry, ContextListing, FileName, MissingFiles, list_context,
+};
 
 use crate::connect::{Client, Endpoint, JsonLines, body_of};
 use crate::error::CliError;

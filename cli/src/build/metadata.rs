@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use agent::build::ManifestDescriptor;
-use agent::drivers::image::Reference;
 use serde_json::json;
+use wharfie_builder::ManifestDescriptor;
+use wharfie_image::Reference;
 
 use super::Built;
 use crate::error::CliError;

@@ -6,10 +6,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use agent::build::{BuildRequest, ContextOptions, TemporaryContext};
 use scheduler::compose::is_remote;
 use serde_json::{Value, json};
 use tokio_util::io::SyncIoBridge;
+use wharfie_builder::{BuildRequest, ContextOptions, TemporaryContext};
 
 use super::context::BUFFER_BYTES;
 use super::request::fetch_with;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use agent::build::{BuildRequest, base_names};
-use agent::drivers::image::Reference;
+use wharfie_builder::{BuildRequest, base_names};
+use wharfie_image::Reference;
 
 /// Each base image of a request that is built by one of `requests`: its name in the Dockerfile, and that service.
 ///

@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use agent::build::BuildEvent;
+use wharfie_builder::BuildEvent;
 
 use self::raw_json::RawJsonProgress;
 use crate::args::ProgressMode;

@@ -5,12 +5,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use agent::build::cache_option::{CacheStore, CacheTarget};
-use agent::build::{BuildRequest, ContextOptions, TemporaryContext};
 use scheduler::compose::{Dockerfile, ServiceBuild};
 use scheduler::dockerfile::ignore::Patterns;
 use scheduler::model::stack::SecretBytes;
 use scheduler::notation::variable::{self, VariableError};
+use wharfie_builder::cache_option::{CacheStore, CacheTarget};
+use wharfie_builder::{BuildRequest, ContextOptions, TemporaryContext};
 
 use super::add_ssh;
 use crate::error::CliError;
@@ -87,7 +87,7 @@ pub(crate) fn fetched_dockerfile(
     context: &Path,
     path: &Path,
 ) -> Result<(PathBuf, String, String), CliError> {
-    let found = agent::build::read_dockerfile(context, &path.to_string_lossy());
+    let found = wharfie_builder::read_dockerfile(context, &path.to_string_lossy());
     let (text, ignore) = found.ok_or_else(|| {
         let path = path.display();
         CliError::new(format!(

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use agent::build::{BuildRequest, TemporaryContext};
 use futures::future::try_join_all;
 use scheduler::compose::{Dockerfile, Project, ServiceBuild};
 use scheduler::model::container::Resources;
+use wharfie_builder::{BuildRequest, TemporaryContext};
 
 use super::order::built_bases;
 use super::progress::BuildProgress;

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use agent::build::BuildRequest;
+use wharfie_builder::BuildRequest;
 
 /// Adds the keys, prints the socket, and ends the agent when the standard input closes.
 const AGENT_SCRIPT: &str = r#"trap '' INT; ssh-add -q -- "$@" </dev/null && echo "$SSH_AUTH_SOCK" && cat; kill "$SSH_AGENT_PID""#;

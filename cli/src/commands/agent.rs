@@ -12,13 +12,13 @@ use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use agent::api::remote::RemoteAddress;
-use agent::cluster::acme::AcmeConfig;
 use agent::daemon::{ExitReason, GenericResources, KeptSockets, RunError, rootless};
-use agent::distribution::image_policy::check_keys;
-use agent::distribution::registry;
 use scheduler::compose::settings::NodeSettings;
 use scheduler::model::http_route::ChallengeKind;
+use wharfie_api::remote::RemoteAddress;
+use wharfie_cluster::acme::AcmeConfig;
+use wharfie_distribution::image_policy::check_keys;
+use wharfie_distribution::registry;
 use wharfie_sys::host_network;
 
 use super::CommandResult;
@@ -158,7 +158,7 @@ impl Args {
                 registry::check(registry).map_err(CliError::from)?;
             }
             if let Some(ui) = &config.ui {
-                agent::api::ui::check_files(ui).map_err(CliError::from)?;
+                wharfie_api::ui::check_files(ui).map_err(CliError::from)?;
             }
             output::line("configuration OK");
             return Ok(ExitCode::SUCCESS);

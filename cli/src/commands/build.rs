@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use agent::build::set_limit;
 use scheduler::compose::ServiceBuild;
 use scheduler::model::container::Resources;
+use wharfie_builder::set_limit;
 
 use super::{CommandResult, push};
 use crate::args::ProgressMode;

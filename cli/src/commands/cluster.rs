@@ -8,12 +8,12 @@ mod update;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-use agent::api::x::cluster::TokensRequest;
-use agent::cluster::info::ClusterInfo;
-use agent::cluster::{InitRequest, Tokens};
 use clap::Subcommand;
 use hyper::Method;
 use scheduler::model::node::Role;
+use wharfie_api::x::cluster::TokensRequest;
+use wharfie_cluster::info::ClusterInfo;
+use wharfie_cluster::{InitRequest, Tokens};
 
 use super::CommandResult;
 use super::resource::RoleArg;

@@ -15,11 +15,11 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use agent::api::ui::{SESSION_PATH, SessionRights};
 use ratatui::DefaultTerminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use wharfie_api::ui::{SESSION_PATH, SessionRights};
 
 use self::model::{Effect, Event, Model};
 use super::CommandResult;

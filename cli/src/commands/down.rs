@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use agent::api::x::DownRequest;
 use clap::ValueEnum;
 use hyper::Method;
 use scheduler::content_template::may_become;
 use scheduler::control_plane::command::Dependencies;
 use scheduler::status::{ResourceStatus, ServiceStatus, StackStatus};
+use wharfie_api::x::DownRequest;
 
 use super::CommandResult;
 use crate::connect::{Client, escape};

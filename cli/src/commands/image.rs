@@ -8,7 +8,6 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use agent::drivers::image::Platform;
 use anyhow::Context as _;
 use clap::Subcommand;
 use http_body_util::BodyExt as _;
@@ -18,6 +17,7 @@ use serde_json::Value;
 use tempfile::NamedTempFile;
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use wharfie_image::Platform;
 
 use super::prune::{self, PruneTarget};
 use super::resource::{inspect_all, new_repository_and_tag};

@@ -5,10 +5,10 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use agent::build::{BuildRequest, TemporaryContext, set_limit};
 use scheduler::compose::parse_bytes;
 use scheduler::notation::option::{parse_extra_host, parse_ulimit};
 use scheduler::notation::variable;
+use wharfie_builder::{BuildRequest, TemporaryContext, set_limit};
 
 use super::{CommandResult, push};
 use crate::args::ProgressMode;

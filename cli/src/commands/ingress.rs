@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::{CertificateStatus, IngressStatus, RouteStatus};
 use clap::Subcommand;
 use jiff::Timestamp;
+use wharfie_api::x::{CertificateStatus, IngressStatus, RouteStatus};
 
 use super::CommandResult;
 use super::resource::ListFormat;

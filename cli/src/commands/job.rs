@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use agent::api::x::{JobRequested, JobSummary};
 use clap::Subcommand;
 use hyper::Method;
 use scheduler::model::id::ContainerId;
@@ -12,6 +11,7 @@ use scheduler::model::schedule::{JobOutcome, JobResult, JobRun, JobState};
 use scheduler::model::time::Timestamp;
 use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
 use serde_json::{Value, json};
+use wharfie_api::x::{JobRequested, JobSummary};
 
 use super::CommandResult;
 use crate::connect::{Client, escape};

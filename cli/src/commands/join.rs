@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use agent::api::x::StackSummary;
-use agent::api::x::cluster::LeaveRequest;
-use agent::cluster::info::ClusterInfo;
-use agent::cluster::{JoinRequest, JoinResponse};
 use hyper::Method;
 use scheduler::control_plane::command::Force;
 use scheduler::model::node::Role;
+use wharfie_api::x::StackSummary;
+use wharfie_api::x::cluster::LeaveRequest;
+use wharfie_cluster::info::ClusterInfo;
+use wharfie_cluster::{JoinRequest, JoinResponse};
 
 use super::CommandResult;
 use super::node::wait_for_vote;

@@ -1,7 +1,7 @@
 //! `kill`: sends a signal to containers.
 
-use agent::api::x::ServicesRequest;
 use scheduler::status::StackStatus;
+use wharfie_api::x::ServicesRequest;
 
 use super::CommandResult;
 use crate::converge;

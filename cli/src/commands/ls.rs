@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::StackSummary;
 use serde_json::{Value, json};
+use wharfie_api::x::StackSummary;
 
 use super::CommandResult;
 use crate::output::template::RowFormat;

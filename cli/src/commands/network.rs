@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::process::ExitCode;
 
-use agent::api::docker::config::{EndpointAddresses, EndpointConfig};
 use clap::Subcommand;
 use hyper::Method;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use wharfie_api::docker::config::{EndpointAddresses, EndpointConfig};
 
 use super::CommandResult;
 use super::prune::{self, PruneTarget};

@@ -8,12 +8,12 @@ mod vote;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use agent::api::x::cluster::NodeRemoved;
-use agent::cluster::info::{ManagerStatus, NodeView};
 use clap::Subcommand;
 use hyper::Method;
 use scheduler::control_plane::command::NodeUpdate;
 use scheduler::model::node::{Availability, NodeState, Role};
+use wharfie_api::x::cluster::NodeRemoved;
+use wharfie_cluster::info::{ManagerStatus, NodeView};
 
 pub(super) use self::vote::wait_for_vote;
 use super::CommandResult;

@@ -8,9 +8,9 @@ mod text;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::api::x::{DeployRequest, PlanAnswer};
 use hyper::Method;
 use scheduler::plan::{self, Plan};
+use wharfie_api::x::{DeployRequest, PlanAnswer};
 
 pub(super) use self::file::read;
 use super::CommandResult;

@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use agent::drivers::image::artifact::{self, ArtifactType, OciVersion, Part};
-use agent::drivers::image::{Credentials, Digest, Reference, RegistryHosts};
 use scheduler::compose::{Project, Purpose, Resources, Steps};
 use serde_json::Value;
+use wharfie_image::artifact::{self, ArtifactType, OciVersion, Part};
+use wharfie_image::{Credentials, Digest, Reference, RegistryHosts};
 
 use self::local_files::LocalFiles;
 use super::config::pinned_images;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use agent::build::ManifestDescriptor;
 use scheduler::compose::{Purpose, Steps};
+use wharfie_builder::ManifestDescriptor;
 
 use super::CommandResult;
 use super::resource::repository_and_tag;

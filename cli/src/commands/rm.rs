@@ -3,10 +3,10 @@
 use std::io::{self, BufRead};
 use std::process::ExitCode;
 
-use agent::api::x::ServicesRequest;
 use hyper::Method;
 use scheduler::model::id::ContainerId;
 use scheduler::status::{ContainerStatus, StackStatus};
+use wharfie_api::x::ServicesRequest;
 
 use super::CommandResult;
 use crate::connect::Client;

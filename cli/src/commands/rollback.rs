@@ -3,8 +3,8 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::ServicesRequest;
 use hyper::Method;
+use wharfie_api::x::ServicesRequest;
 
 use super::CommandResult;
 use crate::converge::{self, stack_path};

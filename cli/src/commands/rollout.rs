@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::{Accepted, DeploymentSummary, ServicesRequest};
 use clap::Subcommand;
 use hyper::Method;
 use jiff::Timestamp;
 use scheduler::model::deployment::{DeploymentCause, DeploymentOutcome};
 use scheduler::status::{ServicePhase, ServiceStatus};
+use wharfie_api::x::{Accepted, DeploymentSummary, ServicesRequest};
 
 use super::CommandResult;
 use super::resource::ListFormat;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use agent::api::x::{RunCreated, RunRequest};
 use hyper::Method;
 use scheduler::compose;
 use scheduler::model::container::{ContainerSpec, PullPolicy};
@@ -18,6 +17,7 @@ use scheduler::model::stack::Stack;
 use scheduler::model::task::{HealthStatus, TaskState};
 use scheduler::notation::{port, variable};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
+use wharfie_api::x::{RunCreated, RunRequest};
 
 use super::CommandResult;
 use super::plan;

@@ -1,6 +1,6 @@
 //! `start`: starts existing containers.
 
-use agent::api::x::ServicesRequest;
+use wharfie_api::x::ServicesRequest;
 
 use super::CommandResult;
 use crate::converge;

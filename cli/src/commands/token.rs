@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::ui_tokens::{CreatedUiToken, NewUiToken, UiTokenView};
 use clap::Subcommand;
 use hyper::Method;
 use jiff::Timestamp;
+use wharfie_api::x::ui_tokens::{CreatedUiToken, NewUiToken, UiTokenView};
 
 use super::CommandResult;
 use super::resource::remove_all;

@@ -7,11 +7,11 @@
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
-use agent::api::ui::{Connection, Gateway};
-use agent::cluster::info::NodeView;
 use futures::FutureExt as _;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use wharfie_api::ui::{Connection, Gateway};
+use wharfie_cluster::info::NodeView;
 
 use super::CommandResult;
 use crate::connect::Client;

@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use agent::api::x::DeployRequest;
 use clap::ValueEnum;
 use hyper::Method;
 use scheduler::compose::Project;
@@ -17,6 +16,7 @@ use scheduler::model::container::PullPolicy;
 use scheduler::model::service::{AnonymousVolumes, DependencyCondition, ServiceMode};
 use scheduler::model::stack::Stack;
 use scheduler::status::StackStatus;
+use wharfie_api::x::DeployRequest;
 
 use super::watcher::Watcher;
 use super::{CommandResult, plan, pull};

@@ -21,11 +21,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use agent::api::x::ServicesRequest;
 use scheduler::compose::{WatchAction, WatchTrigger};
 
 use futures::future::LocalBoxFuture;
 use hyper::Method;
+use wharfie_api::x::ServicesRequest;
 
 use self::pattern::Patterns;
 use self::tree::{Changes, FileTree};

@@ -3,12 +3,12 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::FormerLog;
 use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::model::task::TaskState;
 use scheduler::status::ServicePhase;
 use scheduler::why::{FAILURES, Failure, NodeEligibility, Waiting, Why};
+use wharfie_api::x::FormerLog;
 
 use super::resource::ListFormat;
 use super::{CommandResult, job};

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use agent::api::x::FormerLog;
 use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::model::id::ContainerId;
+use wharfie_api::x::FormerLog;
 
 use super::{LogLine, LogPosition, LogPrinter, LogQuery, LogReader};
 use crate::connect::{ApiError, Client};

@@ -8,10 +8,10 @@
 use std::fs;
 use std::path::Path;
 
-use agent::drivers::image::artifact;
-use agent::drivers::image::artifact::{Artifact, Part};
-use agent::drivers::image::{Credentials, Reference, RegistryHosts};
 use scheduler::compose::{FetchError, Fetched};
+use wharfie_image::artifact;
+use wharfie_image::artifact::{Artifact, Part};
+use wharfie_image::{Credentials, Reference, RegistryHosts};
 
 use super::{StagingDirectory, error, io_error};
 
@@ -36,7 +36,7 @@ pub(super) async fn fetch(
 ) -> Result<Fetched, FetchError> {
     let reference: Reference = text
         .parse()
-        .map_err(|cause: agent::drivers::image::ReferenceError| error(cause.to_string()))?;
+        .map_err(|cause: wharfie_image::ReferenceError| error(cause.to_string()))?;
     let credentials = Credentials::from_docker_config(reference.registry())
         .map_err(|cause| error(cause.to_string()))?;
     let supported = [PROJECT, EMPTY_CONFIG];

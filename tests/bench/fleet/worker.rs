@@ -6,13 +6,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use agent::api::proxy;
-use agent::cluster::peer::{Admission, RequiredRole, Router};
-use agent::cluster::session::{self, SessionConfig};
-use agent::cluster::{JoinRequest, Membership, MembershipConfig, manager};
-use agent::host::{Done, Hooks, Host, HostEvent, Observed, Op, OpError};
-use agent::node::assignment_store::LastKnown;
-use agent::node::{self, ManagerLink, NodeChannels};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use hyper::Response;
@@ -24,6 +17,13 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use wharfie_api::proxy;
+use wharfie_cluster::peer::{Admission, RequiredRole, Router};
+use wharfie_cluster::session::{self, SessionConfig};
+use wharfie_cluster::{JoinRequest, Membership, MembershipConfig, manager};
+use wharfie_node::assignment_store::LastKnown;
+use wharfie_node::host::{Done, Hooks, Host, HostEvent, Observed, Op, OpError};
+use wharfie_node::{ManagerLink, NodeChannels};
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::{Clock, wall_time};
 use wharfie_sys::encryption::NodeKey;
@@ -153,7 +153,7 @@ async fn start(
         host_shutdown: Default::default(),
         shutdown: CancellationToken::new(),
     };
-    tokio::spawn(node::run(
+    tokio::spawn(wharfie_node::run(
         host,
         Clock::start(),
         LastKnown::default(),

@@ -14,7 +14,7 @@ import sys
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-PAGE = pathlib.Path(__file__).parents[3] / "agent/src/api/ui/page"
+PAGE = pathlib.Path(__file__).parents[3] / "agent/crates/api/src/ui/page"
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 NOW = time.time()
 GIB = 1 << 30

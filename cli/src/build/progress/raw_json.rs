@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use agent::build::BuildEvent;
-use agent::drivers::image::Digest;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use wharfie_builder::BuildEvent;
+use wharfie_image::Digest;
 
 use super::{StepKey, titled};
 

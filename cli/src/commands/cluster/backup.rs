@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::api::x::cluster_backup::Restored;
+use wharfie_api::x::cluster_backup::Restored;
 
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};
 use crate::commands::{CommandResult, join, volume};
@@ -66,7 +66,7 @@ impl RestoreArgs {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let input = backup::open(&self.file, self.passphrase)?;
         if self.verify {
-            let manifest = agent::backup::verify(input)?;
+            let manifest = wharfie_backup::verify(input)?;
             output::line(format!("The backup of {} is complete.", manifest.created));
             print_list("Stacks", &manifest.stacks);
             print_list("Volumes", &manifest.volumes);

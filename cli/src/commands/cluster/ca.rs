@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use agent::cluster::ca_rotation::{CaView, RotateRequest};
 use hyper::Method;
+use wharfie_cluster::ca_rotation::{CaView, RotateRequest};
 
 use super::update::whole_hours;
 use crate::commands::CommandResult;

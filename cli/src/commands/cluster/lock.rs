@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
-use agent::api::locked::UnlockRequest;
-use agent::api::x::cluster::{LockAnswer, LockRequest};
 use hyper::Method;
+use wharfie_api::locked::UnlockRequest;
+use wharfie_api::x::cluster::{LockAnswer, LockRequest};
 
 use crate::commands::CommandResult;
 use crate::commands::login::{Echo, ask};

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::drivers::image::Reference;
 use scheduler::compose::{Canonical, Mapping, Tree};
 use serde::Deserialize;
+use wharfie_image::Reference;
 
 use crate::connect::{Client, escape};
 use crate::error::CliError;

@@ -7,10 +7,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use agent::api::docker::config::CreateBody;
 use clap::ValueEnum;
 use hyper::Method;
 use serde::Deserialize;
+use wharfie_api::docker::config::CreateBody;
 
 use super::options::{ClientEnv, ContainerOptions};
 use crate::commands::pull;

@@ -1,8 +1,8 @@
 //! `container update`: changes the limits and the restart policy of containers.
 
-use agent::api::docker::config::{CreateBody, RestartPolicy};
 use hyper::Method;
 use serde_json::Value;
+use wharfie_api::docker::config::{CreateBody, RestartPolicy};
 
 use super::lifecycle::{Outcome, for_each, path};
 use super::options::{LimitOptions, parse_restart};

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use agent::api::x::{ClusterSummary, OverviewChange, ServiceView};
-use agent::cluster::info::NodeView;
 use jiff::Timestamp;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::task::TaskState;
+use wharfie_api::x::{ClusterSummary, OverviewChange, ServiceView};
+use wharfie_cluster::info::NodeView;
 
 use super::rows::{self, Row, Tab};
 use crate::log::LogLine;

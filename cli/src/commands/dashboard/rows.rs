@@ -1,10 +1,10 @@
 //! The tables of the dashboard: their columns, and a row for each service, container, node and rollout. Pure.
 
-use agent::api::x::ServiceView;
-use agent::cluster::info::{ManagerStatus, NodeView};
 use scheduler::model::node::NodeState;
 use scheduler::model::task::{HealthStatus, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase};
+use wharfie_api::x::ServiceView;
+use wharfie_cluster::info::{ManagerStatus, NodeView};
 
 use crate::output;
 

@@ -3,11 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use agent::api::x::{OverviewChange, ServicesRequest};
 use hyper::Method;
 use ratatui::crossterm::event::{self, KeyEventKind};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
+use wharfie_api::x::{OverviewChange, ServicesRequest};
 
 use super::model::{Change, Event, LogSource};
 use crate::connect::{ApiError, Client};

@@ -1,9 +1,9 @@
 //! Keys go in, and screens come out.
 
-use agent::api::x::{OverviewChange, ServiceView};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::KeyCode;
+use wharfie_api::x::{OverviewChange, ServiceView};
 
 use super::model::{Effect, Event, Model, printable};
 use super::view;

@@ -245,7 +245,7 @@ async fn copy_volume(client: &Client, volume: &Volume) -> Result<(), CliError> {
     create(client, volume).await?;
     if volume.has_own_data() {
         let directory = volume.mountpoint.clone();
-        let pack = move |output: &mut dyn Write| agent::backup::pack_directory(&directory, output);
+        let pack = move |output: &mut dyn Write| wharfie_backup::pack_directory(&directory, output);
         let path = format!("/x/volumes/{}/archive", escape(&volume.name));
         client.upload(&path, backup::body_by(pack)?).await?;
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use agent::cluster::info::NodeView;
 use scheduler::model::node::Role;
 use serde_json::{Value, json};
+use wharfie_cluster::info::NodeView;
 
 use super::{availability, manager_status, status};
 use crate::commands::CommandResult;

@@ -1,7 +1,7 @@
 //! `node inspect --pretty`: a human-friendly text about one node, in Docker's words.
 
-use agent::cluster::info::NodeView;
 use scheduler::model::node::Role;
+use wharfie_cluster::info::NodeView;
 
 use super::{availability, manager_status, status};
 use crate::output;

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use agent::cluster::info::TaskView;
 use jiff::Timestamp;
 use scheduler::model::task::{DesiredState, TaskState};
 use serde_json::{Value, json};
+use wharfie_cluster::info::TaskView;
 
 use crate::commands::CommandResult;
 use crate::commands::resource::short_id;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use agent::cluster::info::{ManagerStatus, NodeView};
+use wharfie_cluster::info::{ManagerStatus, NodeView};
 
 use crate::connect::{Client, escape};
 use crate::output;

@@ -53,7 +53,7 @@ fn container() -> Container {
     .unwrap()
 }
 
-fn node(name: &str) -> agent::cluster::info::NodeView {
+fn node(name: &str) -> wharfie_cluster::info::NodeView {
     serde_json::from_value(serde_json::json!({
         "id": name, "hostname": name, "is_self": false, "status": "ready", "status_reason": "",
         "status_since": "", "availability": "active", "role": "manager", "manager": null,

@@ -4,10 +4,10 @@
 
 use std::process::ExitCode;
 
-use agent::api::x::HistoryAnswer;
-use agent::monitoring::history::{ContainerSeries, Point};
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use wharfie_api::x::HistoryAnswer;
+use wharfie_host::monitoring::history::{ContainerSeries, Point};
 
 use super::CommandResult;
 use super::usage::percent;

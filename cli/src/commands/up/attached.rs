@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use agent::api::x::ServicesRequest;
 use hyper::Method;
 use scheduler::compose::Color;
 use scheduler::model::id::{ContainerId, TaskId};
 use scheduler::model::task::{DesiredState, TaskState};
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use wharfie_api::x::ServicesRequest;
 
 use super::{Args, Deployment, PreparedDeployment};
 use crate::commands::CommandResult;

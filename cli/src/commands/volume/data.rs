@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::api::x::volumes::{AdoptRequest, DiscardRequest, MoveRequest};
 use hyper::Method;
 use scheduler::model::data::Data;
+use wharfie_api::x::volumes::{AdoptRequest, DiscardRequest, MoveRequest};
 
 use super::Volume;
 use crate::backup::{self, EncryptionArgs, PassphraseArgs, RunningBefore};

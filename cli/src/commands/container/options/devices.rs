@@ -2,12 +2,12 @@
 
 use std::str::FromStr;
 
-use agent::api::docker::config::{
-    DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, Ulimit, WeightDevice,
-};
 use scheduler::compose::parse_bytes;
 use scheduler::notation::device::{self, DeviceError};
 use scheduler::notation::option::{OptionError, parse_ulimit};
+use wharfie_api::docker::config::{
+    DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, Ulimit, WeightDevice,
+};
 
 use super::process::non_empty;
 use super::text::{comma_separated, to_map};

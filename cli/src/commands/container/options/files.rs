@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::str::FromStr;
 
-use agent::api::docker::config::{
+use scheduler::compose::parse_bytes;
+use scheduler::notation::tmpfs;
+use wharfie_api::docker::config::{
     BindOptions, CreateBody, DriverConfig, Empty, ImageOptions, MountPoint, TmpfsOptions,
     VolumeOptions,
 };
-use scheduler::compose::parse_bytes;
-use scheduler::notation::tmpfs;
 
 use super::ClientEnv;
 use super::process::non_empty;

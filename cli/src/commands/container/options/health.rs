@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use agent::api::docker::config::{CreateBody, HealthConfig};
 use scheduler::compose::parse_duration;
+use wharfie_api::docker::config::{CreateBody, HealthConfig};
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Health check")]

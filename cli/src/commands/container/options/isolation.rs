@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use agent::api::docker::config::CreateBody;
 use scheduler::notation::option::SecurityOption;
 use serde_json::Value;
+use wharfie_api::docker::config::CreateBody;
 
 use super::ClientEnv;
 use super::process::non_empty;

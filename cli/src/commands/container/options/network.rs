@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use agent::api::docker::config::{
-    CreateBody, Empty, EndpointAddresses, EndpointConfig, PortBinding,
-};
 use scheduler::model::container::PublishedPort;
 use scheduler::notation::port::{format_range, parse_mapping};
+use wharfie_api::docker::config::{
+    CreateBody, Empty, EndpointAddresses, EndpointConfig, PortBinding,
+};
 
 use super::process::non_empty;
 use super::text::comma_separated;

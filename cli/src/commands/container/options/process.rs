@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use agent::api::docker::config::{CommandLine, CreateBody};
 use clap::ValueEnum;
+use wharfie_api::docker::config::{CommandLine, CreateBody};
 
 use super::ClientEnv;
 use super::text::{file_lines, to_map, variables};

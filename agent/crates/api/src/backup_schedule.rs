@@ -1,0 +1,263 @@
+//! Makes a backup of the cluster at regular intervals, as `backup` in the node's settings says.
+//!
+//!     leader: is the newest file old enough? ─► NAME.new ─► NAME ─► the oldest files are deleted
+//!
+//! The files themselves say when the last backup was, so that a restart or a new leader changes nothing. Each manager looks
+//! into its own directory; with a shared one there is a single series.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::compose::settings::BackupSettings;
+use scheduler::model::time::Timestamp;
+use tokio::sync::oneshot;
+use tokio_util::io::SyncIoBridge;
+use tracing::{info, warn};
+use wharfie_backup::{read_passphrase, store_file};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
+
+use crate::Context;
+use crate::x::cluster_backup::{self, BackupContents};
+
+const PREFIX: &str = "wharfie-";
+const SUFFIX: &str = ".backup";
+/// At most: a short interval is looked at more often.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// With daily backups: after 10 minutes, 100 minutes, 17 hours, and then once a day.
+const BACKOFF_FACTOR: u32 = 10;
+/// Data that waits for the disk.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Runs on every node with the setting; only the leader makes backups.
+pub async fn run(context: Arc<Context>, settings: BackupSettings) {
+    let pause = (settings.interval / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+    let mut failures = 0;
+    loop {
+        tokio::time::sleep(backoff(pause, failures, settings.interval)).await;
+        let is_leader = context.manager.raft_status().borrow().is_leader;
+        if !is_leader || context.state().nodes.is_empty() {
+            continue;
+        }
+        let now = wall_time();
+        let directory = &settings.directory;
+        let is_due = existing(directory).map(|names| is_due(&names, now, settings.interval));
+        let made = match is_due {
+            Ok(false) => {
+                failures = 0;
+                continue;
+            }
+            Ok(true) => make(&context, &settings, now).await,
+            Err(error) => Err(error.to_string()),
+        };
+        failures = if made.is_ok() {
+            0
+        } else {
+            failures.saturating_add(1)
+        };
+        let directory = directory.display();
+        match made {
+            Ok(name) => info!(%directory, name, "made a backup of the cluster"),
+            Err(reason) => {
+                warn!(%directory, reason, "cannot make a backup of the cluster, trying again");
+            }
+        }
+    }
+}
+
+/// The time until the next check. Each attempt may stop containers, so failed ones soon become as rare as backups.
+fn backoff(pause: Duration, failures: u32, interval: Duration) -> Duration {
+    let longer = pause.saturating_mul(BACKOFF_FACTOR.saturating_pow(failures));
+    longer.min(interval).max(pause)
+}
+
+/// Makes a backup, and deletes the oldest ones. Returns the name of its file.
+async fn make(
+    context: &Arc<Context>,
+    settings: &BackupSettings,
+    now: Timestamp,
+) -> Result<String, String> {
+    let name = file_name(now);
+    let path = settings.directory.join(&name);
+    let passphrase_file = settings.passphrase_file.clone();
+    let contents = BackupContents {
+        volumes: settings.volumes,
+    };
+    let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
+    let (complete_tx, complete_rx) = oneshot::channel::<()>();
+    let input = SyncIoBridge::new(reader);
+    let storing = tasks::spawn_blocking(move || {
+        let passphrase = passphrase_file
+            .as_deref()
+            .map(read_passphrase)
+            .transpose()?;
+        let input = CompleteReader {
+            input,
+            complete_rx: Some(complete_rx),
+        };
+        store_file(input, &path, passphrase.as_deref())
+    });
+    let writing = async {
+        let written = cluster_backup::write(context, contents, writer).await;
+        if written.is_ok() {
+            // Fails when storing has failed.
+            let _ = complete_tx.send(());
+        } else {
+            drop(complete_tx);
+        }
+        written
+    };
+    let (written, stored) = tokio::join!(writing, storing);
+    // A full disk also breaks the archive off; it is the cause.
+    match (stored, written) {
+        (Ok(Err(error)), Ok(())) => return Err(error.to_string()),
+        (Ok(Err(error)), Err(_)) if error.kind() != io::ErrorKind::UnexpectedEof => {
+            return Err(error.to_string());
+        }
+        (_, Err(error)) => return Err(error.to_string()),
+        (Err(error), _) => return Err(error.to_string()),
+        (Ok(Ok(())), Ok(())) => {}
+    }
+    let names = existing(&settings.directory).map_err(|error| error.to_string())?;
+    let state = context.state();
+    if settings.volumes {
+        for data in cluster_backup::omitted_data(&state) {
+            warn!(name, "the backup does not contain {data}");
+        }
+    }
+    // The oldest files are from before the loss, and the only ones with that volume.
+    let is_any_lost = state
+        .volumes
+        .values()
+        .any(|volume| volume.lost_on.is_some());
+    let protected = if settings.volumes && is_any_lost {
+        settings.keep
+    } else {
+        0
+    };
+    let rotated = names.get(protected..).unwrap_or_default();
+    for old in surplus(rotated, &name, settings.keep) {
+        let removed = fs::remove_file(settings.directory.join(old));
+        removed.map_err(|error| format!("cannot delete {old}: {error}"))?;
+    }
+    Ok(name)
+}
+
+/// Ends with an error unless the archive is complete: a file must not look so otherwise.
+struct CompleteReader<R> {
+    input: R,
+    complete_rx: Option<oneshot::Receiver<()>>,
+}
+
+impl<R: io::Read> io::Read for CompleteReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        if read == 0
+            && !buffer.is_empty()
+            && let Some(complete_rx) = self.complete_rx.take()
+        {
+            let complete = complete_rx.blocking_recv();
+            complete.map_err(|_| io::Error::from(io::ErrorKind::UnexpectedEof))?;
+        }
+        Ok(read)
+    }
+}
+
+/// The names of all complete backups, the oldest first. Deletes what an earlier process has left unfinished.
+fn existing(directory: &Path) -> io::Result<Vec<String>> {
+    fs::create_dir_all(directory)?;
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !name.starts_with(PREFIX) {
+            continue;
+        }
+        if name.ends_with(SUFFIX) {
+            names.push(name);
+        } else if name.ends_with(".backup.new") {
+            fs::remove_file(directory.join(name))?;
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// `wharfie-2026-12-20T23-30-59Z.backup`: the order of the names is that of the times.
+fn file_name(at: Timestamp) -> String {
+    let time = time_format::rfc3339_seconds(at).replace(':', "-");
+    format!("{PREFIX}{time}{SUFFIX}")
+}
+
+/// True if no backup was made within the interval. One from the future was made with a wrong clock.
+fn is_due(names: &[String], now: Timestamp, interval: Duration) -> bool {
+    let nanos = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
+    let oldest = Timestamp::from_nanos(now.as_nanos().saturating_sub(nanos));
+    let (oldest, newest) = (file_name(oldest), file_name(now));
+    !names.iter().any(|name| *name > oldest && *name <= newest)
+}
+
+/// The backups to delete. Those that sort after the latest one were made with a wrong clock: they go first.
+fn surplus<'a>(names: &'a [String], latest: &str, keep: usize) -> Vec<&'a String> {
+    let (misdated, others): (Vec<_>, Vec<_>) =
+        names.iter().partition(|name| name.as_str() > latest);
+    let oldest_first = misdated.into_iter().chain(others);
+    oldest_first
+        .take(names.len().saturating_sub(keep))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const NOW: Timestamp = Timestamp::from_nanos(1_700_000_000_000_000_000);
+
+    #[test]
+    fn failed_backups_soon_become_as_rare_as_good_ones() {
+        let minutes = |failures| backoff(MAX_CHECK_INTERVAL, failures, HOUR * 24).as_secs() / 60;
+        assert_eq!(
+            [0, 1, 2, 3, 4, 99].map(minutes),
+            [1, 10, 100, 1000, 1440, 1440]
+        );
+    }
+
+    #[test]
+    fn a_backup_is_due_when_the_newest_one_is_older_than_the_interval() {
+        let check = |ages: &[u32], expected: bool| {
+            let nanos = |age: &u32| NOW.as_nanos() - (HOUR * *age).as_nanos() as u64;
+            let at = ages.iter().map(|age| Timestamp::from_nanos(nanos(age)));
+            let names: Vec<String> = at.map(file_name).collect();
+            assert_eq!(is_due(&names, NOW, HOUR * 24), expected, "{ages:?}");
+        };
+        check(&[], true);
+        check(&[50, 23], false);
+        check(&[50, 25], true);
+        let future = file_name(NOW.plus(HOUR));
+        assert!(is_due(&[future], NOW, HOUR * 24));
+    }
+
+    #[test]
+    fn keeps_the_newest_and_deletes_what_is_unfinished() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str| fs::write(directory.path().join(name), "").unwrap();
+        let (first, second) = (file_name(NOW), file_name(NOW.plus(HOUR)));
+        file(&second);
+        file(&first);
+        file("wharfie-x.backup.new");
+        file("notes.txt");
+        let names = existing(directory.path()).unwrap();
+        assert_eq!(names, [first.clone(), second.clone()]);
+        assert_eq!(surplus(&names, &second, 1), [&first]);
+        assert!(surplus(&names, &second, 7).is_empty());
+        // The clock was ahead, and has been corrected.
+        assert_eq!(surplus(&names, &first, 1), [&second]);
+        assert!(!directory.path().join("wharfie-x.backup.new").exists());
+        assert!(directory.path().join("notes.txt").exists());
+    }
+}

@@ -1,0 +1,44 @@
+//! Asks the client for its logins to the registries of a build.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wharfie_image::{Credentials, Reference};
+
+use super::fields::Fields;
+use super::session::Session;
+
+/// The logins that the client has for the registries of images, by registry.
+pub(super) async fn logins(
+    session: &Session,
+    names: impl IntoIterator<Item = String>,
+) -> BTreeMap<String, Credentials> {
+    let references = names.into_iter().filter_map(|name| name.parse().ok());
+    let registries: BTreeSet<String> = references
+        .map(|reference: Reference| reference.registry().to_owned())
+        .collect();
+    let mut logins = BTreeMap::new();
+    for registry in registries {
+        if let Some(login) = login(session, &registry).await {
+            logins.insert(registry, login);
+        }
+    }
+    logins
+}
+
+/// CredentialsRequest: Host 1; CredentialsResponse: Username 1, Secret 2. Without a login, both are empty.
+async fn login(session: &Session, registry: &str) -> Option<Credentials> {
+    let host = match registry {
+        "docker.io" => "registry-1.docker.io",
+        other => other,
+    };
+    let request = Fields::default().with_bytes(1, host).to_bytes();
+    let method = "/moby.filesync.v1.Auth/Credentials";
+    // A client without this service has no logins.
+    let response = session.channel.call(method, &request).await.ok()?;
+    let response = Fields::parse(&response).ok()?;
+    match (response.text(1), response.text(2)) {
+        (_, secret) if secret.is_empty() => None,
+        (username, secret) if username.is_empty() => Some(Credentials::IdentityToken(secret)),
+        (username, password) => Some(Credentials::Password { username, password }),
+    }
+}

@@ -1,0 +1,240 @@
+//! Copies the caches that a client keeps in its own directories: `--cache-from type=local`, `--cache-to type=local`.
+//!
+//!     client's directory ─► manifest, config, layers that this node lacks ─► a directory of this node ─► build
+//!     client's directory ◄─ all blobs ◄───────────────────────────────────── a directory of this node ◄─┘
+//!
+//! Source: containerd, `api/services/content/v1/content.proto`; moby/buildkit, `session/content`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use wharfie_builder::BuildRequest;
+use wharfie_builder::cache_option::{CacheStore, CacheTarget};
+use wharfie_image::{Digest, Images};
+
+use super::fields::Fields;
+use super::grpc::{Channel, Status};
+
+/// The header that selects one of the client's directories.
+const STORE: &str = "buildkit-attachable-store-id";
+const PIECE_BYTES: usize = 1 << 20;
+/// The actions of `WriteContentRequest`.
+const WRITE: u64 = 1;
+const COMMIT: u64 = 2;
+
+/// The caches of a build, with the types and attributes that the client has given them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClientCaches {
+    pub(super) from: Vec<(String, BTreeMap<String, String>)>,
+    pub(super) to: Vec<(String, BTreeMap<String, String>)>,
+    /// The types of other caches, which the build does without.
+    pub(super) unsupported: BTreeSet<String>,
+}
+
+/// A cache that is to be copied to a directory of the client after the build.
+#[derive(Debug)]
+pub(super) struct PendingCache {
+    /// The client's name for it.
+    path: String,
+    directory: PathBuf,
+}
+
+impl ClientCaches {
+    /// CacheOptions: Exports 4, Imports 5. CacheOptionsEntry: Type 1, Attrs 2.
+    pub(super) fn parse(options: &Fields) -> Result<Self, Status> {
+        let entries = |field| {
+            let entries = options.messages(field)?;
+            let entries = entries
+                .iter()
+                .map(|entry| Ok((entry.text(1), entry.map(2)?)));
+            entries.collect::<Result<Vec<_>, Status>>()
+        };
+        let (mut from, mut to, mut unsupported) = (entries(5)?, entries(4)?, BTreeSet::new());
+        for caches in [&mut from, &mut to] {
+            let others = caches.extract_if(.., |(kind, _)| {
+                !matches!(kind.as_str(), "registry" | "local" | "inline")
+            });
+            unsupported.extend(others.map(|(kind, _)| kind));
+        }
+        Ok(Self {
+            from,
+            to,
+            unsupported,
+        })
+    }
+
+    /// Adds the caches to the request. Those in directories of the client are copied to and from `temporary`.
+    pub(super) async fn add_to(
+        &self,
+        request: &mut BuildRequest,
+        channel: &Channel,
+        images: &Images,
+        temporary: &Path,
+    ) -> Result<Vec<PendingCache>, Status> {
+        for (number, (kind, attributes)) in self.from.iter().enumerate() {
+            let mut attributes = attributes.clone();
+            if kind == "local" {
+                let directory = temporary.join(format!("cache-from-{number}"));
+                let own = directory.display().to_string();
+                let path = attributes.insert("src".to_owned(), own).unwrap_or_default();
+                let manifest = attributes
+                    .get("digest")
+                    .and_then(|digest| digest.parse().ok());
+                if let Some(manifest) = manifest {
+                    let store = ClientStore::new(channel, &path);
+                    // The build reports missing ones, and goes on without them.
+                    if let Err(error) = store.receive(manifest, images, &directory).await {
+                        tracing::info!(path, %error, "cannot copy the build cache of a client");
+                    }
+                }
+            }
+            let store = CacheStore::new(kind, attributes, temporary);
+            request.cache_from.push(store.map_err(Status::invalid)?);
+        }
+        let mut pending = Vec::new();
+        for (number, (kind, attributes)) in self.to.iter().enumerate() {
+            let mut attributes = attributes.clone();
+            if kind == "local" {
+                let directory = temporary.join(format!("cache-to-{number}"));
+                let own = directory.display().to_string();
+                let path = attributes
+                    .insert("dest".to_owned(), own)
+                    .unwrap_or_default();
+                pending.push(PendingCache { path, directory });
+            }
+            let target = CacheTarget::new(kind, attributes, temporary);
+            request.cache_to.push(target.map_err(Status::invalid)?);
+        }
+        Ok(pending)
+    }
+}
+
+impl PendingCache {
+    /// Copies the cache to the client. Returns the descriptor of its manifest, from which the client finds the rest.
+    pub(super) async fn send(&self, channel: &Channel) -> Result<String, Status> {
+        ClientStore::new(channel, &self.path)
+            .send(&self.directory)
+            .await?;
+        let index = std::fs::read(self.directory.join("index.json")).map_err(local)?;
+        let index: Value = serde_json::from_slice(&index).unwrap_or_default();
+        Ok(index["manifests"][0].to_string())
+    }
+}
+
+/// A directory of the client, by the path that the client calls it.
+struct ClientStore<'a> {
+    channel: &'a Channel,
+    id: String,
+}
+
+impl<'a> ClientStore<'a> {
+    fn new(channel: &'a Channel, path: &str) -> Self {
+        let id = format!("local:{path}");
+        Self { channel, id }
+    }
+
+    /// Copies a cache into an empty directory, without the layers that this node has.
+    async fn receive(&self, manifest: Digest, images: &Images, to: &Path) -> Result<(), Status> {
+        let blobs = to.join("blobs/sha256");
+        std::fs::create_dir_all(&blobs).map_err(local)?;
+        let path = blobs.join(manifest.hex());
+        self.read(&manifest, &path).await?;
+        let text = std::fs::read(&path).map_err(local)?;
+        let text: Value = serde_json::from_slice(&text)
+            .map_err(|error| Status::new(format!("the cache has an invalid manifest: {error}")))?;
+        let lists = ["layers", "manifests"].map(|list| text[list].as_array());
+        for part in lists
+            .into_iter()
+            .flatten()
+            .flatten()
+            .chain([&text["config"]])
+        {
+            let digest = |value: &Value| value.as_str()?.parse::<Digest>().ok();
+            let layer = digest(&part["annotations"]["containerd.io/uncompressed"]);
+            if let Some(blob) = digest(&part["digest"])
+                && !layer.is_some_and(|layer| images.has_layer(&layer))
+            {
+                self.read(&blob, &blobs.join(blob.hex())).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all blobs of a directory.
+    async fn send(&self, from: &Path) -> Result<(), Status> {
+        let blobs = std::fs::read_dir(from.join("blobs/sha256")).map_err(local)?;
+        let blobs: Vec<PathBuf> = blobs
+            .map(|entry| Ok(entry?.path()))
+            .collect::<std::io::Result<_>>()
+            .map_err(local)?;
+        for blob in blobs {
+            self.write(&blob).await?;
+        }
+        Ok(())
+    }
+
+    /// ReadContentRequest: digest 1; ReadContentResponse: data 2
+    async fn read(&self, blob: &Digest, to: &Path) -> Result<(), Status> {
+        let method = "/containerd.services.content.v1.Content/Read";
+        let (mut output, mut pieces) = self.channel.start(method, &[(STORE, &self.id)]).await?;
+        let request = Fields::default().with_bytes(1, blob.to_string());
+        output.send(&request.to_bytes()).await?;
+        output.end();
+        let mut file = tokio::fs::File::create(to).await.map_err(local)?;
+        while let Some(piece) = pieces.next().await? {
+            let piece = Fields::parse(&piece)?;
+            file.write_all(piece.bytes(2)).await.map_err(local)?;
+        }
+        file.flush().await.map_err(local)
+    }
+
+    /// WriteContentRequest: action 1, ref 2, total 3, expected 4, offset 5, data 6
+    async fn write(&self, blob: &Path) -> Result<(), Status> {
+        let name = blob.file_name().unwrap_or_default().to_string_lossy();
+        let digest = format!("sha256:{name}");
+        let info = "/containerd.services.content.v1.Content/Info";
+        let wanted = Fields::default().with_bytes(1, digest.as_str()).to_bytes();
+        let metadata = [(STORE, self.id.as_str())];
+        if self
+            .channel
+            .call_with(info, &metadata, &wanted)
+            .await
+            .is_ok()
+        {
+            return Ok(());
+        }
+        let mut file = tokio::fs::File::open(blob).await.map_err(local)?;
+        let total = file.metadata().await.map_err(local)?.len();
+        let method = "/containerd.services.content.v1.Content/Write";
+        let (mut output, mut answers) = self.channel.start(method, &[(STORE, &self.id)]).await?;
+        let mut offset = 0;
+        let mut piece = vec![0; PIECE_BYTES];
+        loop {
+            let length = file.read(&mut piece).await.map_err(local)?;
+            let action = if length == 0 { COMMIT } else { WRITE };
+            let request = Fields::default()
+                .with_number(1, action)
+                .with_bytes(2, digest.as_str())
+                .with_number(3, total)
+                .with_bytes(4, digest.as_str())
+                .with_number(5, offset)
+                .with_bytes(6, &piece[..length]);
+            output.send(&request.to_bytes()).await?;
+            // Each request has an answer.
+            answers.next().await?;
+            if length == 0 {
+                break;
+            }
+            offset += length as u64;
+        }
+        output.end();
+        while answers.next().await?.is_some() {}
+        Ok(())
+    }
+}
+
+fn local(error: std::io::Error) -> Status {
+    Status::new(format!("cannot store the cache: {error}"))
+}

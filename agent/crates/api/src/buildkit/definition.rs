@@ -1,0 +1,227 @@
+//! Finds the Dockerfile and the context of a build: in directories that the client offers, at a URL, or in an archive
+//! that the client reads from its standard input.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::task::JoinSet;
+use tokio_util::io::SyncIoBridge;
+use wharfie_builder::{Builder, ContextOptions, TemporaryContext, read_dockerfile};
+use wharfie_runtime::files::Root;
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::fields::Fields;
+use super::file_sync::{self, Selection};
+use super::grpc::Status;
+use super::local_build::below;
+use super::secrets;
+use super::session::Session;
+
+/// The beginning of the URLs that stand for the client's standard input.
+const CLIENT_INPUT: &str = "http://buildkit-session/";
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The options that say where the files are.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    /// The path of the Dockerfile.
+    pub(crate) dockerfile: String,
+    /// The context, if it is no directory of the client.
+    pub(super) url: Option<String>,
+    /// The context, if the client has sent it as an archive.
+    pub(super) archive: Option<Arc<TemporaryContext>>,
+    /// The client offers the Dockerfile, though the context is remote.
+    pub(super) has_own_dockerfile: bool,
+    /// A Git context keeps its `.git` directory.
+    pub(super) keep_git_dir: bool,
+}
+
+impl Origin {
+    pub(crate) fn of_client(dockerfile: &str) -> Self {
+        Self {
+            dockerfile: dockerfile.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn of_url(dockerfile: &str, url: &str) -> Self {
+        Self {
+            url: Some(url.to_owned()),
+            ..Self::of_client(dockerfile)
+        }
+    }
+
+    pub(crate) fn of_archive(dockerfile: &str, archive: Arc<TemporaryContext>) -> Self {
+        Self {
+            archive: Some(archive),
+            ..Self::of_client(dockerfile)
+        }
+    }
+
+    /// Source: moby/buildkit, `frontend/dockerui/context.go`.
+    pub(super) fn of_options(options: &BTreeMap<String, String>) -> Self {
+        let text = |name: &str| options.get(name).filter(|text| !text.is_empty()).cloned();
+        Self {
+            dockerfile: text("filename").unwrap_or_else(|| "Dockerfile".into()),
+            url: text("context"),
+            archive: None,
+            has_own_dockerfile: text("dockerfilekey").is_some(),
+            keep_git_dir: ContextOptions::keeps_git_dir(&below(options, "build-arg:")),
+        }
+    }
+}
+
+/// The texts that describe a build.
+pub(super) struct Definition {
+    /// The text of the Dockerfile.
+    pub(super) text: String,
+    /// The text of its `.dockerignore`.
+    pub(super) ignore: String,
+    /// The context, if it was fetched.
+    pub(super) remote: Option<Arc<TemporaryContext>>,
+    /// The name of a policy for the sources of the build, if there is one.
+    pub(super) policy: Option<String>,
+}
+
+/// Receives the Dockerfile, and a context that is no directory of the client.
+pub(super) async fn receive(
+    builder: &Builder,
+    session: &Session,
+    origin: &Origin,
+    temporary: &Path,
+) -> Result<Definition, Status> {
+    let missing = || {
+        let dockerfile = &origin.dockerfile;
+        Status::new(format!(
+            "failed to read dockerfile: open {dockerfile}: no such file or directory"
+        ))
+    };
+    let policy = format!("{}.rego", origin.dockerfile);
+    let remote = match &origin.url {
+        Some(url) => Some(Arc::new(match url.strip_prefix(CLIENT_INPUT) {
+            Some(path) => receive_input(builder, session, path).await?,
+            None => fetch_url(builder, session, url, origin.keep_git_dir).await?,
+        })),
+        None => origin.archive.clone(),
+    };
+    if let Some(fetched) = &remote
+        && !origin.has_own_dockerfile
+    {
+        let texts = read_dockerfile(fetched.files(), &origin.dockerfile);
+        let (text, ignore) = texts.ok_or_else(missing)?;
+        let has_policy = read(fetched.files(), &policy).is_some();
+        return Ok(Definition {
+            text,
+            ignore,
+            remote,
+            policy: has_policy.then_some(policy),
+        });
+    }
+    let definition = subdirectory(temporary, "definition")?;
+    let own_ignore = format!("{}.dockerignore", origin.dockerfile);
+    let paths = [
+        origin.dockerfile.clone(),
+        own_ignore.clone(),
+        policy.clone(),
+    ];
+    let selection = Selection {
+        paths: &paths,
+        ..Selection::default()
+    };
+    file_sync::receive(&session.channel, "dockerfile", selection, &definition).await?;
+    let text = read(&definition, &origin.dockerfile).ok_or_else(missing)?;
+    let ignore = match (read(&definition, &own_ignore), &remote) {
+        (Some(ignore), _) => ignore,
+        (None, Some(remote)) => read(remote.files(), ".dockerignore").unwrap_or_default(),
+        (None, None) => {
+            let shared = subdirectory(temporary, "ignore")?;
+            let paths = [".dockerignore".to_owned()];
+            let selection = Selection {
+                paths: &paths,
+                ..Selection::default()
+            };
+            file_sync::receive(&session.channel, "context", selection, &shared).await?;
+            read(&shared, ".dockerignore").unwrap_or_default()
+        }
+    };
+    let has_policy = read(&definition, &policy).is_some();
+    Ok(Definition {
+        text,
+        ignore,
+        remote,
+        policy: has_policy.then_some(policy),
+    })
+}
+
+/// Fetches a context, with the client's credentials for its URL.
+pub(super) async fn fetch_url(
+    builder: &Builder,
+    session: &Session,
+    url: &str,
+    keep_git_dir: bool,
+) -> Result<TemporaryContext, Status> {
+    let url = TemporaryContext::url(url);
+    let (sockets, mut listeners) = (
+        builder.temporary_directory().map_err(local)?,
+        JoinSet::new(),
+    );
+    let urls = std::slice::from_ref(&url);
+    let credentials = secrets::source_credentials(session, urls, sockets.path(), &mut listeners);
+    let options = ContextOptions {
+        credentials: credentials.await?,
+        keep_git_dir,
+    };
+    let directory = builder.temporary_directory().map_err(local)?;
+    let fetched = TemporaryContext::fetch(&url, &options, directory).await;
+    fetched.map_err(|error| Status::new(ErrorChain(&error).to_string()))
+}
+
+/// Receives a context that the client reads from its standard input.
+async fn receive_input(
+    builder: &Builder,
+    session: &Session,
+    path: &str,
+) -> Result<TemporaryContext, Status> {
+    let directory = builder.temporary_directory().map_err(local)?;
+    let path = format!("/{path}");
+    let metadata = [("urlpath", path.as_str()), ("urlhost", "buildkit-session")];
+    let method = "/moby.upload.v1.Upload/Pull";
+    let (mut output, mut pieces) = session.channel.start(method, &metadata).await?;
+    output.end();
+    let (reader, mut writer) = tokio::io::duplex(BUFFER_BYTES);
+    let unpacking = async {
+        let received = TemporaryContext::receive(SyncIoBridge::new(reader), directory).await;
+        received.map_err(|error| Status::new(ErrorChain(&error).to_string()))
+    };
+    // BytesMessage: data 1
+    let receiving = async {
+        while let Some(piece) = pieces.next().await? {
+            let piece = Fields::parse(&piece)?;
+            // Bytes after the end of an archive are skipped.
+            let _ = writer.write_all(piece.bytes(1)).await;
+        }
+        drop(writer);
+        Ok(())
+    };
+    let (context, ()) = tokio::try_join!(unpacking, receiving)?;
+    Ok(context)
+}
+
+pub(super) fn subdirectory(directory: &Path, name: &str) -> Result<std::path::PathBuf, Status> {
+    let path = directory.join(name);
+    std::fs::create_dir(&path).map_err(local)?;
+    Ok(path)
+}
+
+fn local(error: std::io::Error) -> Status {
+    Status::new(format!("cannot store the files: {error}"))
+}
+
+/// A link in the directory must not lead to a file of this host.
+fn read(directory: &Path, name: &str) -> Option<String> {
+    let root = Root::of_host(directory).ok()?;
+    let content = root.read(Path::new(name)).ok()?;
+    Some(String::from_utf8_lossy(&content).into_owned())
+}

@@ -1,0 +1,204 @@
+//! Sends the files of an image to a directory of the client: the other direction of [`file_sync`](super::file_sync).
+//!
+//!     node                                 client
+//!       ─── STAT: a file, in their order ──►  a STAT without a file ends the list
+//!       ◄── REQ: the content of file N ─────
+//!       ─── DATA: a piece of file N ───────►  an empty piece ends the file
+//!       ◄── FIN ── FIN ───────────────────►
+//!
+//! Source: tonistiigi/fsutil, `send.go`.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::OFlag;
+use nix::sys::stat::{FileStat, SFlag, major, minor};
+use tokio::sync::mpsc;
+use wharfie_builder::visit_files;
+use wharfie_runtime::files::path::file_type;
+use wharfie_runtime::files::{Root, with_layers};
+
+use super::fields::Fields;
+use super::grpc::{Messages, Output, Status};
+
+const STAT: u64 = 0;
+const REQUEST: u64 = 1;
+const DATA: u64 = 2;
+const FINISHED: u64 = 3;
+const ERROR: u64 = 4;
+
+/// As BuildKit sends them.
+const PIECE_BYTES: usize = 32 << 10;
+const QUEUE_LEN: usize = 64;
+
+/// Sends the merged layers of an image, the uppermost first. With `directory`, they become its content.
+pub(super) async fn send_files(
+    (mut output, mut messages): (Output, Messages),
+    layers: Vec<PathBuf>,
+    directory: Option<String>,
+) -> Result<(), Status> {
+    let (packet_tx, mut packet_rx) = mpsc::channel(QUEUE_LEN);
+    let (request_tx, request_rx) = mpsc::unbounded_channel();
+    let serving = async {
+        let served = with_layers(layers, move |root| {
+            let mut sender = Sender {
+                root,
+                packets: packet_tx,
+                files: Vec::new(),
+                links: HashMap::new(),
+            };
+            sender.serve(directory.as_deref(), request_rx)
+        });
+        let served = served
+            .await
+            .map_err(|error| Status::new(error.to_string()))?;
+        served.map_err(|error| Status::new(format!("cannot send the files: {error}")))
+    };
+    let sending = async {
+        while let Some(packet) = packet_rx.recv().await {
+            let packet: Fields = packet;
+            // If the client has ended the call, its messages end with the reason.
+            let _ = output.send(&packet.to_bytes()).await;
+        }
+        output.end();
+        Ok(())
+    };
+    let receiving = async {
+        while let Some(message) = messages.next().await? {
+            // After the end nothing is requested.
+            let _ = request_tx.send(Fields::parse(&message)?);
+        }
+        drop(request_tx);
+        Ok(())
+    };
+    tokio::try_join!(serving, sending, receiving).map(drop)
+}
+
+struct Sender<'a> {
+    root: &'a Root,
+    packets: mpsc::Sender<Fields>,
+    /// By their numbers; `None` for what has no content.
+    files: Vec<Option<PathBuf>>,
+    /// The first name of files with several ones, by device and inode.
+    links: HashMap<(u64, u64), Vec<u8>>,
+}
+
+impl Sender<'_> {
+    fn serve(
+        &mut self,
+        directory: Option<&str>,
+        mut requests: mpsc::UnboundedReceiver<Fields>,
+    ) -> io::Result<()> {
+        let root = self.root;
+        let prefix = Path::new(directory.unwrap_or_default());
+        visit_files(root, &mut |found| {
+            let (path, stat) = (found.path, &found.stat);
+            // Clients refuse a name with a slash at its end.
+            let name: PathBuf = prefix.iter().chain(path).collect();
+            if name.as_os_str().is_empty() {
+                return Ok(());
+            }
+            let target = match file_type(stat) {
+                SFlag::S_IFLNK => found.link_target()?.as_os_str().as_bytes().to_vec(),
+                _ => Vec::new(),
+            };
+            self.announce(name.as_os_str().as_bytes(), path, stat, target)
+        })?;
+        self.send(STAT, Fields::default())?;
+        while let Some(request) = requests.blocking_recv() {
+            match request.number(1) {
+                REQUEST => self.content(request.number(3))?,
+                FINISHED => return self.send(FINISHED, Fields::default()),
+                ERROR => return Err(io::Error::other(request.text(4))),
+                _ => {}
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    /// Packet: type 1, stat 2, ID 3, data 4
+    fn send(&self, kind: u64, packet: Fields) -> io::Result<()> {
+        let sent = self.packets.blocking_send(packet.with_number(1, kind));
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    /// Stat: path 1, mode 2, uid 3, gid 4, size 5, modTime 6 (ns), linkname 7, devmajor 8, devminor 9
+    fn announce(
+        &mut self,
+        name: &[u8],
+        path: &Path,
+        stat: &FileStat,
+        mut target: Vec<u8>,
+    ) -> io::Result<()> {
+        let kind = file_type(stat);
+        let Some(mode) = go_mode(stat) else {
+            // A socket is useless without its process.
+            return Ok(());
+        };
+        let is_file = kind == SFlag::S_IFREG;
+        if is_file && stat.st_nlink > 1 {
+            let key = (stat.st_dev, stat.st_ino);
+            match self.links.get(&key) {
+                Some(first) => target.clone_from(first),
+                None => drop(self.links.insert(key, name.to_vec())),
+            }
+        }
+        let has_content = is_file && target.is_empty();
+        self.files.push(has_content.then(|| path.to_owned()));
+        let size = if has_content { stat.st_size } else { 0 };
+        let modified = stat.st_mtime * 1_000_000_000 + stat.st_mtime_nsec;
+        let mut entry = Fields::default()
+            .with_bytes(1, name)
+            .with_number(2, mode)
+            .with_number(3, stat.st_uid.into())
+            .with_number(4, stat.st_gid.into())
+            .with_number(5, size.cast_unsigned())
+            .with_number(6, modified.cast_unsigned())
+            .with_bytes(7, target);
+        if matches!(kind, SFlag::S_IFCHR | SFlag::S_IFBLK) {
+            entry = entry
+                .with_number(8, major(stat.st_rdev))
+                .with_number(9, minor(stat.st_rdev));
+        }
+        self.send(STAT, Fields::default().with_message(2, &entry))
+    }
+
+    fn content(&self, number: u64) -> io::Result<()> {
+        let path = usize::try_from(number).ok();
+        let path = path.and_then(|number| self.files.get(number)?.as_ref());
+        let path = path.ok_or_else(|| io::Error::other(format!("there is no file {number}")))?;
+        let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW;
+        let mut file = File::from(self.root.open(&Path::new("/").join(path), flags)?);
+        let mut piece = vec![0; PIECE_BYTES];
+        loop {
+            let length = file.read(&mut piece)?;
+            let packet = Fields::default().with_number(3, number);
+            self.send(DATA, packet.with_bytes(4, &piece[..length]))?;
+            if length == 0 {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The mode as Go's `io/fs` has it; `None` for a socket.
+fn go_mode(stat: &FileStat) -> Option<u64> {
+    let kind = match file_type(stat) {
+        SFlag::S_IFREG => 0,
+        SFlag::S_IFDIR => 1 << 31,
+        SFlag::S_IFLNK => 1 << 27,
+        SFlag::S_IFIFO => 1 << 25,
+        SFlag::S_IFBLK => 1 << 26,
+        SFlag::S_IFCHR => 1 << 26 | 1 << 21,
+        _ => return None,
+    };
+    let special = [(0o4000, 23), (0o2000, 22), (0o1000, 20)];
+    let special = special
+        .into_iter()
+        .filter(|(bit, _)| stat.st_mode & bit != 0);
+    let special: u64 = special.map(|(_, bit)| 1 << bit).sum();
+    Some(kind | special | u64::from(stat.st_mode & 0o777))
+}

@@ -1,0 +1,323 @@
+//! Receives a directory from the client.
+//!
+//!     client                               node
+//!       ─── STAT: a file, in their order ──►  counts it; a STAT without a file ends the list
+//!       ◄── REQ: the content of file N ─────
+//!       ─── DATA: a piece of file N ───────►  writes it; an empty piece ends the file
+//!       ◄── FIN ───────────────────────────
+//!
+//! Every build receives all of its files. A client lists only their sizes and modification times, and those do not identify
+//! a content: Nix and npm give all files one time, and `git checkout` writes many files within one tick of the clock.
+//!
+//! Source: tonistiigi/fsutil, `receive.go` and `types/wire.proto`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Read};
+use std::path::Path;
+
+use bytes::{Buf as _, Bytes};
+use tokio::sync::mpsc;
+use wharfie_builder::large_context::{self, Notice};
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::path::ContainerPath;
+use wharfie_runtime::files::unpack::{Archive, UnpackError, UnpackOptions, unpack_with};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{TarEntry, TarKind};
+use wharfie_sys::tasks;
+
+use super::fields::Fields;
+use super::grpc::{Channel, Status};
+
+const STAT: u64 = 0;
+const REQUEST: u64 = 1;
+const DATA: u64 = 2;
+const FINISHED: u64 = 3;
+const ERROR: u64 = 4;
+
+/// Packets that wait to be written; then the client has to wait.
+const QUEUE_LEN: usize = 64;
+/// Contents that are requested in advance. They wait in memory until it is their turn.
+const MAX_REQUESTED_BYTES: u64 = 4 << 20;
+const MAX_REQUESTED_FILES: usize = 256;
+
+/// The files that are wanted of a directory.
+#[derive(Default)]
+pub(super) struct Selection<'a> {
+    /// Only these, if there are any. A missing one is no error.
+    pub(super) paths: &'a [String],
+    /// As in `.dockerignore`.
+    pub(super) excludes: &'a [String],
+    /// Gets a warning before very many bytes travel.
+    pub(super) notice: Option<Notice>,
+}
+
+/// Copies a directory that the client offers under a name. `to` must be empty.
+pub(super) async fn receive(
+    session: &Channel,
+    name: &str,
+    selection: Selection<'_>,
+    to: &Path,
+) -> Result<(), Status> {
+    let mut metadata = vec![("dir-name", name.to_owned())];
+    add_list(
+        &mut metadata,
+        ["followpaths", "followpaths-encoded"],
+        selection.paths,
+    );
+    let names = ["exclude-patterns", "exclude-patterns-encoded"];
+    add_list(&mut metadata, names, selection.excludes);
+    let metadata: Vec<_> = metadata
+        .iter()
+        .map(|(name, value)| (*name, value.as_str()))
+        .collect();
+    let method = "/moby.filesync.v1.FileSync/DiffCopy";
+    let (mut output, mut messages) = session.start(method, &metadata).await?;
+    let (packet_tx, packet_rx) = mpsc::channel(QUEUE_LEN);
+    let (request_tx, mut request_rx) = mpsc::unbounded_channel();
+    let directory = to.to_owned();
+    let writing =
+        tasks::spawn_blocking(move || write(&directory, packet_rx, request_tx, selection.notice));
+    let reading = async move {
+        while let Some(message) = messages.next().await? {
+            // The writer needs nothing more, or has failed.
+            let _ = packet_tx.send(Fields::parse(&message)?).await;
+        }
+        Ok(())
+    };
+    let requesting = async {
+        while let Some(request) = request_rx.recv().await {
+            // If the client has ended the call, its messages end with the reason.
+            let _ = output.send(&request.to_bytes()).await;
+        }
+        let written = writing
+            .await
+            .map_err(|error| Status::new(error.to_string()))?;
+        written.map_err(|error| {
+            Status::new(format!("cannot receive the files: {}", ErrorChain(&error)))
+        })?;
+        let finished = Fields::default().with_number(1, FINISHED);
+        let _ = output.send(&finished.to_bytes()).await;
+        Ok(())
+    };
+    tokio::try_join!(reading, requesting).map(drop)
+}
+
+/// Adds the values of a list. Those with other characters than ASCII make the whole list encoded.
+fn add_list(
+    metadata: &mut Vec<(&'static str, String)>,
+    [name, mark]: [&'static str; 2],
+    values: &[String],
+) {
+    let is_plain = values.iter().all(|value| value.is_ascii());
+    let encode = |value: &String| url::form_urlencoded::byte_serialize(value.as_bytes()).collect();
+    for value in values {
+        metadata.push((
+            name,
+            if is_plain {
+                value.clone()
+            } else {
+                encode(value)
+            },
+        ));
+    }
+    if !is_plain {
+        metadata.push((mark, "1".to_owned()));
+    }
+}
+
+fn write(
+    directory: &Path,
+    packets: mpsc::Receiver<Fields>,
+    requests: mpsc::UnboundedSender<Fields>,
+    notice: Option<Notice>,
+) -> Result<(), UnpackError> {
+    let root = Root::of_host(directory).map_err(UnpackError::Destination)?;
+    let mut files = SyncedFiles {
+        packets,
+        requests,
+        waiting: VecDeque::new(),
+        requested: VecDeque::new(),
+        requested_bytes: 0,
+        chunks: BTreeMap::new(),
+        current: None,
+    };
+    files.list()?;
+    let sizes = files
+        .waiting
+        .iter()
+        .filter_map(|(_, entry)| match entry.kind {
+            TarKind::File { size } => Some((entry.name.as_slice(), size)),
+            _ => None,
+        });
+    if let Some((notice, warning)) = notice.zip(large_context::warning(sizes)) {
+        notice(warning);
+    }
+    // The client's owners mean nothing here.
+    let options = UnpackOptions {
+        owner: Some((0, 0)),
+        changes_directories: true,
+        ..UnpackOptions::default()
+    };
+    unpack_with(&root, &ContainerPath::new("/"), files, options)
+}
+
+struct SyncedFiles {
+    packets: mpsc::Receiver<Fields>,
+    requests: mpsc::UnboundedSender<Fields>,
+    /// Files whose content is not requested yet, with their numbers.
+    waiting: VecDeque<(u64, TarEntry)>,
+    requested: VecDeque<(u64, TarEntry)>,
+    requested_bytes: u64,
+    /// Contents that have arrived, by the number of their file. An empty piece is the end.
+    chunks: BTreeMap<u64, VecDeque<Bytes>>,
+    /// The number of the file that is being read.
+    current: Option<u64>,
+}
+
+impl SyncedFiles {
+    /// Receives the list of files.
+    fn list(&mut self) -> Result<(), UnpackError> {
+        for number in 0.. {
+            let packet = self.receive()?;
+            if packet.number(1) != STAT || !packet.has(2) {
+                break;
+            }
+            let stat = packet
+                .message(2)
+                .map_err(io::Error::other)
+                .map_err(UnpackError::Read)?;
+            self.waiting
+                .extend(entry(&stat).map(|entry| (number, entry)));
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self) -> Result<Fields, UnpackError> {
+        let ended = || UnpackError::Read(io::ErrorKind::UnexpectedEof.into());
+        let packet = self.packets.blocking_recv().ok_or_else(ended)?;
+        if packet.number(1) == ERROR {
+            return Err(UnpackError::Read(io::Error::other(packet.text(4))));
+        }
+        Ok(packet)
+    }
+
+    /// Requests the next contents, as long as they are few.
+    fn request(&mut self) {
+        while self.requested_bytes < MAX_REQUESTED_BYTES
+            && self.requested.len() < MAX_REQUESTED_FILES
+            && let Some((number, entry)) = self.waiting.pop_front()
+        {
+            if let TarKind::File { size } = entry.kind {
+                self.requested_bytes += size;
+                let request = Fields::default()
+                    .with_number(1, REQUEST)
+                    .with_number(3, number);
+                // Without a receiver, the next packet is missing.
+                let _ = self.requests.send(request);
+            }
+            self.requested.push_back((number, entry));
+        }
+    }
+}
+
+impl Archive for SyncedFiles {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        io::copy(self, &mut io::sink()).map_err(UnpackError::Read)?;
+        self.request();
+        let Some((number, entry)) = self.requested.pop_front() else {
+            return Ok(None);
+        };
+        if let TarKind::File { size } = entry.kind {
+            self.requested_bytes = self.requested_bytes.saturating_sub(size);
+            self.current = Some(number);
+        }
+        Ok(Some(entry))
+    }
+
+    fn copy_content(&mut self, file: &mut std::fs::File) -> io::Result<u64> {
+        io::copy(self, file)
+    }
+}
+
+impl Read for SyncedFiles {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(current) = self.current else {
+            return Ok(0);
+        };
+        loop {
+            let chunks = self.chunks.entry(current).or_default();
+            if let Some(chunk) = chunks.front_mut() {
+                if chunk.is_empty() {
+                    self.chunks.remove(&current);
+                    self.current = None;
+                    return Ok(0);
+                }
+                let length = chunk.len().min(buffer.len());
+                chunk.copy_to_slice(&mut buffer[..length]);
+                if chunk.is_empty() {
+                    chunks.pop_front();
+                }
+                return Ok(length);
+            }
+            let packet = self.receive().map_err(io::Error::other)?;
+            if packet.number(1) == DATA {
+                let chunk = Bytes::copy_from_slice(packet.bytes(4));
+                self.chunks
+                    .entry(packet.number(3))
+                    .or_default()
+                    .push_back(chunk);
+            }
+        }
+    }
+}
+
+/// `None` for sockets, which cannot be copied. The fields: path 1, mode 2, size 5, modTime 6 (ns), linkname 7, devmajor 8, devminor 9, xattrs 10.
+fn entry(stat: &Fields) -> Option<TarEntry> {
+    let mode = stat.number(2);
+    let name = stat.bytes(1).to_vec();
+    let target = stat.bytes(7).to_vec();
+    let has = |bit: u32| mode & (1 << bit) != 0;
+    let number = |field| u32::try_from(stat.number(field)).unwrap_or_default();
+    let (major, minor) = (number(8), number(9));
+    // Source: Go's `io/fs`, `FileMode`.
+    let kind = if has(31) {
+        TarKind::Directory
+    } else if has(27) {
+        TarKind::Symlink { target }
+    } else if has(26) && has(21) {
+        TarKind::CharDevice { major, minor }
+    } else if has(26) {
+        TarKind::BlockDevice { major, minor }
+    } else if has(25) {
+        TarKind::Fifo
+    } else if has(24) || has(19) {
+        return None;
+    } else if target.is_empty() {
+        let size = stat.number(5);
+        TarKind::File { size }
+    } else {
+        TarKind::HardLink { target }
+    };
+    let special = [(23, 0o4000), (22, 0o2000), (20, 0o1000)];
+    let special: u64 = (special.into_iter())
+        .filter(|(bit, _)| has(*bit))
+        .map(|(_, mode)| mode)
+        .sum();
+    let nanos = stat.number(6).cast_signed();
+    let xattrs = stat.messages(10).unwrap_or_default();
+    Some(TarEntry {
+        name,
+        kind,
+        mode: u32::try_from(mode & 0o777 | special).unwrap_or_default(),
+        uid: 0,
+        gid: 0,
+        modified: (
+            nanos.div_euclid(1_000_000_000),
+            u32::try_from(nanos.rem_euclid(1_000_000_000)).unwrap_or_default(),
+        ),
+        xattrs: xattrs
+            .iter()
+            .map(|entry| (entry.bytes(1).to_vec(), entry.bytes(2).to_vec()))
+            .collect(),
+    })
+}

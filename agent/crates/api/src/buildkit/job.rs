@@ -1,0 +1,250 @@
+//! A build, as its client sees it: one call starts it, others follow its progress and steer it.
+//!
+//! Newer clients take the part of BuildKit's frontend themselves:
+//!
+//!     Solve (without a frontend) ─────────────────────────────────────────────► answer
+//!     Status ────────────────────── progress ───────────────────────────────────►
+//!         Ping · Solve (dockerfile.v0) ─► the build runs ─► its image · Return(image) ─┘
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use wharfie_builder::BuildEvent;
+use wharfie_image::Image;
+use wharfie_sys::tasks;
+
+use super::content_store::ClientCaches;
+use super::fields::Fields;
+use super::grpc::Status;
+use super::output::Output;
+
+use super::progress::Progress;
+
+/// Builds that are over stay for clients that ask for their progress late.
+const MAX_JOBS: usize = 64;
+/// Clients stop reading the progress a few seconds after the end of a build.
+const LOG_RETENTION: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Jobs(Mutex<VecDeque<Arc<Job>>>);
+
+impl Jobs {
+    /// The build with an id. Its calls come in any order, so that the first one creates it.
+    pub(super) fn get(&self, id: &str) -> Arc<Job> {
+        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(job) = jobs.iter().find(|job| job.id == id) {
+            return job.clone();
+        }
+        if jobs.len() >= MAX_JOBS
+            && let Some(oldest) = jobs.iter().position(|job| job.is_finished())
+        {
+            jobs.remove(oldest);
+        }
+        let job = Arc::new(Job::new(id));
+        jobs.push_back(job.clone());
+        job
+    }
+}
+
+pub(super) struct Job {
+    pub(super) id: String,
+    /// The options of the first call, or the reason why it was refused, for the calls that follow.
+    request: watch::Sender<Option<Result<Arc<SolveRequest>, Status>>>,
+    log: watch::Sender<Log>,
+    progress: Mutex<Progress>,
+    /// The id of the image that the client has chosen as the result. A client that only asks has none.
+    returned: watch::Sender<Option<Result<Option<String>, Status>>>,
+    /// The results for the client, by BuildKit's names.
+    response: Mutex<BTreeMap<String, String>>,
+    /// The images of its builds, one for each platform.
+    images: Mutex<Vec<Arc<Image>>>,
+}
+
+/// The request `Solve` of `Control`.
+#[derive(Debug, Default)]
+pub(super) struct SolveRequest {
+    pub(super) session: String,
+    pub(super) entitlements: Vec<String>,
+    pub(super) outputs: Vec<Output>,
+    pub(super) caches: ClientCaches,
+}
+
+impl SolveRequest {
+    /// The names that the image gets in the store.
+    pub(super) fn stored_names(&self) -> Vec<String> {
+        let names = self.outputs.iter().flat_map(Output::stored_names);
+        names.cloned().collect()
+    }
+}
+
+#[derive(Default)]
+struct Log {
+    messages: Vec<Arc<[u8]>>,
+    is_finished: bool,
+}
+
+impl Job {
+    fn new(id: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            request: watch::Sender::default(),
+            log: watch::Sender::default(),
+            progress: Mutex::new(Progress::new(id)),
+            returned: watch::Sender::default(),
+            response: Mutex::default(),
+            images: Mutex::default(),
+        }
+    }
+
+    pub(super) fn respond(&self, name: &str, value: String) {
+        let mut response = self.response.lock().unwrap_or_else(PoisonError::into_inner);
+        response.insert(name.to_owned(), value);
+    }
+
+    pub(super) fn response(&self) -> BTreeMap<String, String> {
+        let response = self.response.lock().unwrap_or_else(PoisonError::into_inner);
+        response.clone()
+    }
+
+    pub(super) fn set_images(&self, images: Vec<Arc<Image>>) {
+        *self.images.lock().unwrap_or_else(PoisonError::into_inner) = images;
+    }
+
+    pub(super) fn images(&self) -> Vec<Arc<Image>> {
+        let images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
+        images.clone()
+    }
+
+    /// Records the first call. If that is refused, the other calls of the build fail with the same error.
+    pub(super) fn begin(
+        &self,
+        request: Result<SolveRequest, Status>,
+    ) -> Result<Arc<SolveRequest>, Status> {
+        let request = request.map(Arc::new);
+        self.request.send_replace(Some(request.clone()));
+        request
+    }
+
+    /// Waits for the first call.
+    pub(super) async fn request(&self) -> Result<Arc<SolveRequest>, Status> {
+        let mut requests = self.request.subscribe();
+        let request = requests.wait_for(Option::is_some).await;
+        let request = request.ok().and_then(|request| request.clone());
+        request.unwrap_or_else(|| Err(Status::new("the build has not begun")))
+    }
+
+    pub(super) fn report(&self, event: BuildEvent) {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let message = progress.message(event);
+        drop(progress);
+        self.add(message);
+    }
+
+    /// Reports that the Dockerfile was read.
+    pub(super) fn report_definition(&self, title: String) {
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let messages = progress.definition(title);
+        drop(progress);
+        for message in messages {
+            self.add(message);
+        }
+    }
+
+    /// Shows work that is no step of the Dockerfile as a step.
+    pub(super) async fn show<T>(
+        &self,
+        step: usize,
+        title: &str,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        self.report(BuildEvent::Started {
+            step,
+            title: title.to_owned(),
+        });
+        let result = work.await;
+        self.report(match &result {
+            Ok(_) => BuildEvent::Done {
+                step,
+                cached: false,
+            },
+            Err(error) => BuildEvent::Failed {
+                step,
+                reason: error.message.clone(),
+            },
+        });
+        result
+    }
+
+    /// Adds a line to the output of a step.
+    pub(super) fn log(&self, step: usize, line: &str) {
+        let text = format!("{line}\n");
+        self.report(BuildEvent::Output { step, text });
+    }
+
+    fn add(&self, message: Option<Fields>) {
+        if let Some(message) = message {
+            let bytes = message.to_bytes().into();
+            self.log.send_modify(|log| log.messages.push(bytes));
+        }
+    }
+
+    /// Ends the build: no more progress follows, and its messages are soon discarded.
+    pub(super) fn finish(self: &Arc<Self>) {
+        self.log.send_modify(|log| log.is_finished = true);
+        // Without a runtime the process ends.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            let job = self.clone();
+            tasks::spawn(async move {
+                tokio::time::sleep(LOG_RETENTION).await;
+                job.log.send_modify(|log| log.messages = Vec::new());
+            });
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.log.borrow().is_finished
+    }
+
+    /// The progress from message `from` on; waits for new ones. Empty at the end.
+    pub(super) async fn messages(&self, from: usize) -> Vec<Arc<[u8]>> {
+        let mut log = self.log.subscribe();
+        let has_more = log.wait_for(|log| log.is_finished || log.messages.len() > from);
+        match has_more.await {
+            Ok(log) => log.messages.get(from..).unwrap_or_default().to_vec(),
+            Err(_) => Vec::new(),
+        }
+    }
+
+    pub(super) fn return_result(&self, result: Result<Option<String>, Status>) {
+        self.returned.send_replace(Some(result));
+    }
+
+    /// Waits until the client has chosen the result.
+    pub(super) async fn returned(&self) -> Result<Option<String>, Status> {
+        let mut results = self.returned.subscribe();
+        let result = results.wait_for(Option::is_some).await;
+        match result.ok().and_then(|result| result.clone()) {
+            Some(result) => result,
+            None => Err(Status::new("the build has no result")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn the_other_calls_of_a_refused_build_end_with_its_error() {
+        let job = Job::new("build");
+        let mut waiting = job.request().boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        job.begin(Err(Status::new("refused"))).unwrap_err();
+        let error = waiting.now_or_never().unwrap().unwrap_err();
+        assert_eq!(error.message, "refused");
+    }
+}

@@ -1,0 +1,288 @@
+//! Collects what a build needs from its client, and turns BuildKit's options into ours.
+//!
+//! Source: moby/buildkit, `frontend/dockerui/config.go`; `docs/reference/buildctl.md`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use scheduler::compose::{Color, parse_bytes};
+use scheduler::dockerfile::Dockerfile;
+use scheduler::dockerfile::ignore::Patterns;
+use scheduler::dockerfile::subrequest::{Answer, Subrequest};
+use scheduler::model::stack::SecretBytes;
+use scheduler::notation::option::{OptionError, parse_extra_host, parse_ulimit};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+use wharfie_builder::large_context::Notice;
+use wharfie_builder::{
+    AttestationOptions, BuildRequest, Builder, SourceCredentials, TemporaryContext,
+    requested_limits,
+};
+
+use super::definition::{self, Definition, Origin, subdirectory};
+use super::file_sync::{self, Selection};
+use super::grpc::Status;
+use super::job::SolveRequest;
+use super::session::Session;
+use super::target_input::TargetInputs;
+use super::{secrets, ssh};
+
+/// The files and secrets that were received. They are removed with this value.
+pub(crate) struct LocalFiles {
+    pub(crate) context: PathBuf,
+    /// The text of the Dockerfile.
+    pub(crate) text: String,
+    /// The text of its `.dockerignore`.
+    pub(crate) ignore: String,
+    pub(crate) secrets: BTreeMap<String, SecretBytes>,
+    /// Sockets, by the id of their agent.
+    pub(crate) ssh: BTreeMap<String, PathBuf>,
+    policy: Option<String>,
+    directory: TempDir,
+    remote: Option<Arc<TemporaryContext>>,
+    /// Named contexts that came from a URL.
+    fetched: Vec<TemporaryContext>,
+    /// They serve the sockets.
+    listeners: JoinSet<()>,
+}
+
+impl LocalFiles {
+    /// Receives these paths of the client's context; an empty path is all of it. `notice` gets a warning for a large one.
+    pub(crate) async fn receive_context(
+        &self,
+        session: &Session,
+        paths: &[String],
+        notice: Option<Notice>,
+    ) -> Result<(), Status> {
+        if self.remote.is_some() {
+            return Ok(());
+        }
+        let excludes = Patterns::parse(&self.ignore)
+            .map_err(|error| Status::new(format!(".dockerignore, {error}")))?
+            .lines();
+        let selection = Selection {
+            paths: if paths.iter().any(String::is_empty) {
+                &[]
+            } else {
+                paths
+            },
+            excludes: &excludes,
+            notice,
+        };
+        file_sync::receive(&session.channel, "context", selection, &self.context).await
+    }
+
+    /// Adds the secrets and the SSH agent that the URLs of `ADD` need.
+    pub(crate) async fn add_source_credentials(
+        &mut self,
+        session: &Session,
+        request: &mut BuildRequest,
+    ) -> Result<(), Status> {
+        let (urls, sockets) = (request.source_urls(), self.directory.path().join("ssh"));
+        let received = secrets::source_credentials(session, &urls, &sockets, &mut self.listeners);
+        let SourceCredentials { secrets, ssh_agent } = received.await?;
+        request.secrets.extend(secrets);
+        let id = SourceCredentials::SSH_AGENT_ID.to_owned();
+        request.ssh.extend(ssh_agent.map(|socket| (id, socket)));
+        Ok(())
+    }
+
+    /// A directory that is removed with this value.
+    pub(super) fn temporary(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// The name of a policy that the client has for the build's sources.
+    pub(super) fn policy(&self) -> Option<&str> {
+        self.policy.as_deref()
+    }
+}
+
+/// Receives the Dockerfile, and the secrets that it names. The context follows by [`LocalFiles::receive_context`].
+pub(crate) async fn receive_files(
+    builder: &Builder,
+    session: &Session,
+    origin: &Origin,
+) -> Result<LocalFiles, Status> {
+    let directory = builder.temporary_directory().map_err(cannot_store)?;
+    let Definition {
+        text,
+        ignore,
+        remote,
+        policy,
+    } = definition::receive(builder, session, origin, directory.path()).await?;
+    let context = match &remote {
+        Some(remote) => remote.files().to_owned(),
+        None => subdirectory(directory.path(), "context")?,
+    };
+
+    let parsed = Dockerfile::parse(&origin.dockerfile, &text);
+    let sockets = subdirectory(directory.path(), "ssh")?;
+    let mut listeners = JoinSet::new();
+    let mut ssh = BTreeMap::new();
+    for id in parsed.mount_ids("ssh") {
+        if let Some(path) = ssh::forward(&session.channel, &id, &sockets, &mut listeners).await? {
+            ssh.insert(id, path);
+        }
+    }
+    Ok(LocalFiles {
+        context,
+        text,
+        ignore,
+        secrets: secrets::receive(session, parsed.mount_ids("secret")).await?,
+        ssh,
+        policy,
+        directory,
+        remote,
+        fetched: Vec::new(),
+        listeners,
+    })
+}
+
+fn cannot_store(error: std::io::Error) -> Status {
+    Status::new(format!("cannot store the files: {error}"))
+}
+
+/// The request of a build with these options of the frontend `dockerfile.v0`.
+pub(super) async fn build_request(
+    builder: &Builder,
+    session: &Session,
+    options: &BTreeMap<String, String>,
+    solve: &SolveRequest,
+    inputs: &TargetInputs,
+) -> Result<(BuildRequest, LocalFiles), Status> {
+    let text = |name: &str| options.get(name).filter(|text| !text.is_empty());
+    let origin = Origin::of_options(options);
+    let mut files = receive_files(builder, session, &origin).await?;
+    let (mut contexts, mut built_bases) = (BTreeMap::new(), BTreeMap::new());
+    for (name, value) in below(options, "context:") {
+        if let Some(images) = value
+            .strip_prefix("input:")
+            .and_then(|input| inputs.get(input))
+        {
+            contexts.insert(name.clone(), format!("docker-image://{name}"));
+            built_bases.insert(name, images.clone());
+            continue;
+        }
+        let value = match value.strip_prefix("local:") {
+            Some(local) => {
+                let name = format!("context-{}", contexts.len());
+                let path = subdirectory(files.directory.path(), &name)?;
+                file_sync::receive(&session.channel, local, Selection::default(), &path).await?;
+                path.display().to_string()
+            }
+            None if value.starts_with("docker-image://") => value,
+            None if value.starts_with("oci-layout://") => {
+                return Err(Status::unimplemented(format!(
+                    "wharfie cannot read the OCI layout of context {name} from this client: use `wharfie image build`"
+                )));
+            }
+            None => {
+                let fetched = definition::fetch_url(builder, session, &value, false).await;
+                let fetched =
+                    fetched.map_err(|error| Status::new(format!("context {name}: {error}")))?;
+                let path = fetched.files().display().to_string();
+                files.fetched.push(fetched);
+                path
+            }
+        };
+        contexts.insert(name, value);
+    }
+    let mut attestations = AttestationOptions::default();
+    for (kind, value) in below(options, "attest:") {
+        attestations.set(&kind, &value).map_err(Status::invalid)?;
+    }
+    let no_cache = options
+        .get("no-cache")
+        .map(|stages| stages.split(',').collect::<Vec<_>>());
+    let stages = no_cache.iter().flatten().filter(|stage| !stage.is_empty());
+    let stages: Vec<String> = stages.map(ToString::to_string).collect();
+    let mut request = BuildRequest {
+        context: files.context.clone(),
+        dockerfile: origin.dockerfile.clone().into(),
+        text: files.text.clone(),
+        ignore: files.ignore.clone(),
+        tags: solve.stored_names(),
+        target: text("target").cloned(),
+        args: below(options, "build-arg:"),
+        labels: below(options, "label:"),
+        platforms: platforms(options),
+        contexts,
+        built_bases,
+        secrets: files.secrets.clone(),
+        ssh: files.ssh.clone(),
+        shm_size: (text("shm-size").map(|size| parse_bytes(size)).transpose())
+            .map_err(|error| Status::invalid(format!("invalid shm-size: {error}")))?,
+        ulimits: parse_list(text("ulimit"), parse_ulimit)?,
+        limits: requested_limits(|name| text(name).cloned()).map_err(Status::invalid)?,
+        cgroup_parent: text("cgroup-parent")
+            .filter(|name| !name.is_empty())
+            .cloned(),
+        network: text("force-network-mode").cloned(),
+        allowed: solve.entitlements.clone(),
+        no_cache: no_cache.is_some() && stages.is_empty(),
+        no_cache_filter: stages,
+        pull: text("image-resolve-mode").is_some_and(|mode| mode == "pull"),
+        hosts: parse_list(text("add-hosts"), parse_extra_host)?,
+        attestations,
+        // Clients repeat them for each output.
+        annotations: solve
+            .outputs
+            .first()
+            .map(|output| output.annotations.clone())
+            .unwrap_or_default(),
+        ..BuildRequest::default()
+    };
+    files.add_source_credentials(session, &mut request).await?;
+    Ok((request, files))
+}
+
+/// Answers a question about the Dockerfile: `--check`, `--call`.
+pub(super) async fn answer(
+    builder: &Builder,
+    session: &Session,
+    options: &BTreeMap<String, String>,
+    question: Subrequest,
+) -> Result<Answer, Status> {
+    let directory = builder.temporary_directory().map_err(cannot_store)?;
+    let origin = Origin::of_options(options);
+    let definition = definition::receive(builder, session, &origin, directory.path()).await?;
+    let request = BuildRequest {
+        dockerfile: origin.dockerfile.into(),
+        text: definition.text,
+        target: options.get("target").cloned(),
+        args: below(options, "build-arg:"),
+        platforms: platforms(options),
+        ..BuildRequest::default()
+    };
+    let answered = wharfie_builder::answer(&request, question, Color::Plain);
+    answered.map_err(|error| Status::new(format!("{error}\n{}", error.detail())))
+}
+
+/// The options whose names begin with `prefix`, by the rest of their names.
+pub(super) fn below(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
+    let named = options.iter();
+    named
+        .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())))
+        .collect()
+}
+
+fn platforms(options: &BTreeMap<String, String>) -> Vec<String> {
+    let list = options
+        .get("platform")
+        .map(String::as_str)
+        .unwrap_or_default();
+    let platforms = list.split(',').filter(|platform| !platform.is_empty());
+    platforms.map(str::to_owned).collect()
+}
+
+/// Parses the comma-separated items of an option.
+fn parse_list<T, C: FromIterator<T>>(
+    list: Option<&String>,
+    parse: fn(&str) -> Result<T, OptionError>,
+) -> Result<C, Status> {
+    let items = list.into_iter().flat_map(|list| list.split(','));
+    let parsed: Result<C, _> = items.filter(|item| !item.is_empty()).map(parse).collect();
+    parsed.map_err(|error| Status::invalid(error.to_string()))
+}

@@ -1,0 +1,252 @@
+//! The results that a client wants: an image in this node's store, or files that are sent to the client.
+//!
+//! | `--output` | goes to |
+//! |---|---|
+//! | `type=image`, none | the store, and with `push=true` a registry |
+//! | `type=docker`, `type=oci` | a file of the client: an archive of the image |
+//! | `type=tar` | a file of the client: the files of the image |
+//! | `type=local` | a directory of the client ([`file_send`](super::file_send)) |
+//!
+//! Source: moby/buildkit, `session/filesync/filesync.go`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio_util::io::SyncIoBridge;
+use wharfie_builder::pack_files;
+use wharfie_image::annotations::Annotations;
+use wharfie_image::{Credentials, Image, ImageError, Progress, Pushed, Reference, Removal};
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::auth;
+use super::fields::Fields;
+use super::file_send::send_files;
+use super::grpc::{Channel, Status};
+use super::session::Session;
+use crate::Context;
+
+const SEND: &str = "/moby.filesync.v1.FileSend/DiffCopy";
+/// The header with the number of the output, from zero.
+const OUTPUT: &str = "buildkit-attachable-exporter-id";
+/// Data that waits for a slow client.
+const BUFFER_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OutputKind {
+    Image { is_pushed: bool },
+    Archive,
+    Tar,
+    Directory,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Output {
+    kind: OutputKind,
+    /// The names of the image.
+    names: Vec<String>,
+    pub(super) annotations: Annotations,
+}
+
+impl Output {
+    pub(crate) fn new(kind: &str, attributes: &BTreeMap<String, String>) -> Result<Self, Status> {
+        refuse_unsupported(attributes)?;
+        let is_set = |name: &str| attributes.get(name).is_some_and(|value| value == "true");
+        let kind = match kind {
+            "moby" | "image" | "" => OutputKind::Image {
+                is_pushed: is_set("push"),
+            },
+            "docker" | "oci" => OutputKind::Archive,
+            "tar" => OutputKind::Tar,
+            "local" => OutputKind::Directory,
+            other => {
+                return Err(Status::unimplemented(format!(
+                    "wharfie has no output of type {other}: use image, docker, oci, tar or local"
+                )));
+            }
+        };
+        let names = attributes
+            .get("name")
+            .map(String::as_str)
+            .unwrap_or_default();
+        let names = names.split(',').filter(|name| !name.is_empty());
+        Ok(Self {
+            kind,
+            names: names.map(str::to_owned).collect(),
+            annotations: annotations(attributes)?,
+        })
+    }
+
+    /// The names that the image gets in the store.
+    pub(crate) fn stored_names(&self) -> &[String] {
+        match self.kind {
+            OutputKind::Image { .. } => &self.names,
+            OutputKind::Archive | OutputKind::Tar | OutputKind::Directory => &[],
+        }
+    }
+
+    pub(super) fn pushed_names(&self) -> &[String] {
+        match self.kind {
+            OutputKind::Image { is_pushed: true } => &self.names,
+            _ => &[],
+        }
+    }
+}
+
+/// Refuses, before the build, attributes that ask for another result than the client would get.
+fn refuse_unsupported(attributes: &BTreeMap<String, String>) -> Result<(), Status> {
+    for (name, value) in attributes {
+        let advice = match (name.as_str(), value.as_str()) {
+            ("compression", value) if value != "gzip" => "layers are compressed with gzip",
+            ("tar", "false") => "write an archive, and unpack it",
+            ("push-by-digest", "true") => "push a tag",
+            _ => continue,
+        };
+        return Err(Status::unimplemented(format!(
+            "wharfie has no output with {name}={value}: {advice}"
+        )));
+    }
+    Ok(())
+}
+
+/// The attributes `annotation.KEY` and `annotation-LEVEL.KEY`.
+fn annotations(attributes: &BTreeMap<String, String>) -> Result<Annotations, Status> {
+    let mut annotations = Annotations::default();
+    for (name, value) in attributes {
+        if let Some((level, key)) = name
+            .strip_prefix("annotation")
+            .and_then(|rest| rest.split_once('.'))
+        {
+            annotations
+                .insert(level.trim_start_matches('-'), key, value)
+                .map_err(Status::invalid)?;
+        }
+    }
+    Ok(annotations)
+}
+
+/// Sends all results. Returns the manifest of a pushed image.
+pub(crate) async fn send_outputs(
+    context: &Context,
+    session: &Session,
+    outputs: &[Output],
+    images: &[Arc<Image>],
+) -> Result<Option<Pushed>, Status> {
+    let channel = &session.channel;
+    let names = outputs.iter().flat_map(Output::pushed_names).cloned();
+    let logins = auth::logins(session, names).await;
+    let mut pushed = None;
+    for (number, output) in outputs.iter().enumerate() {
+        let number = number.to_string();
+        match output.kind {
+            OutputKind::Image { .. } => {
+                for name in output.pushed_names() {
+                    pushed = Some(push(context, name, &logins).await.map_err(failed)?);
+                }
+            }
+            OutputKind::Archive => {
+                let names = output.names.iter().map(|name| name.parse::<Reference>());
+                let names: Vec<Reference> = names
+                    .collect::<Result<_, _>>()
+                    .map_err(|error| Status::invalid(error.to_string()))?;
+                let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
+                let saving = context.images.save_as(images, names, writer);
+                let saving = async { saving.await.map_err(failed) };
+                tokio::try_join!(saving, send_stream(channel, &number, reader))?;
+            }
+            OutputKind::Tar => {
+                for image in images {
+                    let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
+                    let writer = SyncIoBridge::new(writer);
+                    let packing = pack_files(context.images.layers(image), writer);
+                    let packing = async {
+                        packing
+                            .await
+                            .map_err(|error| Status::new(error.to_string()))
+                    };
+                    tokio::try_join!(packing, send_stream(channel, &number, reader))?;
+                }
+            }
+            OutputKind::Directory => {
+                for image in images {
+                    // Several platforms get a directory each.
+                    let platform = image.config.platform.short().to_string().replace('/', "_");
+                    let directory = (images.len() > 1).then_some(platform);
+                    let layers = context.images.layers(image);
+                    let metadata = [(OUTPUT, number.as_str())];
+                    let stream = channel.start(SEND, &metadata).await?;
+                    send_files(stream, layers, directory).await?;
+                }
+            }
+        }
+    }
+    remove_unwanted(context, outputs, images).await;
+    Ok(pushed)
+}
+
+async fn push(
+    context: &Context,
+    name: &str,
+    logins: &BTreeMap<String, Credentials>,
+) -> Result<Pushed, ImageError> {
+    let reference: Reference = name.parse()?;
+    let login = logins
+        .get(reference.registry())
+        .cloned()
+        .unwrap_or_default();
+    let progress = Progress::new();
+    context
+        .images
+        .push(&reference, None, login, &progress)
+        .await
+}
+
+/// Removes images that were not asked for in the store. The build cache keeps their layers.
+async fn remove_unwanted(context: &Context, outputs: &[Output], images: &[Arc<Image>]) {
+    let is_stored = |output: &Output| matches!(output.kind, OutputKind::Image { .. });
+    if outputs.is_empty() || outputs.iter().any(is_stored) {
+        return;
+    }
+    let state = context.state();
+    for image in images.iter().filter(|image| image.tags.is_empty()) {
+        let (id, used_by) = (image.id.to_string(), |id: &_| {
+            crate::docker::images::used_by(&state, id)
+        });
+        // One that a container uses stays.
+        let _ = context.images.remove(&id, Removal::Careful, used_by).await;
+    }
+}
+
+fn failed(error: ImageError) -> Status {
+    Status::new(ErrorChain(&error).to_string())
+}
+
+/// BytesMessage: data 1
+async fn send_stream(
+    channel: &Channel,
+    number: &str,
+    mut content: impl AsyncRead + Unpin,
+) -> Result<(), Status> {
+    let (mut output, mut answers) = channel.start(SEND, &[(OUTPUT, number)]).await?;
+    let mut piece = vec![0; BUFFER_BYTES];
+    let ended = async {
+        while answers.next().await?.is_some() {}
+        Ok::<_, Status>(())
+    };
+    let sending = async {
+        loop {
+            let length = content.read(&mut piece).await;
+            let length = length.map_err(|error| Status::new(error.to_string()))?;
+            if length == 0 {
+                output.end();
+                return Ok(());
+            }
+            let message = Fields::default().with_bytes(1, &piece[..length]);
+            // If the client has ended the call, its messages end with the reason.
+            if output.send(&message.to_bytes()).await.is_err() {
+                return Ok(());
+            }
+        }
+    };
+    tokio::try_join!(sending, ended).map(drop)
+}

@@ -1,0 +1,106 @@
+//! The services that every handler may use, and the state that outlives a request.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::compose::settings::{UiSettings, Webhook};
+use scheduler::control_plane::{Answer, Command};
+use scheduler::model::container::ContainerDefaults;
+use scheduler::model::id::NodeId;
+use scheduler::model::node::NodeDescription;
+use scheduler::state::State;
+use tokio::sync::watch;
+use wharfie_builder::Builder;
+use wharfie_cluster::Membership;
+use wharfie_cluster::autolock::KeyFile;
+use wharfie_cluster::manager::ManagerHandle;
+use wharfie_distribution::puller::Puller;
+use wharfie_host::monitoring::Exporter;
+use wharfie_host::monitoring::history::History;
+use wharfie_host::node_info::OwnDescription;
+use wharfie_image::Images;
+use wharfie_ingress::IngressProcess;
+use wharfie_network::Networks;
+use wharfie_node::{HostShutdown, OperationErrors};
+use wharfie_runtime::Containers;
+use wharfie_volume::Volumes;
+
+use super::buildkit::BuildKit;
+use super::docker::exec::Execs;
+use super::error::EngineError;
+use crate::docker::event_history::Events;
+use crate::read_consistency::QuorumBackoff;
+
+/// Reporting routes takes milliseconds, unless the cluster has no leader.
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct Context {
+    pub node: NodeId,
+    pub description: NodeDescription,
+    pub own_description: Arc<OwnDescription>,
+    pub data_root: PathBuf,
+    /// This host's defaults for container settings.
+    pub defaults: ContainerDefaults,
+    /// See `DaemonConfig` in the `agent` crate.
+    pub registry_mirrors: Vec<String>,
+    pub insecure_registries: Vec<String>,
+    pub manager: ManagerHandle,
+    pub membership: Arc<Membership>,
+    pub key_file: Arc<KeyFile>,
+    pub containers: Arc<Containers>,
+    pub images: Arc<Images>,
+    pub puller: Arc<Puller>,
+    pub builder: Arc<Builder>,
+    pub volumes: Arc<Volumes>,
+    pub networks: Arc<Networks>,
+    pub http_ingress: Arc<IngressProcess>,
+    pub exporter: Arc<Exporter>,
+    pub history: Arc<History>,
+    pub webhooks: Vec<Webhook>,
+    /// The address of the web view for browsers.
+    pub ui: Option<UiSettings>,
+    /// A socket for all users of this host, on which a token reads.
+    pub read_only_socket: Option<PathBuf>,
+    /// Operations that fail on this node at the moment.
+    pub operation_errors: watch::Receiver<OperationErrors>,
+    pub host_shutdown: HostShutdown,
+    pub events: Arc<Events>,
+    pub execs: Execs,
+    pub buildkit: BuildKit,
+    pub quorum_backoff: QuorumBackoff,
+}
+
+impl Context {
+    /// The latest state that this node knows.
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.manager.state()
+    }
+
+    /// The latest state, and each later one.
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<State>> {
+        self.manager.states()
+    }
+
+    /// Reports this host's current routes, and waits until the cluster's state has them, so that a new
+    /// network gets no subnet that the host uses already. Gives up soon, because the network may name
+    /// its subnet itself.
+    pub(crate) async fn publish_routes(&self) {
+        let routes = self.own_description.refresh_routes();
+        let mut states = self.watch();
+        let is_published = states.wait_for(|state| {
+            let node = state.nodes.get(&self.node);
+            node.is_none_or(|node| node.description.host_routes == routes)
+        });
+        let _ = tokio::time::timeout(ROUTES_TIMEOUT, is_published).await;
+    }
+
+    /// Executes a command, and returns when it is committed.
+    ///
+    /// # Errors
+    ///
+    /// [`EngineError::Refused`]; then nothing has changed.
+    pub(crate) async fn command(&self, command: Command) -> Result<Answer, EngineError> {
+        Ok(self.manager.command(command).await?)
+    }
+}

@@ -1,0 +1,247 @@
+//! Copies files into and out of containers as tar archives, and lists the changed ones: `cp`, `export` and `diff`.
+//!
+//! The files themselves are read and written by [`files`](wharfie_runtime::files).
+
+use std::io;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use nix::errno::Errno;
+use scheduler::model::id::ContainerId;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::SyncIoBridge;
+use wharfie_image::decompress::decompress;
+use wharfie_runtime::files::pack::{self, EntryNames, MountContents};
+use wharfie_runtime::files::path::{ContainerPath, PathStat};
+use wharfie_runtime::files::unpack::{self, UnpackError};
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+
+use super::lookup;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::upload::Upload;
+
+/// Chunks of an archive that wait for a slow client.
+const CHUNK_QUEUE_LEN: usize = 16;
+const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
+
+/// `HEAD /containers/{id}/archive?path=`
+pub(crate) async fn head(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let stat = path_stat(context, &container.id, path_param(request)?).await?;
+    let mut response = Response::new(Body::empty());
+    set_stat(&mut response, &stat)?;
+    Ok(response)
+}
+
+/// `GET /containers/{id}/archive?path=`
+pub(crate) async fn get(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let path = path_param(request)?;
+    let stat = path_stat(context, &container.id, path.clone()).await?;
+    check_packable(context, &container.id, path.clone()).await?;
+    let mut response =
+        archive_response(context, container.id.clone(), path, MountContents::Included);
+    set_stat(&mut response, &stat)?;
+    context
+        .events
+        .container(&context.state(), &container, "archive-path");
+    Ok(response)
+}
+
+/// `GET /containers/{id}/export`
+pub(crate) fn export(context: &Context, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let root = ContainerPath::new("/.");
+    context
+        .events
+        .container(&context.state(), &container, "export");
+    Ok(archive_response(
+        context,
+        container.id,
+        root,
+        MountContents::Excluded,
+    ))
+}
+
+/// `PUT /containers/{id}/archive?path=&noOverwriteDirNonDir=&copyUIDGID=`
+///
+/// Never replaces a directory by another kind of file, or the other way round, whatever
+/// `noOverwriteDirNonDir` says: no directory in a container is deleted with its contents.
+pub(crate) async fn put(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let path = path_param(&request)?;
+    let is_for_user = request.params.flag("copyUIDGID");
+    let body = SyncIoBridge::new(Upload::new(request.take_body()));
+    let original_path = path.original.clone();
+    context
+        .containers
+        .with_root(&container.id, move |root| {
+            let content = decompress(body).map_err(UnpackError::Read)?;
+            if is_for_user {
+                unpack::unpack_as_user(root, &path, content)
+            } else {
+                unpack::unpack(root, &path, content)
+            }
+        })
+        .await?
+        .map_err(|error| unpack_error(error, &original_path, &container.id))?;
+    context
+        .events
+        .container(&context.state(), &container, "extract-to-dir");
+    response::empty(StatusCode::OK)
+}
+
+/// `GET /containers/{id}/changes`
+pub(crate) async fn changes(context: &Context, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let changes = context.containers.changes(&container.id).await?;
+    let rows: Vec<Value> = (changes.iter())
+        .map(|change| json!({ "Path": change.path.to_string_lossy(), "Kind": change.kind as u8 }))
+        .collect();
+    response::json(&rows)
+}
+
+/// `GET /containers/{id}/checkpoints`
+pub(crate) fn checkpoints(context: &Context, id: &str) -> ApiResult {
+    lookup::container(&context.state(), id)?;
+    Err(EngineError::NotImplemented(
+        "wharfie cannot save the processes of a container".into(),
+    ))
+}
+
+fn path_param(request: &ApiRequest) -> Result<ContainerPath, EngineError> {
+    request
+        .params
+        .get("path")
+        .map(ContainerPath::new)
+        .ok_or_else(|| bad_request("bad parameter: path cannot be empty"))
+}
+
+async fn path_stat(
+    context: &Context,
+    id: &ContainerId,
+    path: ContainerPath,
+) -> Result<PathStat, EngineError> {
+    let original_path = path.original.clone();
+    context
+        .containers
+        .with_root(id, move |root| path.stat(root))
+        .await?
+        .map_err(|errno| path_error(errno, &original_path, id))
+}
+
+/// Refuses directories like `/proc/sys`, whose contents an archive leaves out.
+async fn check_packable(
+    context: &Context,
+    id: &ContainerId,
+    path: ContainerPath,
+) -> Result<(), EngineError> {
+    let name = path.original.clone();
+    let is_pseudo = context
+        .containers
+        .with_root(id, move |root| {
+            let file = path.open(root);
+            file.is_ok_and(|file| pack::is_pseudo_directory(&file))
+        })
+        .await?;
+    if !is_pseudo {
+        return Ok(());
+    }
+    Err(bad_request(format!(
+        "cannot copy the directory {name}: the kernel makes its files when they are read. Copy single files of it"
+    )))
+}
+
+fn path_error(errno: Errno, path: &str, id: &ContainerId) -> EngineError {
+    match errno {
+        Errno::ENOENT => {
+            EngineError::NotFound(format!("Could not find the file {path} in container {id}"))
+        }
+        Errno::ENOTDIR => bad_request(format!("not a directory: {path}")),
+        other => EngineError::Internal(format!("cannot access {path}: {}", other.desc())),
+    }
+}
+
+fn unpack_error(error: UnpackError, path: &str, id: &ContainerId) -> EngineError {
+    match &error {
+        UnpackError::Destination(Errno::ENOTDIR) => {
+            bad_request(format!("extraction point is not a directory: {path}"))
+        }
+        UnpackError::Destination(Errno::EROFS) => {
+            EngineError::Forbidden("container rootfs is marked read-only".into())
+        }
+        UnpackError::Destination(errno) => path_error(*errno, path, id),
+        UnpackError::Entry { .. } | UnpackError::Tar(_) => {
+            bad_request(ErrorChain(&error).to_string())
+        }
+        UnpackError::Read(_) | UnpackError::Write { .. } => EngineError::internal(&error),
+    }
+}
+
+/// Sends an archive while it is packed. After an error, the response breaks off.
+fn archive_response(
+    context: &Context,
+    id: ContainerId,
+    path: ContainerPath,
+    mounts: MountContents,
+) -> Response<Body> {
+    let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
+    let containers = context.containers.clone();
+    tasks::spawn(async move {
+        let output = ChannelWriter(chunk_tx.clone());
+        let names = match mounts {
+            MountContents::Included => EntryNames::Docker,
+            MountContents::Excluded => EntryNames::Relative,
+        };
+        let packed = containers
+            .with_root(&id, move |root| {
+                pack::pack(root, &path, names, mounts, output)
+            })
+            .await;
+        let error = match packed {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error,
+            Err(error) => io::Error::other(error),
+        };
+        tracing::warn!(%error, container = %id, "cannot complete an archive of container files");
+        // Fails when the client has disconnected.
+        let _ = chunk_tx.send(Err(error)).await;
+    });
+    let mut response = Response::new(Body::from_stream(ReceiverStream::new(chunk_rx)));
+    response::set_content_type(&mut response, "application/x-tar");
+    response
+}
+
+fn set_stat(response: &mut Response<Body>, stat: &PathStat) -> Result<(), EngineError> {
+    let json = serde_json::to_vec(stat).map_err(|error| EngineError::internal(&error))?;
+    let value = HeaderValue::from_str(&STANDARD.encode(json))
+        .map_err(|error| EngineError::internal(&error))?;
+    response.headers_mut().insert(PATH_STAT, value);
+    Ok(())
+}
+
+/// Writes to the body of a response.
+pub(crate) struct ChannelWriter(pub(crate) mpsc::Sender<io::Result<Bytes>>);
+
+impl io::Write for ChannelWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0
+            .blocking_send(Ok(Bytes::copy_from_slice(bytes)))
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

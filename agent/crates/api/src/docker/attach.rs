@@ -1,0 +1,253 @@
+//! `POST /containers/{id}/attach` and `/resize`: the standard streams of a container, live.
+//!
+//!     client ══ raw bytes ══► stdin         half-close ends the input, output continues
+//!     client ◄═ frames or tty ═ stdout, stderr      ends with the container
+//!
+//! The docker CLI attaches before it starts the container, for the first time or again. So the response
+//! is sent first, and the streams are joined as soon as the shim has created the process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::task::{DesiredState, Task};
+use scheduler::state::State;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use wharfie_runtime::log::Stream;
+use wharfie_runtime::{AttachInput, AttachOutput};
+use wharfie_sys::tasks;
+
+use super::lifecycle::wait_for_state;
+use super::logs;
+use super::lookup::{self, ContainerRef};
+use super::terminal::{parse_detach_keys, terminal_size};
+use crate::Context;
+use crate::detach::{DetachKeys, DetachScanner, ScannedInput};
+use crate::frame::{Encoding, StreamType};
+use crate::hijack::{self, HijackedStream};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// Between two attempts to join a container that is about to start. Its network and root file system
+/// are set up between the creation of its process and its first output; that takes several intervals.
+const JOIN_INTERVAL: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Debug)]
+struct AttachOptions {
+    stdin: bool,
+    stdout: bool,
+    stderr: bool,
+    /// Send the log so far.
+    logs: bool,
+    /// Send output from now on.
+    stream: bool,
+    detach_keys: DetachKeys,
+    encoding: Encoding,
+}
+
+/// `POST /containers/{id}/attach?stream=&stdin=&stdout=&stderr=&logs=&detachKeys=`
+pub(crate) fn attach(context: Arc<Context>, request: &mut ApiRequest, id: &str) -> ApiResult {
+    let state = context.state();
+    let container = lookup::container(&state, id)?;
+    let spec = &container.spec().container;
+    let keys = parse_detach_keys(request.params.get("detachKeys").unwrap_or_default())?;
+    let stream = request.params.flag("stream");
+    let options = AttachOptions {
+        stdin: stream && spec.stdin_open && request.params.flag("stdin"),
+        stdout: request.params.flag("stdout"),
+        stderr: request.params.flag("stderr"),
+        logs: request.params.flag("logs"),
+        stream,
+        // Without a terminal the input may be a file, which may contain the keys.
+        detach_keys: if spec.tty {
+            keys
+        } else {
+            DetachKeys::default()
+        },
+        encoding: Encoding::of_tty(spec.tty),
+    };
+    // The client attaches to the next run, if the last one has ended.
+    let ended_run = Some(&container.task)
+        .filter(|task| task.status.state.is_terminal())
+        .map(|task| task.id.clone());
+    let (pending, response) = hijack::hijack(request, options.encoding);
+    tasks::spawn(async move {
+        if let Some(client) = pending.open().await {
+            context
+                .events
+                .container(&context.state(), &container, "attach");
+            run_session(&context, &container, client, options, ended_run).await;
+        }
+    });
+    Ok(response)
+}
+
+/// `POST /containers/{id}/resize?h=&w=`
+pub(crate) async fn resize(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let container = super::process::running_container(context, id)?;
+    let (rows, columns) = terminal_size(request)?;
+    // Without a terminal this does nothing, which is no error in Docker.
+    if container.spec().container.tty {
+        context
+            .containers
+            .resize(&container.id, rows, columns)
+            .await?;
+    }
+    let size = [("height", rows.to_string()), ("width", columns.to_string())];
+    context
+        .events
+        .container_with(&context.state(), &container, "resize", size);
+    response::empty(StatusCode::OK)
+}
+
+async fn run_session(
+    context: &Context,
+    container: &ContainerRef,
+    client: HijackedStream,
+    options: AttachOptions,
+    ended_run: Option<TaskId>,
+) {
+    let HijackedStream {
+        input: client_input,
+        mut output,
+        closed,
+        closer,
+    } = client;
+    let id = &container.id;
+    let session = async {
+        if options.logs {
+            let log = context.containers.log_path(id);
+            let streams = (options.stdout, options.stderr);
+            let replayed = logs::replay(&log, options.encoding, streams, &mut output).await;
+            if replayed.is_err() {
+                return;
+            }
+        }
+        if !options.stream {
+            return;
+        }
+        let Some((container_output, container_input)) = join(context, id, ended_run).await else {
+            return;
+        };
+        let detached = async {
+            if options.stdin {
+                let keys = options.detach_keys.clone();
+                let end = forward_input(context, id, client_input, container_input, keys).await;
+                if end == InputEnd::Detached {
+                    context
+                        .events
+                        .container(&context.state(), container, "detach");
+                    return;
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = detached => {}
+            () = forward_output(container_output, &mut output, &options) => {}
+        }
+    };
+    tokio::select! {
+        () = session => {}
+        () = closed => return,
+    }
+    closer.close(output).await;
+}
+
+/// Joins the streams of a container that runs, or will run after `ended_run`; `None` if the container
+/// is removed before.
+async fn join(
+    context: &Context,
+    id: &ContainerId,
+    ended_run: Option<TaskId>,
+) -> Option<(AttachOutput, AttachInput)> {
+    let is_starting = |state: &State| {
+        let Some(task) = state.container(id) else {
+            return Some(());
+        };
+        let is_next_run = ended_run.as_ref().is_none_or(|ended| task.id > *ended);
+        (is_next_run && task.desired != DesiredState::Ready).then_some(())
+    };
+    loop {
+        wait_for_state(context, is_starting).await.ok()?;
+        if let Ok(streams) = context.containers.attach(id).await {
+            return Some(streams);
+        }
+        let task = context.state().container(id).cloned()?;
+        if task.status.state.is_terminal() {
+            return None;
+        }
+        tokio::time::sleep(JOIN_INTERVAL).await;
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InputEnd {
+    /// The client has no more input; output continues.
+    Eof,
+    /// The client typed the detach keys.
+    Detached,
+}
+
+async fn forward_input(
+    context: &Context,
+    id: &ContainerId,
+    client_input: Box<dyn AsyncRead + Send + Unpin>,
+    container_input: AttachInput,
+    keys: DetachKeys,
+) -> InputEnd {
+    // An end of input before the start would be lost: there is no process yet.
+    let has_started = |state: &State| {
+        let is_waiting =
+            |task: &Arc<Task>| task.status.started_at.is_none() && !task.status.state.is_terminal();
+        (!state.container(id).is_some_and(is_waiting)).then_some(())
+    };
+    match wait_for_state(context, has_started).await {
+        Ok(()) => copy_input(client_input, container_input, keys).await,
+        Err(_) => InputEnd::Eof,
+    }
+}
+
+async fn copy_input(
+    mut client_input: Box<dyn AsyncRead + Send + Unpin>,
+    mut container_input: AttachInput,
+    keys: DetachKeys,
+) -> InputEnd {
+    let mut scanner = DetachScanner::new(keys);
+    let mut buffer = vec![0; 32 << 10];
+    while let Ok(read @ 1..) = client_input.read(&mut buffer).await {
+        let scanned = scanner.scan(buffer.get(..read).unwrap_or_default());
+        let (ScannedInput::Forward(bytes) | ScannedInput::Detach(bytes)) = &scanned;
+        if container_input.write(bytes).await.is_err() {
+            break;
+        }
+        if matches!(scanned, ScannedInput::Detach(_)) {
+            return InputEnd::Detached;
+        }
+    }
+    let _ = container_input.close().await;
+    InputEnd::Eof
+}
+
+async fn forward_output(
+    mut container_output: AttachOutput,
+    client_output: &mut (impl AsyncWrite + Unpin),
+    options: &AttachOptions,
+) {
+    while let Some((stream, bytes)) = container_output.next().await {
+        let (is_attached, stream_type) = match stream {
+            Stream::Stdout => (options.stdout, StreamType::Stdout),
+            Stream::Stderr => (options.stderr, StreamType::Stderr),
+        };
+        if is_attached {
+            let frame = options.encoding.encode(stream_type, &bytes);
+            if client_output.write_all(&frame).await.is_err()
+                || client_output.flush().await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}

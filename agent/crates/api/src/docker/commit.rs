@@ -1,0 +1,104 @@
+//! `POST /commit`: makes an image of a container's files and settings.
+//!
+//! Source: Docker Engine API 1.43, `ImageCommit`.
+
+use http::StatusCode;
+use scheduler::dockerfile::image::{HistoryEntry, ImageDocument};
+use scheduler::dockerfile::plan::change_settings;
+use serde_json::{Map, Value, json};
+use wharfie_image::{ImageError, Reference};
+
+use super::containers;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+
+pub(crate) async fn commit(context: &Context, mut request: ApiRequest) -> ApiResult {
+    // The body has settings that replace those of the container.
+    let replaced: Option<Map<String, Value>> = request.json().await.unwrap_or_default();
+    let params = &request.params;
+    let text = |name: &str| params.get(name).unwrap_or_default().to_owned();
+    let id = params
+        .get("container")
+        .ok_or_else(|| bad_request("the request names no container"))?;
+    let (container, inspected) = containers::inspect_one(context, id).await?;
+    let id = container.id.clone();
+    let Some(observed) = context.containers.observe(&id).await else {
+        return Err(EngineError::Conflict(format!(
+            "container {} is on another node: commit it there",
+            id.short()
+        )));
+    };
+    let base = observed.image.map(|image| image.id).unwrap_or_default();
+    let base = context.images.resolve(&base)?;
+    let mut settings = match inspected.get("Config") {
+        Some(Value::Object(config)) => config.clone(),
+        _ => Map::new(),
+    };
+    // These are about this container, not about those of the image.
+    for own in ["Hostname", "Domainname", "Image", "MacAddress"] {
+        settings.remove(own);
+    }
+    let is_set =
+        |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && *value != json!("");
+    settings.extend(
+        replaced
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| is_set(value)),
+    );
+    let changes: Vec<String> = params.all("changes").map(str::to_owned).collect();
+    let invalid = |error: serde_json::Error| bad_request(format!("invalid settings: {error}"));
+    let mut document: ImageDocument = serde_json::from_slice(&base.config_json).map_err(invalid)?;
+    let settings = serde_json::from_value(Value::Object(settings)).map_err(invalid)?;
+    document.config =
+        change_settings(settings, &changes).map_err(|error| bad_request(error.to_string()))?;
+    let now = jiff::Timestamp::now().to_string();
+    document.created = Some(now.clone());
+    document.container = id.to_string();
+    document.container_config = inspected.get("Config").cloned();
+    document.parent = base.id.to_string();
+    document.author = text("author");
+    document.history.push(HistoryEntry {
+        created: Some(now),
+        created_by: document.config.cmd.clone().unwrap_or_default().join(" "),
+        author: text("author"),
+        comment: text("comment"),
+        empty_layer: false,
+    });
+    let name = match (text("repo"), text("tag")) {
+        (repo, _) if repo.is_empty() => None,
+        (repo, tag) if tag.is_empty() => Some(repo),
+        (repo, tag) => Some(format!("{repo}:{tag}")),
+    };
+    let name = name
+        .map(|name| name.parse::<Reference>())
+        .transpose()
+        .map_err(ImageError::from)?;
+    let pauses = !matches!(params.get("pause"), Some("0" | "false"));
+    let pauses = pauses && !context.containers.is_paused(&id).unwrap_or(true);
+    let publish = |action| {
+        context
+            .events
+            .container(&context.state(), &container, action)
+    };
+    // Fails for a container that does not run, whose files do not change.
+    if pauses && context.containers.pause(&id).await.is_ok() {
+        publish("pause");
+    }
+    let changed = context.containers.writable_layer(&id);
+    let committed = context
+        .images
+        .commit(changed, document, name.into_iter().collect())
+        .await;
+    if committed.is_ok() {
+        publish("commit");
+    }
+    if pauses && context.containers.unpause(&id).await.is_ok() {
+        publish("unpause");
+    }
+    let image = committed?;
+    context.events.image_created(&image);
+    response::json_with_status(StatusCode::CREATED, &json!({ "Id": image.id.to_string() }))
+}

@@ -1,0 +1,307 @@
+//! Details of a container that only its host knows: whether it is paused, its image, its paths on disk.
+//!
+//!     containers ─┬─ on this node ───► drivers ─────────────────────────────┐
+//!                 └─ on other nodes ─► `GET /x/host/containers` of each node ┴─► [`ContainerDetails`]
+//!
+//! If a node does not answer in time, its containers are shown without details.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use scheduler::model::container::{ContainerDefaults, MountSource};
+use scheduler::model::id::{ContainerId, NodeId};
+use scheduler::model::task::TaskState;
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use wharfie_image::ExecutionParameters;
+use wharfie_runtime::health::ProbeResult;
+use wharfie_sys::disk_usage;
+
+use super::lookup::{self, ContainerRef};
+use super::phase::{FreezerState, Phase};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::{Context, proxy};
+
+/// Time for other nodes to answer. They answer from memory, within milliseconds.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for other nodes to answer if they must count the files of every container.
+const DISK_USAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ContainerDetails {
+    pub(crate) freezer: FreezerState,
+    /// `None` if the image has been removed.
+    pub(crate) image: Option<ImageDetails>,
+    /// The container's directory; empty if it does not exist yet.
+    pub(crate) directory: String,
+    /// The directory with the files that the container has changed.
+    pub(crate) writable_layer: String,
+    pub(crate) log_path: String,
+    /// Names of anonymous volumes by target, including those of `volumes_from`.
+    pub(crate) anonymous_volumes: BTreeMap<String, String>,
+    /// Data directories of the container's volumes, by volume name.
+    pub(crate) volume_paths: BTreeMap<String, String>,
+    /// Ids of the exec instances that have not ended.
+    pub(crate) execs: Vec<String>,
+    /// The latest results of the health check.
+    pub(crate) probes: Vec<ProbeResult>,
+    /// Bytes written to the root file system; only with [`Sizes::Counted`].
+    pub(crate) written_bytes: u64,
+    /// The host's defaults for container settings.
+    pub(crate) defaults: ContainerDefaults,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ImageDetails {
+    pub(crate) id: String,
+    pub(crate) defaults: ExecutionParameters,
+    /// Bytes of all layers, unpacked.
+    pub(crate) size: u64,
+}
+
+/// Counting the bytes that containers have written is slow, so clients must ask for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sizes {
+    Skipped,
+    Counted,
+}
+
+impl Sizes {
+    /// Reads the parameter `size`.
+    pub(crate) fn requested(request: &ApiRequest) -> Self {
+        if request.params.flag("size") {
+            Self::Counted
+        } else {
+            Self::Skipped
+        }
+    }
+}
+
+pub(crate) type DetailsByContainer = BTreeMap<ContainerId, ContainerDetails>;
+
+/// Collects the details of containers from all their hosts.
+pub(crate) async fn of_all(
+    context: &Context,
+    state: &State,
+    containers: &[ContainerRef],
+    sizes: Sizes,
+) -> DetailsByContainer {
+    let (local, remote): (Vec<_>, Vec<_>) = containers.iter().partition(|container| {
+        let node = container.task.node.as_ref();
+        node.is_none_or(|node| *node == context.node)
+    });
+    let nodes: BTreeSet<&NodeId> = remote
+        .iter()
+        .filter_map(|container| container.task.node.as_ref())
+        .collect();
+    let requests = nodes
+        .into_iter()
+        .map(|node| fetch(context, state, node, sizes));
+    let (mut details, fetched) = tokio::join!(of_local(context, &local, sizes), join_all(requests));
+    details.extend(fetched.into_iter().flatten());
+    for container in remote {
+        // If the node did not answer, this node may have the image, too.
+        details
+            .entry(container.id.clone())
+            .or_insert_with(|| ContainerDetails {
+                image: image(context, container),
+                ..ContainerDetails::default()
+            });
+    }
+    details
+}
+
+pub(crate) async fn of_one(
+    context: &Context,
+    state: &State,
+    container: &ContainerRef,
+    sizes: Sizes,
+) -> ContainerDetails {
+    of_all(context, state, std::slice::from_ref(container), sizes)
+        .await
+        .remove(&container.id)
+        .unwrap_or_default()
+}
+
+/// `GET /x/host/containers?size=`, for managers: the details of this node's containers.
+pub(crate) async fn host_containers(context: &Context, request: &ApiRequest) -> ApiResult {
+    let containers = lookup::containers(&context.state());
+    let local: Vec<&ContainerRef> = containers
+        .iter()
+        .filter(|container| container.task.node.as_ref() == Some(&context.node))
+        .collect();
+    response::json(&of_local(context, &local, Sizes::requested(request)).await)
+}
+
+async fn fetch(
+    context: &Context,
+    state: &State,
+    node: &NodeId,
+    sizes: Sizes,
+) -> DetailsByContainer {
+    let Some(target) = proxy::node_target(context, state, node) else {
+        return DetailsByContainer::new();
+    };
+    let (path, timeout) = match sizes {
+        Sizes::Skipped => ("/x/host/containers", DETAILS_TIMEOUT),
+        Sizes::Counted => ("/x/host/containers?size=1", DISK_USAGE_TIMEOUT),
+    };
+    let response = proxy::get_json(context, &target, path);
+    match tokio::time::timeout(timeout, response).await {
+        Ok(Ok(details)) => details,
+        Ok(Err(error)) => {
+            tracing::debug!(%node, %error, "cannot get container details of node");
+            DetailsByContainer::new()
+        }
+        Err(_) => DetailsByContainer::new(),
+    }
+}
+
+async fn of_local(
+    context: &Context,
+    containers: &[&ContainerRef],
+    sizes: Sizes,
+) -> DetailsByContainer {
+    let anonymous_volumes = list_anonymous_volumes(context).await;
+    let layers = match sizes {
+        Sizes::Skipped => Vec::new(),
+        Sizes::Counted => containers
+            .iter()
+            .map(|container| {
+                let path = context.containers.writable_layer(&container.id);
+                (container.id.clone(), path)
+            })
+            .collect(),
+    };
+    let written = disk_usage::of(layers).await;
+    let mut details = DetailsByContainer::new();
+    for container in containers {
+        let mut volumes = BTreeMap::new();
+        let sources = lookup::volumes_from(&context.state(), container);
+        for holder in std::iter::once(*container).chain(&sources) {
+            let held = anonymous_volumes.get(&holder.id).into_iter().flatten();
+            for (target, name) in held.filter(|(target, _)| !has_other_mount(holder, target)) {
+                volumes
+                    .entry(target.clone())
+                    .or_insert_with(|| name.clone());
+            }
+        }
+        let own_details = ContainerDetails {
+            written_bytes: written.get(&container.id).copied().unwrap_or_default(),
+            ..without_size(context, container, volumes).await
+        };
+        details.insert(container.id.clone(), own_details);
+    }
+    details
+}
+
+/// True if the definition mounts something at this path, for example an anonymous volume by its name.
+fn has_other_mount(container: &ContainerRef, target: &str) -> bool {
+    container.definition.mounts.iter().any(|mount| {
+        mount.target == target && !matches!(mount.source, MountSource::Anonymous { .. })
+    })
+}
+
+async fn without_size(
+    context: &Context,
+    container: &ContainerRef,
+    anonymous_volumes: BTreeMap<String, String>,
+) -> ContainerDetails {
+    let id = &container.id;
+    let is_running = container.task.status.state == TaskState::Running;
+    let is_paused = is_running && context.containers.is_paused(id).unwrap_or(false);
+    let mounts = &container.definition.mounts;
+    let volume_paths = mounts
+        .iter()
+        .filter_map(|mount| match &mount.source {
+            MountSource::Volume { name, .. } => Some(name),
+            MountSource::Bind { .. }
+            | MountSource::Image { .. }
+            | MountSource::Anonymous { .. }
+            | MountSource::Tmpfs { .. } => None,
+        })
+        .chain(anonymous_volumes.values())
+        .map(|name| {
+            let path = context.volumes.data_path(name);
+            (name.clone(), path.display().to_string())
+        })
+        .collect();
+    let health_record = match &container.task.status.health {
+        Some(_) => context.containers.health_record(id).await,
+        None => None,
+    };
+    ContainerDetails {
+        freezer: if is_paused {
+            FreezerState::Frozen
+        } else {
+            FreezerState::Thawed
+        },
+        image: image(context, container),
+        directory: context.containers.directory(id).display().to_string(),
+        writable_layer: (context.containers.writable_layer(id).display()).to_string(),
+        log_path: context.containers.log_path(id).display().to_string(),
+        volume_paths,
+        anonymous_volumes,
+        execs: context.execs.of(id),
+        probes: health_record.map_or_else(Vec::new, |record| record.probes),
+        written_bytes: 0,
+        defaults: context.defaults.clone(),
+    }
+}
+
+/// The image of a container, if this host has it.
+fn image(context: &Context, container: &ContainerRef) -> Option<ImageDetails> {
+    let resolved_id = container.task.status.image_id.as_deref();
+    let reference = resolved_id.unwrap_or(&container.spec().container.image);
+    let image = context.images.resolve(reference).ok()?;
+    Some(ImageDetails {
+        id: image.id.to_string(),
+        defaults: image.config.defaults.clone(),
+        size: image.size,
+    })
+}
+
+/// This node's anonymous volumes by container, then by target.
+async fn list_anonymous_volumes(
+    context: &Context,
+) -> BTreeMap<ContainerId, BTreeMap<String, String>> {
+    let mut by_container: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    // `ps` must go on working: it is how an operator looks at a node whose disk fails.
+    let listed = context.volumes.list().await.inspect_err(|error| {
+        tracing::warn!(%error, "showing containers without their anonymous volumes");
+    });
+    for (name, volume) in listed.into_iter().flatten() {
+        let holders = volume.iter().flat_map(|volume| volume.holders());
+        for (index, (holder, target)) in holders.enumerate() {
+            let volumes = by_container.entry(holder.clone()).or_default();
+            // A container's own volume takes precedence over one that it had before.
+            if index == 0 || !volumes.contains_key(target) {
+                volumes.insert(target.to_owned(), name.clone());
+            }
+        }
+    }
+    by_container
+}
+
+/// Docker's state of a container. Asks the host of a running container whether it is paused.
+pub(crate) async fn phase(context: &Context, state: &State, container: &ContainerRef) -> Phase {
+    match phase_of(state, container, FreezerState::Thawed) {
+        Phase::Running => {
+            let details = of_one(context, state, container, Sizes::Skipped).await;
+            phase_of(state, container, details.freezer)
+        }
+        phase => phase,
+    }
+}
+
+/// The state of a container whose processes are frozen or not.
+pub(super) fn phase_of(state: &State, container: &ContainerRef, freezer: FreezerState) -> Phase {
+    let runs = state.container_tasks(&container.id).map(AsRef::as_ref);
+    Phase::of(runs, freezer)
+}

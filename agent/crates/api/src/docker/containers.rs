@@ -1,0 +1,387 @@
+//! `GET /containers/json`, `GET /containers/{id}/json`, `POST /containers/create`.
+
+use std::cmp::Ordering;
+use std::path::Path;
+
+use http::StatusCode;
+use scheduler::control_plane::command::{RunningContainers, Volumes};
+use scheduler::control_plane::{Command, Reply};
+use scheduler::log_driver;
+use scheduler::model::container::MountSource;
+use scheduler::model::service::ServiceSpec;
+use scheduler::reconcile::data::host_paths;
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use serde_json::{Value, json};
+use wharfie_host::is_docker_socket;
+use wharfie_image::{Image, Platform};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::tasks;
+
+use super::config::CreateBody;
+use super::container_details::{self, ContainerDetails, Sizes, phase_of};
+use super::create::{self, CreateEnv, service};
+use super::data_checks;
+use super::inspect::{self, View};
+use super::lifecycle;
+use super::lookup::{self, ContainerRef};
+use super::phase::{Phase, known_health};
+use super::swarm::ServiceName;
+use super::volumes;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::rootless;
+use crate::version;
+
+const FILTERS: [&str; 15] = [
+    "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "label!", "name",
+    "network", "publish", "since", "status", "volume",
+];
+
+/// `GET /containers/json`
+pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let filters = Filters::read(&request.params, &FILTERS)?;
+    filters.check_values("status", &Phase::NAMES)?;
+    filters.check_values("health", &["starting", "healthy", "unhealthy", "none"])?;
+    let names = filters.names()?;
+    let limit = request
+        .params
+        .number("limit")?
+        .and_then(|limit| usize::try_from(limit).ok())
+        .filter(|limit| *limit > 0);
+    // These parameters include stopped containers, as in Docker.
+    let all = request.params.flag("all")
+        || filters.has("status")
+        || filters.has("exited")
+        || limit.is_some();
+    let state = context.state();
+    let mut containers = lookup::containers(&state);
+    // Only Docker Compose asks for this label. Of two containers for one replica, it may keep the one without the data.
+    if (filters.values("label").iter()).any(|label| label == "com.docker.compose.config-hash") {
+        containers.retain(|container| !slot::is_unprepared_successor(&state, &container.task));
+    }
+    // Each `up` asks for this. The details of a container take much longer to read than its freezer.
+    if filters.values("status") == ["paused"] {
+        containers.retain(|container| {
+            let is_local = container.task.node.as_ref() == Some(&context.node);
+            !is_local || !matches!(context.containers.is_paused(&container.id), Ok(false))
+        });
+    }
+    let sizes = Sizes::requested(request);
+    let details = container_details::of_all(context, &state, &containers, sizes).await;
+    let no_details = ContainerDetails::default();
+    let mut rows = Vec::new();
+    for container in &containers {
+        let name = &container.task.name;
+        // Scripts find the containers of a service by the beginning of their names in Swarm.
+        let in_swarm = ServiceName::of(&container.service)
+            .map(|service| format!("{}.{}.", service.full(), container.task.slot));
+        let is_wanted = |name: &str| names.matches(name) || names.matches(&format!("/{name}"));
+        if !is_wanted(name) && !in_swarm.as_deref().is_some_and(is_wanted) {
+            continue;
+        }
+        let details = details.get(&container.id).unwrap_or(&no_details);
+        let view = container_view(&state, container, details);
+        if !all && !view.phase.has_processes() && view.phase != Phase::Restarting {
+            continue;
+        }
+        if !matches(context, &filters, &view) {
+            continue;
+        }
+        let mut row = inspect::summary(&view);
+        if sizes == Sizes::Counted {
+            inspect::add_sizes(&mut row, details);
+        }
+        rows.push(request.version.select(version::CONTAINER_ROW, row));
+        if limit.is_some_and(|limit| rows.len() >= limit) {
+            break;
+        }
+    }
+    response::json(&rows)
+}
+
+/// `GET /containers/{id}/json?size=`
+pub(crate) async fn inspect(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let state = context.state();
+    let container = lookup::container(&state, id)?;
+    let sizes = Sizes::requested(request);
+    let details = container_details::of_one(context, &state, &container, sizes).await;
+    let mut body = inspect::inspect(&container_view(&state, &container, &details));
+    if sizes == Sizes::Counted {
+        inspect::add_sizes(&mut body, &details);
+    }
+    if request.version.is_at_least(45) {
+        remove_added_aliases(&mut body, container.id.short());
+    }
+    response::json(&request.version.select(version::CONTAINER, body))
+}
+
+/// Leaves the aliases that the client has asked for. The short id is the first of the others, which `DNSNames` has too.
+fn remove_added_aliases(body: &mut Value, short_id: &str) {
+    let networks = body["NetworkSettings"]["Networks"].as_object_mut();
+    for (_, network) in networks.into_iter().flatten() {
+        if let Value::Array(aliases) = &mut network["Aliases"]
+            && let Some(first) = aliases.iter().rposition(|alias| alias == short_id)
+        {
+            aliases.truncate(first);
+        }
+    }
+}
+
+/// A container with its description, without sizes.
+pub(super) async fn inspect_one(
+    context: &Context,
+    id: &str,
+) -> Result<(lookup::ContainerRef, Value), EngineError> {
+    let state = context.state();
+    let container = lookup::container(&state, id)?;
+    let details = container_details::of_one(context, &state, &container, Sizes::Skipped).await;
+    let body = inspect::inspect(&container_view(&state, &container, &details));
+    Ok((container, body))
+}
+
+/// The containers of this node with their sizes, for `GET /system/df`.
+pub(super) async fn disk_usage(context: &Context, state: &State) -> Vec<Value> {
+    let mut containers = lookup::containers(state);
+    containers.retain(|container| container.task.node.as_ref() == Some(&context.node));
+    let details = container_details::of_all(context, state, &containers, Sizes::Counted).await;
+    let no_details = ContainerDetails::default();
+    containers
+        .iter()
+        .map(|container| {
+            let details = details.get(&container.id).unwrap_or(&no_details);
+            let mut row = inspect::summary(&container_view(state, container, details));
+            inspect::add_sizes(&mut row, details);
+            row
+        })
+        .collect()
+}
+
+fn container_view<'a>(
+    state: &'a State,
+    container: &'a ContainerRef,
+    details: &'a ContainerDetails,
+) -> View<'a> {
+    View {
+        state,
+        container,
+        details,
+        labels: inspect::labels(state, container, details.image.as_ref()),
+        phase: phase_of(state, container, details.freezer),
+        now: wall_time(),
+    }
+}
+
+fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
+    let View {
+        state,
+        container,
+        phase,
+        ..
+    } = *view;
+    let spec = &container.definition;
+    let task = &container.task;
+    let exit_code = container
+        .last_ended_run(state)
+        .and_then(|run| run.status.exit_code)
+        .unwrap_or_default();
+    let health = known_health(state, task).unwrap_or("none");
+    let is_on_network = |filter: &str| {
+        task.attachments
+            .iter()
+            .filter_map(|attachment| state.networks.get(&attachment.network))
+            .any(|network| network.spec.name == filter || network.id.as_str() == filter)
+    };
+    let has_volume = |filter: &str| {
+        spec.mounts.iter().any(|mount| {
+            mount.target == filter
+                || matches!(&mount.source, MountSource::Volume { name, .. } if name == filter)
+        })
+    };
+    let has_image = |filter: &str| {
+        spec.image == filter
+            || view.details.image.as_ref().is_some_and(|image| {
+                let named = context.images.resolve(filter);
+                named.is_ok_and(|named| named.id.to_string() == image.id)
+            })
+    };
+    let publishes = |filter: &str| {
+        let port = filter
+            .split(['/', '-'])
+            .next()
+            .and_then(|port| port.parse::<u16>().ok());
+        spec.ports
+            .iter()
+            .any(|published| port == Some(published.target))
+    };
+    let compare_age = |key: &str, expected: Ordering| {
+        filters.any(key, |other| {
+            lookup::container(state, other).is_ok_and(|other| {
+                let created_at = task.container_created_at;
+                created_at.cmp(&other.task.container_created_at) == expected
+            })
+        })
+    };
+    filters.match_labels(&view.labels)
+        && filters.any("id", |filter| container.id.as_str().starts_with(filter))
+        && filters.any("status", |filter| phase.listed(state, task) == filter)
+        && filters.any("exited", |filter| {
+            phase == Phase::Exited && filter == exit_code.to_string()
+        })
+        && filters.any("health", |filter| health == filter)
+        && filters.any("network", is_on_network)
+        && filters.any("volume", has_volume)
+        && filters.any("ancestor", has_image)
+        && filters.any("publish", publishes)
+        && filters.any("expose", publishes)
+        && filters.any("is-task", |filter| filter == "false")
+        && compare_age("before", Ordering::Less)
+        && compare_age("since", Ordering::Greater)
+}
+
+/// `POST /containers/create`
+pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let name = request
+        .params
+        .get("name")
+        .map(|name| name.trim_start_matches('/').to_owned());
+    let body: CreateBody = request.json().await?;
+    if body.config.image.is_empty() && body.config.cmd.is_none() {
+        return Err(bad_request(
+            "Config cannot be empty in order to create a container",
+        ));
+    }
+    let image = context.images.resolve(&body.config.image)?;
+    if let Some(text) = request
+        .params
+        .get("platform")
+        .filter(|text| !text.is_empty())
+    {
+        let wanted = text
+            .parse::<Platform>()
+            .map_err(|error| bad_request(error.to_string()))?;
+        check_platform(&image, &wanted)?;
+    }
+    let spec = {
+        let state = context.state();
+        let image_ports: Vec<_> = image
+            .config
+            .defaults
+            .exposed_ports
+            .iter()
+            .cloned()
+            .collect();
+        let env = CreateEnv {
+            network: &|text| {
+                let network = lookup::network(&state, text).ok()?;
+                Some(network.spec.name.clone())
+            },
+            container: &|text| {
+                let container = lookup::container(&state, text).ok()?;
+                Some(container.task.name.clone())
+            },
+            image_ports: &image_ports,
+        };
+        service(name.as_deref(), &body, &env)?
+    };
+    check_binds(&spec)?;
+    check_cpus(&spec)?;
+    let anonymous_volumes = data_checks::anonymous_mounts(context, &spec).await?;
+    data_checks::check_replacement(context, name.as_deref(), &spec, &image).await?;
+    data_checks::check_project_paths(context, &spec)?;
+    create_described_volumes(context, &body).await?;
+    let mut warnings = create::warnings(&body.host_config);
+    warnings.extend(log_receiver_warning(context, &spec).await);
+    warnings.extend(rootless::warnings(&spec.container));
+    warnings.extend(host_paths::elsewhere(
+        &context.state(),
+        &spec.container,
+        &context.node,
+    ));
+    let command = Command::CreateContainer {
+        name,
+        stack: None,
+        spec,
+        node: Some(context.node.clone()),
+        anonymous_volumes,
+    };
+    let answer = context.command(command).await?;
+    let Reply::ContainerCreated { id, .. } = answer.reply else {
+        return Err(EngineError::Internal(
+            "the container was created without an id".into(),
+        ));
+    };
+    if let Err(error) = lifecycle::wait_until_ready(context, &id, answer.revision).await {
+        // A failed request must not leave a container behind.
+        lifecycle::remove(context, &id, RunningContainers::Kill, Volumes::Delete).await?;
+        return Err(error);
+    }
+    response::json_with_status(
+        StatusCode::CREATED,
+        &json!({ "Id": id.as_str(), "Warnings": warnings }),
+    )
+}
+
+/// The response to a start has no place for warnings, so the creation tries the receiver.
+async fn log_receiver_warning(context: &Context, spec: &ServiceSpec) -> Option<String> {
+    let logging = context.defaults.logging.complete(&spec.container.logging);
+    let destination = log_driver::destination(logging.driver_name(), &logging.options).ok()??;
+    tasks::spawn_blocking(move || wharfie_runtime::log::probe_receiver(&destination))
+        .await
+        .ok()?
+}
+
+/// Creates the missing volumes of `--mount type=volume` with labels or options. The others are created with
+/// the container.
+async fn create_described_volumes(context: &Context, body: &CreateBody) -> Result<(), EngineError> {
+    for mount in &body.host_config.mounts {
+        let options = mount.volume_options.clone().unwrap_or_default();
+        let driver = options.driver_config.unwrap_or_default();
+        let is_described = !driver.is_default() || !options.labels.is_empty();
+        if mount.r#type == "volume" && !mount.source.is_empty() && is_described {
+            volumes::ensure(context, &mount.source, driver, options.labels).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_platform(image: &Image, wanted: &Platform) -> Result<(), EngineError> {
+    let actual = &image.config.platform;
+    if wanted.suitability(actual).is_some() {
+        return Ok(());
+    }
+    Err(EngineError::NotFound(format!(
+        "image with reference {} was found but does not match the specified platform: wanted {wanted}, actual: {actual}",
+        image.id
+    )))
+}
+
+fn check_cpus(spec: &ServiceSpec) -> Result<(), EngineError> {
+    let resources = &spec.container.resources;
+    let problem = wharfie_runtime::too_many_cpus(resources)
+        .or_else(|| wharfie_runtime::unavailable_cpuset(resources));
+    problem.map_or(Ok(()), |problem| Err(bad_request(problem)))
+}
+
+/// Checks that the sources of `--mount type=bind` exist.
+fn check_binds(spec: &ServiceSpec) -> Result<(), EngineError> {
+    for mount in &spec.container.mounts {
+        if let MountSource::Bind {
+            path,
+            create: false,
+            ..
+        } = &mount.source
+            && !Path::new(path).exists()
+            && !is_docker_socket(path)
+        {
+            return Err(bad_request(format!(
+                "invalid mount config for type \"bind\": bind source path does not exist: {path}"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! `GET /distribution/{name}/json`: the digest of an image in its registry. Clients ask for it before they create a
+//! service, so that all nodes run the same image.
+//!
+//! The digest is empty for an image that the cluster has, but no registry: wharfie itself resolves a name once for all
+//! nodes.
+
+use std::time::Duration;
+
+use scheduler::model::container::PullPolicy;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use wharfie_distribution::puller::ImageRequest;
+use wharfie_image::{Credentials, ImageError, Platform};
+
+use crate::Context;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// Docker's clients wait for the answer before they create the service.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `GET /distribution/{name}/json`
+pub(crate) async fn inspect(context: &Context, request: &ApiRequest, name: &str) -> ApiResult {
+    let login = match request.header("x-registry-auth") {
+        Some(header) => Credentials::from_header(header).map_err(ImageError::from)?,
+        None => Credentials::Anonymous,
+    };
+    let peer_images = context.puller.peer_images();
+    let is_known = context.images.resolve(name).is_ok()
+        || peer_images.is_in_cluster() && peer_images.resolve_on_managers(name).await.is_some();
+    let image = ImageRequest {
+        image: name,
+        platform: None,
+        policy: PullPolicy::Always,
+        pin: None,
+        login: Some(&login).filter(|login| **login != Credentials::Anonymous),
+    };
+    let resolved = timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(image));
+    let (digest, document, platforms) = match resolved.await {
+        Ok(Ok(image)) => (image.digest.to_string(), image.document, image.platforms),
+        _ if is_known => (String::new(), None, Vec::new()),
+        Ok(Err(error)) => return Err(error.into()),
+        Err(_) => {
+            let text = format!("the registry of {name} did not answer in time");
+            return Err(EngineError::Unavailable(text));
+        }
+    };
+    let platforms: Vec<_> = platforms.iter().map(platform).collect();
+    let (media_type, size) = document.unwrap_or_default();
+    let descriptor = json!({ "mediaType": media_type, "digest": digest, "size": size });
+    response::json(&json!({ "Descriptor": descriptor, "Platforms": platforms }))
+}
+
+/// In the form of the OCI image specification, which leaves out an absent variant.
+fn platform(platform: &Platform) -> Value {
+    let mut row = json!({ "architecture": platform.architecture, "os": platform.os });
+    if let Some(variant) = &platform.variant {
+        row["variant"] = json!(variant);
+    }
+    row
+}

@@ -1,0 +1,515 @@
+//! Publishes Docker's events, and keeps the latest ones for `since` and for webhooks.
+//!
+//!     State ─► State ─► …      diff ─► create · start · health_status · die · stop · destroy · …
+//!     handlers ─► kill · pause · exec_… · pull · tag · …
+//!                 │
+//!                 ▼
+//!     history: the latest [`HISTORY_LEN`], by number ─┬─► `GET /events`, webhooks
+//!                                                     └─► DATA/events, a second later
+//!
+//! The next process of the node reads them from the disk. A crash costs those of its last second.
+//!
+//! Every manager derives the same events from the replicated state, though it may skip states. So the version of the
+//! state says which events a client has, whichever manager it asks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use scheduler::model::time::Timestamp;
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{broadcast, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use wharfie_image::Image;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::rolling_log::{LogLimits, RollingLog};
+use wharfie_sys::tasks;
+
+use crate::docker::lookup::ContainerRef;
+
+mod diff;
+
+use diff::diff;
+
+/// Docker keeps 256, which an update of fifty services exceeds. Each takes half a kilobyte.
+const HISTORY_LEN: usize = 1024;
+
+/// Events that wait for a slow client; after that it misses some.
+const EVENT_QUEUE_LEN: usize = 1024;
+
+/// Events of so much time are written together.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Room for more than the history.
+const SAVED: LogLimits = LogLimits {
+    files: 3,
+    file_bytes: 512 * 1024,
+    file_duration: Duration::MAX,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Event {
+    pub(crate) source: EventSource,
+    pub(crate) at: Timestamp,
+    pub(crate) kind: EventType,
+    /// `start`, `health_status: healthy`, `exec_start: ls`.
+    pub(crate) action: String,
+    /// The id of the object; the name of a volume.
+    pub(crate) actor: String,
+    /// Contains the labels of a container.
+    pub(crate) attributes: BTreeMap<String, String>,
+    /// The first version of the replicated state that shows it; 0 for an event of a handler, or of a worker.
+    #[serde(default)]
+    pub(crate) version: u64,
+    /// With this event, all those up to this version have been published. Several events may have one version.
+    #[serde(default)]
+    pub(crate) complete_version: u64,
+}
+
+impl Event {
+    /// An event that every manager derives from the state.
+    fn of_state(
+        at: Timestamp,
+        kind: EventType,
+        action: &str,
+        actor: &str,
+        attributes: BTreeMap<String, String>,
+    ) -> Self {
+        Self {
+            source: EventSource::State,
+            at,
+            kind,
+            action: action.to_owned(),
+            actor: actor.to_owned(),
+            attributes,
+            version: 0,
+            complete_version: 0,
+        }
+    }
+
+    fn of_handler(
+        kind: EventType,
+        action: &str,
+        actor: &str,
+        attributes: BTreeMap<String, String>,
+    ) -> Self {
+        Self {
+            source: EventSource::Handler,
+            ..Self::of_state(wall_time(), kind, action, actor, attributes)
+        }
+    }
+}
+
+/// The part of a node that produced an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum EventSource {
+    /// A change of the state: every manager produces the same event.
+    State,
+    /// A handler: only its node knows the event.
+    Handler,
+}
+
+/// The type of the object that an event is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum EventType {
+    Builder,
+    Config,
+    Container,
+    Image,
+    Network,
+    Node,
+    Secret,
+    Service,
+    Volume,
+}
+
+impl EventType {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Builder => "builder",
+            Self::Config => "config",
+            Self::Container => "container",
+            Self::Image => "image",
+            Self::Network => "network",
+            Self::Node => "node",
+            Self::Secret => "secret",
+            Self::Service => "service",
+            Self::Volume => "volume",
+        }
+    }
+
+    /// Docker's scope: the objects of a swarm belong to the whole cluster.
+    pub(crate) fn scope(self) -> &'static str {
+        match self {
+            Self::Builder | Self::Container | Self::Image | Self::Network | Self::Volume => "local",
+            Self::Config | Self::Node | Self::Secret | Self::Service => "swarm",
+        }
+    }
+}
+
+/// An event as JSON: the labels of a container are many small allocations, and seldom read.
+#[derive(Debug)]
+struct KeptEvent {
+    json: Box<str>,
+    /// As in [`Event`].
+    version: u64,
+}
+
+/// The only part of a saved event that the history has to know.
+#[derive(Deserialize)]
+struct SavedVersion {
+    version: u64,
+}
+
+/// The latest events, numbered from the first one that this process knows.
+#[derive(Debug, Default)]
+struct History {
+    events: VecDeque<KeptEvent>,
+    /// The number of the first one that is kept.
+    first: u64,
+    /// All events after this version of the replicated state are kept.
+    complete_since: u64,
+    /// All events up to this version have been published.
+    version: u64,
+}
+
+impl History {
+    fn push(&mut self, event: KeptEvent) {
+        if self.events.len() >= HISTORY_LEN {
+            self.pop();
+        }
+        self.events.push_back(event);
+    }
+
+    fn pop(&mut self) {
+        if let Some(event) = self.events.pop_front() {
+            self.first += 1;
+            self.complete_since = self.complete_since.max(event.version);
+        }
+    }
+
+    /// The number of the next event.
+    fn end(&self) -> u64 {
+        self.first + self.events.len() as u64
+    }
+
+    fn after(&self, number: u64) -> impl Iterator<Item = &KeptEvent> {
+        let known = number.saturating_sub(self.first);
+        self.events
+            .iter()
+            .skip(usize::try_from(known).unwrap_or(usize::MAX))
+    }
+
+    fn newest_version(&self) -> u64 {
+        let versions = self.events.iter().map(|event| event.version);
+        versions.max().unwrap_or_default()
+    }
+}
+
+/// The past events, and all later ones. No event is in both.
+pub(crate) struct Subscription {
+    /// The oldest first.
+    pub(crate) past: Vec<Event>,
+    pub(crate) live: broadcast::Receiver<Arc<Event>>,
+    /// The version up to which all events are among the past ones.
+    pub(crate) version: u64,
+    /// The version after which none is missing.
+    pub(crate) complete_since: u64,
+}
+
+/// The next events for a reader that goes through all of them at its own pace.
+pub(crate) struct NextEvents {
+    pub(crate) events: Vec<Event>,
+    /// Those that the history has lost before the reader came to them.
+    pub(crate) missed: u64,
+    /// The number to go on with.
+    pub(crate) end: u64,
+}
+
+/// The events of this node.
+#[derive(Debug)]
+pub struct Events {
+    history: Mutex<History>,
+    event_tx: broadcast::Sender<Arc<Event>>,
+    /// The number of the next event.
+    end: watch::Sender<u64>,
+    /// The version of the last state whose events were published.
+    published_version: watch::Sender<u64>,
+    saved: Mutex<RollingLog>,
+}
+
+/// The meaning of the state's versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Versions {
+    /// All managers have the same ones.
+    Replicated,
+    /// A worker counts its states itself, anew at each start.
+    Own,
+}
+
+impl Events {
+    /// Reads the events of an earlier process. Without any, or if they cannot be read, the history is empty.
+    pub fn open(directory: &Path) -> Self {
+        let log = RollingLog::new(directory.to_owned(), SAVED);
+        let mut history = History::default();
+        let read = log.read(Timestamp::EPOCH, |line| {
+            if let Ok(SavedVersion { version }) = serde_json::from_str(line) {
+                let json = line.into();
+                history.push(KeptEvent { json, version });
+            }
+        });
+        if let Err(error) = read {
+            tracing::warn!(%error, "cannot read the events of the time before this start");
+        }
+        if history.complete_since == 0 {
+            // Others of the same version may have been before it.
+            let mut versions = history.events.iter().map(|event| event.version);
+            history.complete_since = versions.find(|version| *version > 0).unwrap_or_default();
+        }
+        Self {
+            end: watch::Sender::new(history.end()),
+            history: Mutex::new(history),
+            event_tx: broadcast::Sender::new(EVENT_QUEUE_LEN),
+            published_version: watch::Sender::new(0),
+            saved: Mutex::new(log),
+        }
+    }
+
+    /// Publishes the events of each change of the state, until shutdown.
+    pub(crate) async fn publish_changes(
+        self: Arc<Self>,
+        mut states: watch::Receiver<Arc<State>>,
+        versions: Versions,
+        shutdown: CancellationToken,
+    ) {
+        let mut before = states.borrow_and_update().clone();
+        self.begin(&before, versions);
+        self.published_version.send_replace(before.version);
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                changed = states.changed() => if changed.is_err() { return },
+            }
+            let after = states.borrow_and_update().clone();
+            if before.version == 0 {
+                // A new manager gets its first state from the leader: nothing has happened.
+                self.begin(&after, versions);
+            } else {
+                self.publish_diff(&before, &after, versions);
+            }
+            self.published_version.send_replace(after.version);
+            before = after;
+        }
+    }
+
+    /// Forgets the events of another cluster, and those that an older copy of the state does not have: their versions
+    /// mean something else.
+    fn begin(&self, state: &State, versions: Versions) {
+        let version = match versions {
+            Versions::Replicated => state.version,
+            Versions::Own => 0,
+        };
+        let mut history = self.history();
+        if history.newest_version() > version {
+            while !history.events.is_empty() {
+                history.pop();
+            }
+        }
+        if history.newest_version() == 0 {
+            history.complete_since = version;
+        }
+        history.version = version;
+    }
+
+    fn publish_diff(&self, before: &State, after: &State, versions: Versions) {
+        let mut events = diff(before, after);
+        if versions == Versions::Replicated {
+            for event in &mut events {
+                event.version = after.version;
+                event.complete_version = before.version;
+            }
+            if let Some(last) = events.last_mut() {
+                last.complete_version = after.version;
+            }
+        }
+        for event in events {
+            self.publish(event);
+        }
+        if versions == Versions::Replicated {
+            self.history().version = after.version;
+        }
+    }
+
+    /// Returns when the events of a state were published, so that a handler can publish what follows.
+    pub(crate) async fn wait_for_version(&self, version: u64) {
+        let mut published = self.published_version.subscribe();
+        // Fails only when the node is shutting down.
+        let _ = published.wait_for(|published| *published >= version).await;
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn subscribe(&self) -> Subscription {
+        let history = self.history();
+        let past = history.after(0);
+        Subscription {
+            past: past
+                .filter_map(|event| serde_json::from_str(&event.json).ok())
+                .collect(),
+            live: self.event_tx.subscribe(),
+            version: history.version,
+            complete_since: history.complete_since,
+        }
+    }
+
+    /// The number of the next event, now and after each event.
+    pub(crate) fn end(&self) -> watch::Receiver<u64> {
+        self.end.subscribe()
+    }
+
+    /// Some of the events from this number on, at most `limit`.
+    pub(crate) fn next_events(&self, number: u64, limit: usize) -> NextEvents {
+        let history = self.history();
+        let events: Vec<&KeptEvent> = history.after(number).take(limit).collect();
+        NextEvents {
+            missed: history.first.saturating_sub(number),
+            end: number.max(history.first) + events.len() as u64,
+            events: (events.into_iter())
+                .filter_map(|event| serde_json::from_str(&event.json).ok())
+                .collect(),
+        }
+    }
+
+    /// The number of the first event since a time. Those of handlers and of the state are not in order of their times.
+    pub(crate) fn first_since(&self, at: Timestamp) -> u64 {
+        let history = self.history();
+        let is_since = |event: &KeptEvent| {
+            let event: Result<Event, _> = serde_json::from_str(&event.json);
+            event.is_ok_and(|event| event.at >= at)
+        };
+        let position = history.events.iter().position(is_since);
+        position.map_or(history.end(), |position| history.first + position as u64)
+    }
+
+    fn publish(&self, event: Event) {
+        let mut history = self.history();
+        // An event always has a JSON form.
+        if let Ok(json) = serde_json::to_string(&event) {
+            history.push(KeptEvent {
+                json: json.into(),
+                version: event.version,
+            });
+        }
+        // Fails when there are no subscribers.
+        let _ = self.event_tx.send(Arc::new(event));
+        self.end.send_replace(history.end());
+    }
+
+    /// Writes new events to the disk, until shutdown.
+    pub(crate) async fn save(self: Arc<Self>, shutdown: CancellationToken) {
+        let mut end = self.end();
+        let mut saved = *end.borrow_and_update();
+        loop {
+            let is_over = tokio::select! {
+                () = shutdown.cancelled() => true,
+                _ = end.changed() => {
+                    // More events follow soon.
+                    tokio::select! {
+                        () = shutdown.cancelled() => true,
+                        () = sleep(SAVE_INTERVAL) => false,
+                    }
+                }
+            };
+            let events = self.clone();
+            let written = tasks::spawn_blocking(move || events.write_from(saved)).await;
+            saved = written.unwrap_or(saved);
+            if is_over {
+                return;
+            }
+        }
+    }
+
+    /// Writes the events from this number on, and returns the number of the next one.
+    fn write_from(&self, number: u64) -> u64 {
+        let mut log = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = {
+            let history = self.history();
+            for event in history.after(number) {
+                log.push(event.json.as_bytes());
+            }
+            history.end()
+        };
+        if let Err(error) = log.flush(wall_time()) {
+            tracing::debug!(%error, "cannot write events: the next start will not know them");
+        }
+        end
+    }
+
+    /// Publishes an action on a container that its state does not show.
+    pub(crate) fn container(&self, state: &State, container: &ContainerRef, action: &str) {
+        self.container_with(state, container, action, []);
+    }
+
+    pub(crate) fn kill(&self, state: &State, container: &ContainerRef, signal: i32) {
+        self.container_with(state, container, "kill", [("signal", signal.to_string())]);
+    }
+
+    pub(crate) fn exec_died(&self, state: &State, container: &ContainerRef, exec: &str, code: i32) {
+        let attributes = [("execID", exec.to_owned()), ("exitCode", code.to_string())];
+        self.container_with(state, container, "exec_die", attributes);
+    }
+
+    pub(super) fn container_with<const N: usize>(
+        &self,
+        state: &State,
+        container: &ContainerRef,
+        action: &str,
+        more_attributes: [(&str, String); N],
+    ) {
+        let mut attributes = diff::container_attributes(state, &container.task, &container.service);
+        attributes.extend(more_attributes.map(|(key, value)| (key.to_owned(), value)));
+        let id = container.id.as_str();
+        self.publish(Event::of_handler(
+            EventType::Container,
+            action,
+            id,
+            attributes,
+        ));
+    }
+
+    /// Publishes the end of a prune, with the bytes that it has freed.
+    pub(crate) fn pruned(&self, kind: EventType, reclaimed: u64) {
+        let attributes = BTreeMap::from([("reclaimed".to_owned(), reclaimed.to_string())]);
+        self.publish(Event::of_handler(kind, "prune", "", attributes));
+    }
+
+    /// Publishes `create` for an image that a build or a commit has made, and `tag` for each of its names.
+    pub(crate) fn image_created(&self, image: &Image) {
+        let id = image.id.to_string();
+        self.image(&id, &id, "create");
+        for tag in &image.tags {
+            self.image(&id, &tag.to_string(), "tag");
+        }
+    }
+
+    /// `actor` is the image's id, or its name if the id is not known any more.
+    pub(crate) fn image(&self, actor: &str, name: &str, action: &str) {
+        let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
+        self.publish(Event::of_handler(
+            EventType::Image,
+            action,
+            actor,
+            attributes,
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests;

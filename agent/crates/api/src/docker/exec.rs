@@ -1,0 +1,551 @@
+//! Processes that a client runs in a container (exec instances): created, started once, then inspected.
+//!
+//!     POST /containers/{id}/exec ─► Created
+//!     POST /exec/{id}/start ─► response ─► Starting ─► Running ─► Ended: exit code
+//!                                             └─► 126, 127: the reason is in the stream
+//!
+//! An instance is forgotten some time after its process has ended.
+
+pub(crate) mod id;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::StatusCode;
+use scheduler::model::id::{ContainerId, NodeId};
+use scheduler::model::task::TaskState;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{mpsc, watch};
+use wharfie_runtime::{ContainerError, ExecControl, ExecRequest, ExecSession};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+
+use super::config::CommandLine;
+use super::lookup::{self, ContainerRef};
+use super::terminal::{parse_detach_keys, terminal_size};
+use crate::Context;
+use crate::detach::{DetachKeys, DetachScanner, ScannedInput};
+use crate::error::{EngineError, bad_request};
+use crate::frame::{Encoding, StreamType};
+use crate::hijack::{self, HijackedStream, PendingStream};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// Time to inspect an exec instance after its end.
+const ENDED_EXEC_TTL: Duration = Duration::from_secs(300);
+
+/// Time that a resize waits for a process to start, as in Docker.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Chunks of output that wait for a slow client.
+const OUTPUT_QUEUE_LEN: usize = 16;
+
+/// The exec instances of this node.
+#[derive(Default)]
+pub struct Execs(Mutex<BTreeMap<String, Arc<Exec>>>);
+
+struct Exec {
+    id: String,
+    container: ContainerRef,
+    process: ExecRequest,
+    attach: AttachedStreams,
+    /// Detaches the client from a terminal; the process goes on.
+    detach_keys: DetachKeys,
+    on_disconnect: OnDisconnect,
+    phase: watch::Sender<ExecPhase>,
+}
+
+/// The fate of a process whose client disconnects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnDisconnect {
+    /// It goes on, as in Docker.
+    Continue,
+    /// It gets SIGHUP, as when a terminal is closed.
+    HangUp,
+}
+
+#[derive(Clone, Copy)]
+struct AttachedStreams {
+    stdin: bool,
+    stdout: bool,
+    stderr: bool,
+}
+
+#[derive(Clone)]
+enum ExecPhase {
+    Created,
+    Starting,
+    Running { pid: u32, control: ExecControl },
+    Ended { code: i32, at: Instant },
+}
+
+impl Execs {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Exec>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ids of the instances in a container that have not ended.
+    pub(crate) fn of(&self, container: &ContainerId) -> Vec<String> {
+        let is_active = |exec: &Exec| {
+            let has_ended = matches!(*exec.phase.borrow(), ExecPhase::Ended { .. });
+            exec.container.id == *container && !has_ended
+        };
+        self.lock()
+            .iter()
+            .filter(|(_, exec)| is_active(exec))
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
+    fn add(&self, node: &NodeId, exec: impl FnOnce(String) -> Exec) -> String {
+        let id = id::new(node);
+        let mut execs = self.lock();
+        execs.retain(|_, exec| match *exec.phase.borrow() {
+            ExecPhase::Ended { at, .. } => at.elapsed() < ENDED_EXEC_TTL,
+            ExecPhase::Created | ExecPhase::Starting | ExecPhase::Running { .. } => true,
+        });
+        execs.insert(id.clone(), Arc::new(exec(id.clone())));
+        id
+    }
+
+    fn get(&self, id: &str) -> Result<Arc<Exec>, EngineError> {
+        self.lock()
+            .get(id)
+            .cloned()
+            .ok_or_else(|| EngineError::NoSuchExec(id.to_owned()))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ExecCreateBody {
+    attach_stdin: bool,
+    attach_stdout: bool,
+    attach_stderr: bool,
+    tty: bool,
+    privileged: bool,
+    user: String,
+    working_dir: String,
+    env: Vec<String>,
+    cmd: CommandLine,
+    console_size: Option<(u16, u16)>,
+    /// docker-py sends it in camel case, which Go accepts.
+    #[serde(alias = "detachKeys")]
+    detach_keys: String,
+    /// Not in Docker: the process ends with its client.
+    hang_up_on_disconnect: bool,
+}
+
+/// `POST /containers/{id}/exec`
+pub(crate) async fn create(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+    let state = context.state();
+    let container = lookup::container(&state, id)?;
+    let body: ExecCreateBody = request.json().await?;
+    if body.cmd.0.is_empty() {
+        return Err(bad_request("No exec command specified"));
+    }
+    if container.task.status.state != TaskState::Running {
+        return Err(EngineError::NotRunning(container.id.to_string()));
+    }
+    if context.containers.is_paused(&container.id).unwrap_or(false) {
+        return Err(EngineError::Conflict(format!(
+            "Container {} is paused, unpause the container before exec",
+            container.id
+        )));
+    }
+    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+    let detach_keys = parse_detach_keys(&body.detach_keys)?;
+    let process = ExecRequest {
+        args: body.cmd.0,
+        env: body.env,
+        working_dir: non_empty(body.working_dir),
+        // `None` is the container's user, with the groups that were added to it.
+        user: non_empty(body.user),
+        tty: body.tty,
+        privileged: body.privileged,
+        size: body.console_size.filter(|size| *size != (0, 0)),
+    };
+    let action = format!("exec_create: {}", process.args.join(" "));
+    let attach = AttachedStreams {
+        stdin: body.attach_stdin,
+        stdout: body.attach_stdout,
+        stderr: body.attach_stderr,
+    };
+    let on_disconnect = if body.hang_up_on_disconnect {
+        OnDisconnect::HangUp
+    } else {
+        OnDisconnect::Continue
+    };
+    let id = context.execs.add(&context.node, |id| Exec {
+        id,
+        container: container.clone(),
+        process,
+        attach,
+        detach_keys,
+        on_disconnect,
+        phase: watch::Sender::new(ExecPhase::Created),
+    });
+    let attributes = [("execID", id.clone())];
+    (context.events).container_with(&state, &container, &action, attributes);
+    response::json_with_status(StatusCode::CREATED, &json!({ "Id": id }))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct StartBody {
+    detach: bool,
+    /// The client reads the output as that of a terminal: without frames. Created with a terminal or not, this counts.
+    tty: bool,
+    console_size: Option<(u16, u16)>,
+}
+
+/// `POST /exec/{id}/start`
+pub(crate) async fn start(context: Arc<Context>, mut request: ApiRequest, id: &str) -> ApiResult {
+    let exec = context.execs.get(id)?;
+    let body: StartBody = request.first_json().await?;
+    let encoding = Encoding::of_tty(body.tty);
+    if let Err(error) = exec.claim_start() {
+        if body.detach {
+            return Err(error);
+        }
+        // Docker has answered by then: Docker Compose starts what it is attached to once more.
+        let (pending, response) = hijack::hijack(&mut request, encoding);
+        tasks::spawn(async move {
+            if let Some(client) = pending.open().await {
+                refuse(encoding, client, &format!("{error}\r\n")).await;
+            }
+        });
+        return Ok(response);
+    }
+    let mut process = exec.process.clone();
+    if let Some(size) = body.console_size.filter(|size| *size != (0, 0)) {
+        process.size = Some(size);
+    }
+    if body.detach {
+        let session = launch(&context, &exec, process).await?;
+        tasks::spawn(async move { run_detached(&context, &exec, session).await });
+        return response::empty(StatusCode::OK);
+    }
+    let (pending, response) = hijack::hijack(&mut request, encoding);
+    tasks::spawn(async move { run(&context, &exec, process, encoding, pending).await });
+    Ok(response)
+}
+
+impl Exec {
+    /// Moves from `Created` to `Starting`; fails if the instance was started before.
+    fn claim_start(&self) -> Result<(), EngineError> {
+        let mut conflict = None;
+        self.phase.send_if_modified(|phase| match phase {
+            ExecPhase::Created => {
+                *phase = ExecPhase::Starting;
+                true
+            }
+            ExecPhase::Starting | ExecPhase::Running { .. } => {
+                conflict = Some("is already running");
+                false
+            }
+            ExecPhase::Ended { .. } => {
+                conflict = Some("has already run");
+                false
+            }
+        });
+        match conflict {
+            None => Ok(()),
+            Some(reason) => Err(EngineError::Conflict(format!(
+                "Error: Exec command {} {reason}",
+                self.id
+            ))),
+        }
+    }
+}
+
+/// Starts the process. If that fails, the instance ends with the exit code of the failure.
+async fn launch(
+    context: &Context,
+    exec: &Exec,
+    process: ExecRequest,
+) -> Result<ExecSession, ContainerError> {
+    let action = format!("exec_start: {}", process.args.join(" "));
+    let attributes = [("execID", exec.id.clone())];
+    (context.events).container_with(&context.state(), &exec.container, &action, attributes);
+    let started = context.containers.exec(&exec.container.id, process).await;
+    match &started {
+        Ok(session) => {
+            let (pid, control) = (session.pid, session.control.clone());
+            exec.phase.send_replace(ExecPhase::Running { pid, control });
+        }
+        Err(error) => {
+            let code = match error {
+                ContainerError::Start { code, .. } => *code,
+                _ => 126,
+            };
+            let at = Instant::now();
+            exec.phase.send_replace(ExecPhase::Ended { code, at });
+        }
+    }
+    started
+}
+
+/// Runs a process for a client that already has the response.
+async fn run(
+    context: &Context,
+    exec: &Exec,
+    process: ExecRequest,
+    encoding: Encoding,
+    pending: PendingStream,
+) {
+    let (client, started) = tokio::join!(pending.open(), launch(context, exec, process));
+    match (client, started) {
+        (Some(client), Ok(session)) => {
+            run_attached(context, exec, encoding, client, session).await;
+        }
+        (None, Ok(session)) => run_detached(context, exec, session).await,
+        (Some(client), Err(error)) => {
+            // Docker's text: its clients and scripts look for it.
+            let text = format!("OCI runtime exec failed: {}\r\n", ErrorChain(&error));
+            refuse(encoding, client, &text).await;
+        }
+        (None, Err(_)) => {}
+    }
+}
+
+/// Writes an error into the client's stream, and closes it.
+async fn refuse(encoding: Encoding, mut client: HijackedStream, text: &str) {
+    let frame = encoding.encode(StreamType::Stdout, text.as_bytes());
+    // Fails when the client has disconnected; then it can still inspect the exit code.
+    let _ = client.output.write_all(&frame).await;
+    client.closer.close(client.output).await;
+}
+
+/// Waits for the end of a process without a client, and discards its output.
+async fn run_detached(context: &Context, exec: &Exec, session: ExecSession) {
+    let ExecSession {
+        stdin,
+        stdout,
+        stderr,
+        control,
+        ..
+    } = session;
+    drop(stdin);
+    let (_, _, code) = tokio::join!(discard(stdout), discard(stderr), control.wait());
+    finish(context, exec, code.unwrap_or(255));
+}
+
+/// Connects the client's streams with the process until both have ended.
+///
+/// Records the exit code before it closes the client's stream, because the client inspects it at once.
+async fn run_attached(
+    context: &Context,
+    exec: &Exec,
+    encoding: Encoding,
+    client: HijackedStream,
+    session: ExecSession,
+) {
+    let ExecSession {
+        stdin,
+        stdout,
+        stderr,
+        control,
+        ..
+    } = session;
+    let HijackedStream {
+        input,
+        mut output,
+        closed,
+        closer,
+    } = client;
+    let (frame_tx, mut frame_rx) = mpsc::channel(OUTPUT_QUEUE_LEN);
+    let stdout = stdout.filter(|_| exec.attach.stdout);
+    let stderr = stderr.filter(|_| exec.attach.stderr);
+    let read_stdout = read_frames(stdout, StreamType::Stdout, encoding, frame_tx.clone());
+    let read_stderr = read_frames(stderr, StreamType::Stderr, encoding, frame_tx);
+    let client_left = async {
+        if let Some(stdin) = stdin.filter(|_| exec.attach.stdin)
+            && let Some(departure) = forward_input(input, stdin, exec).await
+        {
+            return departure;
+        }
+        // The client is still there after the end of its input.
+        std::future::pending().await
+    };
+    let write_output = async {
+        let departure = {
+            let write_frames = async {
+                while let Some(frame) = frame_rx.recv().await {
+                    if output.write_all(&frame).await.is_err() || output.flush().await.is_err() {
+                        return Some(Departure::Disconnected);
+                    }
+                }
+                None
+            };
+            tokio::select! {
+                departure = write_frames => departure,
+                departure = client_left => Some(departure),
+                () = closed => Some(Departure::Disconnected),
+            }
+        };
+        match departure {
+            // The process has closed its output.
+            None => return Some(output),
+            Some(Departure::Detached) => {
+                let state = context.state();
+                context
+                    .events
+                    .container(&state, &exec.container, "exec_detach");
+            }
+            Some(Departure::Disconnected) if exec.on_disconnect == OnDisconnect::HangUp => {
+                // Fails when the process has just ended.
+                let _ = control.signal(nix::libc::SIGHUP).await;
+            }
+            Some(Departure::Disconnected) => {}
+        }
+        let _ = output.shutdown().await;
+        drop(output);
+        // The rest of the output is discarded, so that the process never blocks.
+        while frame_rx.recv().await.is_some() {}
+        None
+    };
+    let (_, _, output, code) = tokio::join!(read_stdout, read_stderr, write_output, control.wait());
+    finish(context, exec, code.unwrap_or(255));
+    if let Some(output) = output {
+        closer.close(output).await;
+    }
+}
+
+/// The way a client left a process that goes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Departure {
+    Detached,
+    Disconnected,
+}
+
+/// Forwards the client's input to the process; `None` if the client or the process ended it.
+async fn forward_input(
+    mut input: Box<dyn AsyncRead + Send + Unpin>,
+    mut stdin: Box<dyn AsyncWrite + Send + Unpin>,
+    exec: &Exec,
+) -> Option<Departure> {
+    // Without a terminal the input may be a file, which may contain the keys.
+    let keys = if exec.process.tty {
+        exec.detach_keys.clone()
+    } else {
+        DetachKeys::default()
+    };
+    let mut scanner = DetachScanner::new(keys);
+    let mut buffer = vec![0; 32 << 10];
+    loop {
+        let read = match input.read(&mut buffer).await {
+            Ok(0) => break,
+            Ok(read) => read,
+            Err(_) => return Some(Departure::Disconnected),
+        };
+        let scanned = scanner.scan(buffer.get(..read).unwrap_or_default());
+        let (ScannedInput::Forward(bytes) | ScannedInput::Detach(bytes)) = &scanned;
+        // A process that has closed its input may still write output.
+        stdin.write_all(bytes).await.ok()?;
+        if matches!(scanned, ScannedInput::Detach(_)) {
+            return Some(Departure::Detached);
+        }
+    }
+    let _ = stdin.shutdown().await;
+    None
+}
+
+fn finish(context: &Context, exec: &Exec, code: i32) {
+    let at = Instant::now();
+    exec.phase.send_replace(ExecPhase::Ended { code, at });
+    let state = context.state();
+    context
+        .events
+        .exec_died(&state, &exec.container, &exec.id, code);
+}
+
+type Reader = Box<dyn AsyncRead + Send + Unpin>;
+
+async fn read_frames(
+    reader: Option<Reader>,
+    stream_type: StreamType,
+    encoding: Encoding,
+    frame_tx: mpsc::Sender<Bytes>,
+) {
+    let Some(mut reader) = reader else { return };
+    let mut buffer = vec![0; 32 << 10];
+    loop {
+        match reader.read(&mut buffer).await {
+            Ok(0) | Err(_) => return,
+            Ok(read) => {
+                let frame = encoding.encode(stream_type, buffer.get(..read).unwrap_or_default());
+                if frame_tx.send(frame).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+async fn discard(reader: Option<Reader>) {
+    if let Some(mut reader) = reader {
+        let _ = tokio::io::copy(&mut reader, &mut tokio::io::sink()).await;
+    }
+}
+
+/// `POST /exec/{id}/resize?h=&w=`
+pub(crate) async fn resize(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let (rows, columns) = terminal_size(request)?;
+    let exec = context.execs.get(id)?;
+    // The client had its response before the process started.
+    let mut phases = exec.phase.subscribe();
+    let has_started =
+        phases.wait_for(|phase| !matches!(phase, ExecPhase::Created | ExecPhase::Starting));
+    let phase = match tokio::time::timeout(START_TIMEOUT, has_started).await {
+        Ok(Ok(phase)) => phase.clone(),
+        Ok(Err(_)) | Err(_) => ExecPhase::Created,
+    };
+    let ExecPhase::Running { control, .. } = phase else {
+        return Err(bad_request(format!("exec {id} is not running")));
+    };
+    match control.resize(rows, columns).await {
+        // Docker ignores a missing terminal, too.
+        Ok(()) | Err(ContainerError::NoTerminal) => response::empty(StatusCode::OK),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `GET /exec/{id}/json`
+pub(crate) fn inspect(context: &Context, id: &str) -> ApiResult {
+    let exec = context.execs.get(id)?;
+    let (running, pid, code) = match &*exec.phase.borrow() {
+        ExecPhase::Created => (false, 0, None),
+        ExecPhase::Starting => (true, 0, None),
+        ExecPhase::Running { pid, .. } => (true, *pid, None),
+        ExecPhase::Ended { code, .. } => (false, 0, Some(*code)),
+    };
+    let (entrypoint, arguments) = match exec.process.args.split_first() {
+        Some((first, rest)) => (first.as_str(), rest),
+        None => ("", [].as_slice()),
+    };
+    response::json(&json!({
+        "ID": id,
+        "Running": running,
+        "ExitCode": code,
+        "ProcessConfig": {
+            "tty": exec.process.tty,
+            "entrypoint": entrypoint,
+            "arguments": arguments,
+            "privileged": exec.process.privileged,
+            "user": exec.process.user,
+        },
+        "OpenStdin": exec.attach.stdin,
+        "OpenStderr": exec.attach.stderr,
+        "OpenStdout": exec.attach.stdout,
+        "CanRemove": code.is_some(),
+        "ContainerID": exec.container.id.as_str(),
+        "DetachKeys": "",
+        "Pid": pid,
+    }))
+}

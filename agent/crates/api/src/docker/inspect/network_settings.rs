@@ -1,0 +1,166 @@
+//! `NetworkSettings`: the container's endpoints, with their addresses while it is running.
+
+use scheduler::model::container::{ContainerSpec, NetworkAttachment, NetworkMode};
+use scheduler::model::network::{Attachment, Network};
+use serde_json::{Value, json};
+
+use super::host_config::network_mode;
+use super::{View, create_request};
+use crate::docker::config::{EndpointAddresses, EndpointConfig};
+use crate::docker::create::DEFAULT_NETWORK;
+use crate::docker::network_ids::{endpoint_id, predefined_id};
+use crate::docker::ports;
+
+pub(super) fn network_settings(view: &View<'_>, spec: &ContainerSpec) -> Value {
+    let is_running = view.phase.has_processes();
+    let networks = describe_networks(view, spec);
+    // The old fields outside of `Networks` describe the default network only.
+    let default_network = networks.get(DEFAULT_NETWORK).filter(|_| is_running);
+    let field = |name: &str| {
+        default_network
+            .and_then(|network| network.get(name))
+            .cloned()
+    };
+    let text = |name: &str| field(name).unwrap_or_else(|| json!(""));
+    json!({
+        "Bridge": "",
+        "SandboxID": if is_running { view.container.task.id.as_str() } else { "" },
+        "HairpinMode": false,
+        "LinkLocalIPv6Address": "",
+        "LinkLocalIPv6PrefixLen": 0,
+        "Ports": if is_running { ports::bindings(&spec.ports, &spec.expose, &view.container.task) } else { json!({}) },
+        "SandboxKey": match view.container.task.status.pid {
+            Some(pid) if is_running => format!("/proc/{pid}/ns/net"),
+            _ => String::new(),
+        },
+        "SecondaryIPAddresses": null,
+        "SecondaryIPv6Addresses": null,
+        "EndpointID": text("EndpointID"),
+        "Gateway": text("Gateway"),
+        "GlobalIPv6Address": text("GlobalIPv6Address"),
+        "GlobalIPv6PrefixLen": field("GlobalIPv6PrefixLen").unwrap_or_else(|| json!(0)),
+        "IPAddress": text("IPAddress"),
+        "IPPrefixLen": field("IPPrefixLen").unwrap_or_else(|| json!(0)),
+        "IPv6Gateway": text("IPv6Gateway"),
+        "MacAddress": text("MacAddress"),
+        "Networks": networks,
+    })
+}
+
+/// `Networks` by name. Addresses are shown while the container is running.
+pub(super) fn describe_networks(
+    view: &View<'_>,
+    spec: &ContainerSpec,
+) -> serde_json::Map<String, Value> {
+    let attachments = match &spec.network {
+        NetworkMode::Attached(attachments) => attachments.as_slice(),
+        NetworkMode::Host | NetworkMode::None => {
+            let name = network_mode(spec);
+            let mut row = describe_endpoint(&EndpointConfig::default(), None);
+            // Prometheus and other tools look the network up by its id.
+            row["NetworkID"] = json!(predefined_id(&name));
+            return std::iter::once((name, row)).collect();
+        }
+        NetworkMode::Container(_) | NetworkMode::Service(_) => return serde_json::Map::new(),
+    };
+    let requested =
+        create_request(view).map(|body| (body.host_config.network_mode, body.networking_config));
+    let mut rows = serde_json::Map::new();
+    for (index, attachment) in attachments.iter().enumerate() {
+        let name = &attachment.network;
+        let endpoint = find_endpoint(view, name);
+        let requested_config = requested.as_ref().and_then(|(mode, networking)| {
+            let endpoints = &networking.endpoints_config;
+            // The first network may be listed under the network mode, which can be an id.
+            let by_mode = || endpoints.get(mode).filter(|_| index == 0);
+            endpoints.get(name).or_else(by_mode).cloned()
+        });
+        let mut config = requested_config.unwrap_or_else(|| endpoint_config(attachment));
+        // On its default network Docker has no names. It adds the id when the container starts.
+        let has_names = name != DEFAULT_NETWORK;
+        if has_names && view.container.task.status.started_at.is_some() {
+            let id = view.container.id.short().to_owned();
+            let hostname = spec.hostname.clone().filter(|_| endpoint.is_some());
+            let aliases = config.aliases.get_or_insert_default();
+            aliases.extend(std::iter::once(id).chain(hostname));
+        }
+        let mut row = describe_endpoint(&config, endpoint);
+        if has_names {
+            let own_name = std::iter::once(view.container.task.name.clone());
+            let aliases = config.aliases.clone().unwrap_or_default();
+            row["DNSNames"] = json!(own_name.chain(aliases).collect::<Vec<_>>());
+        }
+        rows.insert(name.clone(), row);
+    }
+    rows
+}
+
+/// A running container's connection to a network.
+#[derive(Clone, Copy)]
+struct ConnectedEndpoint<'a> {
+    network: &'a Network,
+    attachment: &'a Attachment,
+}
+
+fn find_endpoint<'a>(view: &View<'a>, network: &str) -> Option<ConnectedEndpoint<'a>> {
+    if !view.phase.has_processes() {
+        return None;
+    }
+    let network = view.state.network_named(network)?;
+    let attachment = view
+        .container
+        .task
+        .attachments
+        .iter()
+        .find(|attachment| attachment.network == network.id)?;
+    Some(ConnectedEndpoint {
+        network,
+        attachment,
+    })
+}
+
+/// The config that a client would have sent for an attachment.
+fn endpoint_config(attachment: &NetworkAttachment) -> EndpointConfig {
+    let text = |address: Option<String>| address.unwrap_or_default();
+    let addresses = EndpointAddresses {
+        ipv4_address: text(attachment.ipv4_address.map(|address| address.to_string())),
+        ipv6_address: text(attachment.ipv6_address.map(|address| address.to_string())),
+        link_local_ips: attachment
+            .link_local_ips
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+    };
+    EndpointConfig {
+        ipam_config: Some(addresses).filter(|addresses| *addresses != EndpointAddresses::default()),
+        aliases: Some(attachment.aliases.clone()).filter(|aliases| !aliases.is_empty()),
+        gw_priority: attachment.gateway_priority,
+        ..EndpointConfig::default()
+    }
+}
+
+fn describe_endpoint(config: &EndpointConfig, endpoint: Option<ConnectedEndpoint<'_>>) -> Value {
+    let text = |value: Option<String>| value.unwrap_or_default();
+    let network = endpoint.map(|endpoint| endpoint.network);
+    let attachment = endpoint.map(|endpoint| endpoint.attachment);
+    let ipv4 = endpoint.filter(|endpoint| endpoint.attachment.address.is_ipv4());
+    let ipv6_subnet = network.and_then(Network::ipv6_subnet);
+    let ipv6 = ipv6_subnet.zip(attachment.and_then(Attachment::ipv6_address));
+    json!({
+        "IPAMConfig": config.ipam_config,
+        "Links": config.links,
+        "Aliases": config.aliases,
+        "DNSNames": null,
+        "NetworkID": text(network.map(|network| network.id.to_string())),
+        "EndpointID": text(endpoint.map(|endpoint| endpoint_id(endpoint.network, endpoint.attachment))),
+        "Gateway": text(ipv4.map(|ipv4| ipv4.network.gateway.to_string())),
+        "IPAddress": text(ipv4.map(|ipv4| ipv4.attachment.address.to_string())),
+        "IPPrefixLen": ipv4.map_or(0, |ipv4| ipv4.network.subnet.prefix_len()),
+        "IPv6Gateway": text(ipv6.map(|(subnet, _)| subnet.gateway.to_string())),
+        "GlobalIPv6Address": text(ipv6.map(|(_, address)| address.to_string())),
+        "GlobalIPv6PrefixLen": ipv6.map_or(0, |(subnet, _)| subnet.subnet.prefix_len()),
+        "MacAddress": attachment.map_or(&config.mac_address, |attachment| &attachment.mac),
+        "DriverOpts": config.driver_opts,
+        "GwPriority": config.gw_priority,
+    })
+}

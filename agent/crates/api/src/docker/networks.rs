@@ -1,0 +1,455 @@
+//! Networks of the cluster, and Docker's predefined `host` and `none`, which do not exist in the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use http::StatusCode;
+use ipnet::IpNet;
+use scheduler::control_plane::{Command, Reply};
+use scheduler::model::container::NetworkMode;
+use scheduler::model::network::{Attachment, Ipv6Pool, Network, NetworkDriver, NetworkSpec};
+use scheduler::model::network_options::NetworkOptions;
+use scheduler::model::service::Service;
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use wharfie_sys::host_network::is_rootless;
+use wharfie_sys::time_format;
+
+use super::create::DEFAULT_NETWORK;
+use super::lifecycle::wait_for_state;
+use super::lookup;
+use super::network_ids::{endpoint_id, predefined_id};
+use super::swarm::{labels_with_stack, wait_for_removed_services};
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::version;
+
+/// Predefined networks without a bridge, and their drivers in Docker.
+const PREDEFINED: [(&str, &str); 2] = [("host", "host"), ("none", "null")];
+
+/// `GET /networks`
+pub(crate) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let known_filters = [
+        "dangling", "driver", "id", "label", "label!", "name", "scope", "type",
+    ];
+    let filters = Filters::read(&request.params, &known_filters)?;
+    let names = filters.names()?;
+    let state = context.state();
+    let matches = |row: &Value| {
+        let text = |key: &str| row.get(key).and_then(Value::as_str).unwrap_or_default();
+        let labels: BTreeMap<String, String> = row
+            .get("Labels")
+            .and_then(|labels| serde_json::from_value(labels.clone()).ok())
+            .unwrap_or_default();
+        let is_builtin = [DEFAULT_NETWORK, "host", "none"].contains(&text("Name"));
+        let is_dangling = !is_builtin && !is_used(&state, text("Id"));
+        names.matches(text("Name"))
+            && filters.match_labels(&labels)
+            && filters.any("driver", |driver| driver == text("Driver"))
+            && filters.any("scope", |scope| scope == text("Scope"))
+            && filters.any("id", |id| text("Id").starts_with(id))
+            && filters.any("type", |filter| (filter == "builtin") == is_builtin)
+            && filters.any("dangling", |filter| {
+                matches!(filter, "1" | "true") == is_dangling
+            })
+    };
+    let rows: Vec<Value> = state
+        .networks
+        .values()
+        .map(|network| describe(&state, network))
+        .chain(
+            PREDEFINED
+                .iter()
+                .map(|(name, driver)| describe_predefined(name, driver)),
+        )
+        .filter(matches)
+        .collect();
+    response::json(&rows)
+}
+
+/// True if a container is attached to the network.
+pub(super) fn is_used(state: &State, id: &str) -> bool {
+    state.tasks.values().any(|task| {
+        task.attachments
+            .iter()
+            .any(|attachment| attachment.network.as_str() == id)
+            && slot::holds_addresses(state, task)
+    })
+}
+
+/// `GET /networks/{id}`
+pub(crate) fn inspect(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let is_meant = |name: &str| name == id || predefined_id(name) == id;
+    if let Some((name, driver)) = PREDEFINED.iter().find(|(name, _)| is_meant(name)) {
+        return response::json(&describe_predefined(name, driver));
+    }
+    let state = context.state();
+    let network = lookup::network(&state, id)?;
+    let mut body = describe(&state, network);
+    if (request.params.get("scope")).is_some_and(|scope| body["Scope"] != scope) {
+        return Err(EngineError::NoSuchNetwork(id.to_owned()));
+    }
+    body["Containers"] = containers(&state, network);
+    body["Status"] = json!({ "IPAM": { "Subnets": subnet_usage(&state, network) } });
+    response::json(&request.version.select(version::NETWORK, body))
+}
+
+/// The numbers of taken and of free addresses, by subnet. As in Docker, the reserved ones count as taken.
+fn subnet_usage(state: &State, network: &Network) -> Value {
+    let spec = &network.spec;
+    let mut taken: BTreeSet<IpAddr> = (state.tasks.values())
+        .filter(|task| slot::holds_addresses(state, task))
+        .flat_map(|task| &task.attachments)
+        .filter(|attachment| attachment.network == network.id)
+        .flat_map(Attachment::addresses)
+        .collect();
+    let shared = state
+        .services
+        .values()
+        .flat_map(|service| service.all_virtual_addresses());
+    taken.extend(shared.filter_map(|(id, address)| (*id == network.id).then_some(address)));
+    let spare = (state.services.values())
+        .flat_map(|service| service.all_spare_attachments())
+        .filter(|(_, spare)| spare.network == network.id);
+    taken.extend(spare.flat_map(|(_, spare)| spare.addresses()));
+    taken.extend(spec.aux_addresses.values());
+    taken.extend(network.node_addresses.values());
+    taken.extend(
+        network
+            .node_addresses_ipv6
+            .values()
+            .copied()
+            .map(IpAddr::from),
+    );
+    taken.insert(network.gateway);
+    taken.extend(network.ipv6_subnet().map(|ipv6| IpAddr::from(ipv6.gateway)));
+    taken.extend(network.subnets().map(|subnet| subnet.network()));
+    taken.extend(Some(network.subnet.broadcast()).filter(IpAddr::is_ipv4));
+    let count = |net: IpNet| taken.iter().filter(|ip| net.contains(*ip)).count() as u64;
+    let row = |subnet: IpNet| {
+        let range = match subnet {
+            IpNet::V4(_) => spec.ip_range.map_or(subnet, IpNet::V4),
+            IpNet::V6(_) => spec.ipv6.ip_range.map_or(subnet, IpNet::V6),
+        };
+        let size = 2_u64.saturating_pow((range.max_prefix_len() - range.prefix_len()).into());
+        let free = size.saturating_sub(count(range));
+        (
+            subnet.to_string(),
+            json!({ "IPsInUse": count(subnet), "DynamicIPsAvailable": free }),
+        )
+    };
+    network.subnets().map(row).collect()
+}
+
+fn describe(state: &State, network: &Network) -> Value {
+    let spec = &network.spec;
+    // In a cluster every network spans all nodes, whatever its driver; `docker stack deploy` refuses
+    // external networks of another scope. Docker's default network always has the scope `local`.
+    let spans_all_nodes = network.vni != 0 && spec.name != DEFAULT_NETWORK;
+    // Traefik looks for the networks of services in this scope, also on a single host.
+    let is_of_services =
+        (network.stack.as_ref()).is_some_and(|name| state.stacks.contains_key(name));
+    let is_overlay = spec.driver == NetworkDriver::Overlay;
+    let scope = if spans_all_nodes || is_of_services || is_overlay {
+        "swarm"
+    } else {
+        "local"
+    };
+    json!({
+        "Name": spec.name,
+        "Id": network.id.as_str(),
+        "Created": time_format::rfc3339(network.created_at),
+        "Scope": scope,
+        "Driver": spec.driver.as_str(),
+        "EnableIPv4": !spec.ipv6_only,
+        "EnableIPv6": spec.enable_ipv6,
+        "IPAM": { "Driver": "default", "Options": null, "Config": ipam_config(network) },
+        "Internal": spec.internal,
+        "Attachable": spec.attachable,
+        "Ingress": false,
+        "ConfigFrom": { "Network": "" },
+        "ConfigOnly": false,
+        "Containers": {},
+        "Options": spec.driver_opts,
+        "Labels": labels_with_stack(&spec.labels, network.stack.as_ref()),
+    })
+}
+
+/// The subnets, IPv4 first. As in Docker, a subnet that was requested without a gateway is shown without one: Terraform
+/// replaces a network whose configuration differs from its request.
+fn ipam_config(network: &Network) -> Vec<Value> {
+    let spec = &network.spec;
+    let row = |subnet: IpNet, gateway: Option<IpAddr>, range: Option<IpNet>| {
+        let mut row = json!({ "Subnet": subnet.to_string() });
+        if let Some(gateway) = gateway {
+            row["Gateway"] = json!(gateway.to_string());
+        }
+        if let Some(range) = range {
+            row["IPRange"] = json!(range.to_string());
+        }
+        let reserved = spec.aux_addresses.iter();
+        let reserved: BTreeMap<_, _> = reserved
+            .filter(|(_, address)| subnet.contains(*address))
+            .collect();
+        if !reserved.is_empty() {
+            row["AuxiliaryAddresses"] = json!(reserved);
+        }
+        row
+    };
+    let mut rows = Vec::new();
+    if network.subnet.addr().is_ipv4() {
+        let range = spec.ip_range.map(IpNet::V4);
+        // The node has requested the subnet of the default network itself.
+        let has_gateway =
+            spec.subnet.is_none() || spec.gateway.is_some() || spec.name == DEFAULT_NETWORK;
+        let gateway = has_gateway.then_some(network.gateway);
+        rows.push(row(network.subnet, gateway, range));
+    }
+    if let Some(ipv6) = network.ipv6_subnet() {
+        let range = spec.ipv6.ip_range.map(IpNet::V6);
+        let has_gateway = spec.ipv6.subnet.is_none() || spec.ipv6.gateway.is_some();
+        let gateway = has_gateway.then_some(ipv6.gateway.into());
+        rows.push(row(ipv6.subnet.into(), gateway, range));
+    }
+    rows
+}
+
+/// The IPv4 and the IPv6 address with their prefix lengths, as Docker shows them; empty if there is none.
+fn addresses(attachment: &Attachment, network: &Network) -> (String, String) {
+    let ipv4 = Some(attachment.address)
+        .filter(IpAddr::is_ipv4)
+        .map(|address| format!("{address}/{}", network.subnet.prefix_len()));
+    let ipv6 = attachment
+        .ipv6_address()
+        .zip(network.ipv6_subnet())
+        .map(|(address, ipv6)| format!("{address}/{}", ipv6.subnet.prefix_len()));
+    (ipv4.unwrap_or_default(), ipv6.unwrap_or_default())
+}
+
+fn describe_predefined(name: &str, driver: &str) -> Value {
+    json!({
+        "Name": name,
+        "Id": predefined_id(name),
+        "Created": time_format::NEVER,
+        "Scope": "local",
+        "Driver": driver,
+        "EnableIPv4": true,
+        "EnableIPv6": false,
+        "IPAM": { "Driver": "default", "Options": null, "Config": [] },
+        "Internal": false,
+        "Attachable": false,
+        "Ingress": false,
+        "ConfigFrom": { "Network": "" },
+        "ConfigOnly": false,
+        "Containers": {},
+        "Options": {},
+        "Labels": {},
+    })
+}
+
+/// The attached containers, by id.
+fn containers(state: &State, network: &Network) -> Value {
+    let mut rows = serde_json::Map::new();
+    for task in state.tasks.values() {
+        if task.status.state.is_terminal() || !slot::holds_addresses(state, task) {
+            continue;
+        }
+        for attachment in &task.attachments {
+            if attachment.network != network.id {
+                continue;
+            }
+            let (ipv4, ipv6) = addresses(attachment, network);
+            let row = json!({
+                "Name": task.name,
+                "EndpointID": endpoint_id(network, attachment),
+                "MacAddress": attachment.mac,
+                "IPv4Address": ipv4,
+                "IPv6Address": ipv6,
+            });
+            rows.insert(task.container.to_string(), row);
+        }
+    }
+    Value::Object(rows)
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NetworkCreateBody {
+    name: String,
+    driver: String,
+    internal: bool,
+    attachable: bool,
+    #[serde(rename = "EnableIPv4")]
+    enable_ipv4: Option<bool>,
+    #[serde(rename = "EnableIPv6")]
+    enable_ipv6: Option<bool>,
+    #[serde(rename = "IPAM")]
+    ipam: Ipam,
+    options: BTreeMap<String, String>,
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Ipam {
+    config: Vec<IpamConfig>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct IpamConfig {
+    subnet: String,
+    gateway: String,
+    #[serde(rename = "IPRange")]
+    ip_range: String,
+    auxiliary_addresses: BTreeMap<String, String>,
+}
+
+/// `POST /networks/create`
+pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: NetworkCreateBody = request.json().await?;
+    if PREDEFINED.iter().any(|(name, _)| *name == body.name) {
+        return Err(EngineError::Forbidden(format!(
+            "operation is not permitted on predefined {} network",
+            body.name
+        )));
+    }
+    let spec = network_spec(body)?;
+    let name = spec.name.clone();
+    context.publish_routes().await;
+    let answer = context.command(Command::CreateNetwork { spec }).await?;
+    let Reply::NetworkCreated { id } = answer.reply else {
+        return Err(EngineError::Internal(format!(
+            "network {name} was created without an id"
+        )));
+    };
+    response::json_with_status(
+        StatusCode::CREATED,
+        &json!({ "Id": id.as_str(), "Warning": "" }),
+    )
+}
+
+fn network_spec(body: NetworkCreateBody) -> Result<NetworkSpec, EngineError> {
+    if body.name.is_empty() {
+        return Err(bad_request("network name may not be empty"));
+    }
+    let ipv6_only = body.enable_ipv4 == Some(false);
+    let mut subnets = body.ipam.config.iter().map(|config| &config.subnet);
+    let has_ipv6_subnet = subnets.any(|subnet| subnet.contains(':'));
+    // docker-py sends the subnet alone.
+    let enable_ipv6 = body.enable_ipv6.unwrap_or(has_ipv6_subnet);
+    if ipv6_only && !enable_ipv6 {
+        return Err(bad_request("IPv4 or IPv6 must be enabled"));
+    }
+    let Some(driver) = NetworkDriver::of_name(&body.driver) else {
+        let name = &body.driver;
+        return Err(EngineError::NotFound(format!(
+            "could not find plugin {name} in v1 plugin registry: plugin not found"
+        )));
+    };
+    let (ipv6, ipv4): (Vec<_>, Vec<_>) = body
+        .ipam
+        .config
+        .iter()
+        .partition(|config| config.subnet.contains(':'));
+    let single = |configs: Vec<&IpamConfig>| match configs.as_slice() {
+        [] => Ok(IpamConfig::default()),
+        [config] => Ok((*config).clone()),
+        _ => Err(bad_request(
+            "a network can have only one IPv4 subnet and one IPv6 subnet",
+        )),
+    };
+    let (ipv4, ipv6) = (single(ipv4)?, single(ipv6)?);
+    if !enable_ipv6 && ipv6 != IpamConfig::default() {
+        return Err(bad_request("an IPv6 subnet needs EnableIPv6"));
+    }
+    let mut aux_addresses = BTreeMap::new();
+    for (name, address) in ipv4
+        .auxiliary_addresses
+        .iter()
+        .chain(&ipv6.auxiliary_addresses)
+    {
+        if let Some(address) = parse("auxiliary address", address)? {
+            aux_addresses.insert(name.clone(), address);
+        }
+    }
+    let spec = NetworkSpec {
+        driver,
+        driver_opts: body.options,
+        labels: body.labels,
+        internal: body.internal,
+        attachable: body.attachable,
+        enable_ipv6,
+        ipv6_only,
+        external: false,
+        subnet: parse("subnet", &ipv4.subnet)?,
+        gateway: parse("gateway", &ipv4.gateway)?,
+        ip_range: parse("IP range", &ipv4.ip_range)?,
+        ipv6: Ipv6Pool {
+            subnet: parse("subnet", &ipv6.subnet)?,
+            gateway: parse("gateway", &ipv6.gateway)?,
+            ip_range: parse("IP range", &ipv6.ip_range)?,
+        },
+        aux_addresses,
+        name: body.name,
+    };
+    if let Some(error) = NetworkOptions::parse(&spec.driver_opts).1.first() {
+        return Err(bad_request(error.to_string()));
+    }
+    match spec.parent() {
+        Ok(Some(_)) if is_rootless() => Err(bad_request(
+            "a rootless node cannot use the interfaces of the host, as macvlan and ipvlan do"
+                .to_owned(),
+        )),
+        Ok(_) => Ok(spec),
+        Err(error) => Err(bad_request(error.to_string())),
+    }
+}
+
+/// Parses an optional field; an empty text is `None`.
+fn parse<T: FromStr>(field: &str, text: &str) -> Result<Option<T>, EngineError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    text.parse()
+        .map(Some)
+        .map_err(|_| bad_request(format!("invalid {field} {text}")))
+}
+
+/// `DELETE /networks/{id}`
+pub(crate) async fn delete(context: &Context, id: &str) -> ApiResult {
+    if PREDEFINED.iter().any(|(name, _)| *name == id) {
+        let text = format!("{id} is a pre-defined network and cannot be removed");
+        return Err(EngineError::Forbidden(text));
+    }
+    let state = context.state();
+    let network = lookup::network(&state, id)?;
+    let uses = |service: &Service| match &service.spec.container.network {
+        NetworkMode::Attached(networks) => {
+            (networks.iter()).any(|attached| attached.network == network.spec.name)
+        }
+        _ => false,
+    };
+    wait_for_removed_services(context, uses).await?;
+    remove(context, network).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// Removes a network and waits until it is gone.
+pub(super) async fn remove(context: &Context, network: &Network) -> Result<(), EngineError> {
+    let command = Command::RemoveNetwork {
+        network: network.id.to_string(),
+    };
+    context.command(command).await?;
+    wait_for_state(context, |state| {
+        (!state.networks.contains_key(&network.id)).then_some(())
+    })
+    .await
+}

@@ -1,0 +1,156 @@
+//! Translates published ports from Docker's `{"80/tcp":[{"HostIp":"","HostPort":"8080"}]}`, and back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use scheduler::model::container::{Protocol, PublishMode, PublishedPort};
+use scheduler::model::task::Task;
+use scheduler::notation::port::{self as notation, PortError};
+use serde_json::{Value, json};
+use wharfie_network::has_ipv6;
+
+use super::config::{Config, HostConfig, PortBinding};
+use crate::error::{EngineError, bad_request};
+
+/// Parses `PortBindings`. With `PublishAllPorts`, the other exposed ports of the image and the container are published
+/// as well.
+pub(super) fn parse(
+    host: &HostConfig,
+    config: &Config,
+    image_ports: &[String],
+) -> Result<Vec<PublishedPort>, EngineError> {
+    let mut ports = Vec::new();
+    for (text, bindings) in &host.port_bindings {
+        let (targets, protocol) = container_ports(text)?;
+        for binding in bindings {
+            let PortBinding { host_ip, host_port } = binding;
+            let host_ip = notation::parse_address(host_ip)
+                .map_err(|_| bad_request(format!("invalid IP address: {host_ip}")))?;
+            let published = notation::parse_range(host_port)
+                .map_err(|_| bad_request(format!("invalid hostPort: {host_port}")))?;
+            ports.extend(targets.clone().map(|target| PublishedPort {
+                host_ip,
+                published,
+                target,
+                protocol,
+                mode: PublishMode::Host,
+            }));
+        }
+    }
+    let bound: BTreeSet<_> = (ports.iter())
+        .map(|port| (port.target, port.protocol))
+        .collect();
+    let exposed: BTreeSet<&String> = image_ports
+        .iter()
+        .chain(config.exposed_ports.keys())
+        .collect();
+    let unbound = exposed
+        .into_iter()
+        .filter(|port| !host.port_bindings.contains_key(*port));
+    for text in unbound.filter(|_| host.publish_all_ports) {
+        let (targets, protocol) = container_ports(text)?;
+        let targets = targets.filter(|target| !bound.contains(&(*target, protocol)));
+        ports.extend(targets.map(|target| PublishedPort {
+            host_ip: None,
+            published: None,
+            target,
+            protocol,
+            mode: PublishMode::Host,
+        }));
+    }
+    Ok(notation::without_redundant(ports))
+}
+
+/// Parses `80`, `80/tcp` or `80-82/tcp`.
+fn container_ports(text: &str) -> Result<(RangeInclusive<u16>, Protocol), EngineError> {
+    match notation::parse_container_ports(text) {
+        Ok(((first, last), protocol)) => Ok((first..=last, protocol)),
+        Err(error @ (PortError::Sctp | PortError::Protocol(_))) => {
+            Err(bad_request(format!("invalid port specification: {error}")))
+        }
+        Err(_) => Err(bad_request(format!(
+            "invalid port specification: \"{text}\""
+        ))),
+    }
+}
+
+fn key(port: &PublishedPort) -> String {
+    format!("{}/{}", port.target, port.protocol.as_str())
+}
+
+/// The requested bindings, for `HostConfig.PortBindings`.
+pub(super) fn to_docker(ports: &[PublishedPort]) -> BTreeMap<String, Vec<PortBinding>> {
+    let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
+    for port in ports {
+        let host_port = notation::format_range(port.published);
+        let host_ip = port.host_ip.map(|ip| ip.to_string()).unwrap_or_default();
+        bindings
+            .entry(key(port))
+            .or_default()
+            .push(PortBinding { host_ip, host_port });
+    }
+    bindings
+}
+
+/// The host addresses and the host port of a published port.
+fn host_bindings(port: &PublishedPort, task: &Task) -> Vec<(String, u16)> {
+    let number = match port.published {
+        Some((first, last)) if first == last => Some(first),
+        _ => task.status.ports.get(&port.key()).copied(),
+    };
+    let Some(number) = number else {
+        return Vec::new();
+    };
+    let addresses = match port.host_ip {
+        Some(ip) => vec![ip.to_string()],
+        None => all_addresses(),
+    };
+    addresses.into_iter().map(|ip| (ip, number)).collect()
+}
+
+/// The wildcard addresses of the host: a container with one IP version is reached from the other as well.
+fn all_addresses() -> Vec<String> {
+    let ipv6 = has_ipv6().then_some("::");
+    let addresses = std::iter::once("0.0.0.0").chain(ipv6);
+    addresses.map(str::to_owned).collect()
+}
+
+/// The bindings of a running container, for `NetworkSettings.Ports`; `null` for exposed ports.
+pub(super) fn bindings(ports: &[PublishedPort], exposed: &[String], task: &Task) -> Value {
+    let mut map: BTreeMap<String, Option<Vec<Value>>> =
+        exposed.iter().map(|port| (port.clone(), None)).collect();
+    for port in ports {
+        for (ip, number) in host_bindings(port, task) {
+            let list = map
+                .entry(key(port))
+                .or_default()
+                .get_or_insert_with(Vec::new);
+            list.push(json!({ "HostIp": ip, "HostPort": number.to_string() }));
+        }
+    }
+    json!(map)
+}
+
+/// The rows of `Ports` in `/containers/json`, for `docker ps`.
+pub(super) fn summary(ports: &[PublishedPort], exposed: &[String], task: &Task) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for port in ports {
+        for (ip, number) in host_bindings(port, task) {
+            rows.push(json!({
+                "IP": ip,
+                "PrivatePort": port.target,
+                "PublicPort": number,
+                "Type": port.protocol.as_str(),
+            }));
+        }
+    }
+    let published: Vec<_> = ports.iter().map(key).collect();
+    for target in exposed.iter().filter(|target| !published.contains(target)) {
+        if let Ok((ports, protocol)) = container_ports(target) {
+            rows.extend(
+                ports.map(|port| json!({ "PrivatePort": port, "Type": protocol.as_str() })),
+            );
+        }
+    }
+    rows
+}

@@ -1,0 +1,273 @@
+//! The processes of a container and its resource usage: `top`, `stats`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::model::id::ContainerId;
+use serde_json::{Value, json};
+use wharfie_runtime::Stats;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::interface_counters::{self, InterfaceCounters};
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
+
+use super::lookup::{self, ContainerRef};
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// Docker's interval between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `GET /containers/{id}/top?ps_args=`
+pub(crate) async fn top(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let container = running_container(context, id)?;
+    let pids: Vec<String> = context
+        .containers
+        .pids(&container.id)
+        .await?
+        .iter()
+        .map(u32::to_string)
+        .collect();
+    let arguments = request.params.get("ps_args").unwrap_or("-ef");
+    let ps = async |more: &[&str]| {
+        let mut command = tokio::process::Command::new("ps");
+        let output = command
+            .args(arguments.split_whitespace())
+            .args(more)
+            .output();
+        output
+            .await
+            .map_err(|error| EngineError::Internal(format!("cannot run ps: {error}")))
+    };
+    // Without the pids, `-o` shows the processes of this user only. Some options cannot be combined with them.
+    let mut output = ps(&["-q", &pids.join(",")]).await?;
+    if !output.status.success() {
+        output = ps(&[]).await?;
+    }
+    if !output.status.success() {
+        let text = String::from_utf8_lossy(&output.stderr);
+        return Err(bad_request(format!("ps: {}", text.trim())));
+    }
+    let table = table(&String::from_utf8_lossy(&output.stdout), &pids)?;
+    (context.events).container(&context.state(), &container, "top");
+    response::json(&table)
+}
+
+/// Selects the rows of the container's processes from the output of `ps`.
+fn table(text: &str, pids: &[String]) -> Result<Value, EngineError> {
+    let mut lines = text.lines();
+    let titles: Vec<&str> = lines
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .collect();
+    let pid_column = titles
+        .iter()
+        .position(|title| *title == "PID")
+        .ok_or_else(|| EngineError::Internal("Couldn't find PID field in ps output".into()))?;
+    let row = |line: &str| -> Option<Vec<String>> {
+        let mut cells: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        if !pids.contains(cells.get(pid_column)?) {
+            return None;
+        }
+        // The last column is the command, which contains spaces.
+        let command = cells.split_off(titles.len().saturating_sub(1).min(cells.len()));
+        cells.push(command.join(" "));
+        Some(cells)
+    };
+    let rows: Vec<_> = lines.filter_map(row).collect();
+    Ok(json!({ "Titles": titles, "Processes": rows }))
+}
+
+pub(super) fn running_container(context: &Context, id: &str) -> Result<ContainerRef, EngineError> {
+    let container = lookup::container(&context.state(), id)?;
+    match container.task.status.pid {
+        Some(_) if !container.task.status.state.is_terminal() => Ok(container),
+        _ => Err(EngineError::NotRunning(container.id.to_string())),
+    }
+}
+
+/// Statistics at one point in time; the default is a container that does not run.
+#[derive(Clone, Default)]
+struct Sample {
+    /// Empty for the default.
+    at: String,
+    stats: Stats,
+    system_nanos: u64,
+    networks: Value,
+}
+
+/// `GET /containers/{id}/stats?stream=&one-shot=`
+pub(crate) async fn stats(context: Arc<Context>, request: &ApiRequest, id: &str) -> ApiResult {
+    let container = lookup::container(&context.state(), id)?;
+    let (body_tx, response) = response::stream("application/json");
+    let is_stream = request.params.flag_or_true("stream");
+    let is_one_shot = request.params.flag("one-shot");
+    tasks::spawn(async move {
+        // Docker returns zeros for a container that does not run.
+        let mut before = sample(&context, &container.id).await.unwrap_or_default();
+        if is_stream || is_one_shot {
+            let first = describe(&container, &before, &Sample::default());
+            if body_tx.send(response::json_line(&first)).await.is_err() || !is_stream {
+                return;
+            }
+        }
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
+                () = body_tx.closed() => return,
+            }
+            let Some(container) = lookup::container(&context.state(), container.id.as_str()).ok()
+            else {
+                return;
+            };
+            let now = sample(&context, &container.id).await.unwrap_or_default();
+            let body = describe(&container, &now, &before);
+            if body_tx.send(response::json_line(&body)).await.is_err() || !is_stream {
+                return;
+            }
+            before = now;
+        }
+    });
+    Ok(response)
+}
+
+async fn sample(context: &Context, id: &ContainerId) -> Option<Sample> {
+    let stats = context.containers.stats(id).await.ok()?;
+    let pid = context
+        .state()
+        .container(id)
+        .and_then(|task| task.status.pid);
+    let networks = match pid {
+        Some(pid) => {
+            let path = format!("/proc/{pid}/net/dev");
+            interfaces(&tokio::fs::read_to_string(path).await.unwrap_or_default())
+        }
+        None => json!({}),
+    };
+    let cpu = tokio::fs::read_to_string("/proc/stat")
+        .await
+        .unwrap_or_default();
+    Some(Sample {
+        at: time_format::rfc3339(wall_time()),
+        stats,
+        system_nanos: system_nanos(&cpu),
+        networks,
+    })
+}
+
+/// CPU time of the whole host in nanoseconds, from the first line of proc_stat(5).
+fn system_nanos(stat: &str) -> u64 {
+    // Docker counts user, nice, system, idle, iowait, irq and softirq, in ticks of 10 ms.
+    stat.lines()
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .skip(1)
+        .take(7)
+        .filter_map(|ticks| ticks.parse::<u64>().ok())
+        .sum::<u64>()
+        * 10_000_000
+}
+
+/// Counters of each interface but loopback, from `/proc/PID/net/dev`.
+fn interfaces(text: &str) -> Value {
+    let interfaces = interface_counters::parse(text).map(|(name, counters)| {
+        let InterfaceCounters { received, sent } = counters;
+        let counters = json!({
+            "rx_bytes": received.bytes, "rx_packets": received.packets,
+            "rx_errors": received.errors, "rx_dropped": received.dropped,
+            "tx_bytes": sent.bytes, "tx_packets": sent.packets,
+            "tx_errors": sent.errors, "tx_dropped": sent.dropped,
+        });
+        (name.to_owned(), counters)
+    });
+    Value::Object(interfaces.collect())
+}
+
+fn describe(container: &ContainerRef, now: &Sample, before: &Sample) -> Value {
+    let stats = &now.stats;
+    let time = |at: &str| {
+        if at.is_empty() {
+            time_format::NEVER.to_owned()
+        } else {
+            at.to_owned()
+        }
+    };
+    let bytes = |op: &str, value: u64| json!({ "major": 0, "minor": 0, "op": op, "value": value });
+    json!({
+        "read": time(&now.at),
+        "preread": time(&before.at),
+        "os_type": "linux",
+        "pids_stats": { "current": stats.pids, "limit": stats.pids_limit },
+        "blkio_stats": {
+            "io_service_bytes_recursive": [
+                bytes("read", stats.io_read), bytes("write", stats.io_written),
+            ],
+            "io_serviced_recursive": null, "io_queue_recursive": null,
+            "io_service_time_recursive": null, "io_wait_time_recursive": null,
+            "io_merged_recursive": null, "io_time_recursive": null, "sectors_recursive": null,
+        },
+        "num_procs": 0,
+        "storage_stats": {},
+        "cpu_stats": cpu(now),
+        "precpu_stats": cpu(before),
+        "memory_stats": memory(stats),
+        "name": format!("/{}", container.task.name),
+        "id": container.id.as_str(),
+        "networks": now.networks,
+    })
+}
+
+fn cpu(sample: &Sample) -> Value {
+    let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let throttling = sample.stats.throttling;
+    let mut usage = json!({
+        "total_usage": sample.stats.cpu_nanos,
+        "usage_in_kernelmode": sample.stats.cpu_system_nanos,
+        "usage_in_usermode": sample.stats.cpu_user_nanos,
+    });
+    let each_cpu = &sample.stats.cpu_nanos_each;
+    if !each_cpu.is_empty() {
+        usage["percpu_usage"] = json!(each_cpu);
+    }
+    json!({
+        "cpu_usage": usage,
+        "system_cpu_usage": sample.system_nanos,
+        "online_cpus": cpus,
+        "throttling_data": {
+            "periods": throttling.periods,
+            "throttled_periods": throttling.throttled_periods,
+            "throttled_time": throttling.throttled_nanos,
+        },
+    })
+}
+
+/// The docker CLI subtracts the inactive page cache, and looks for its name in cgroup v1 or v2.
+fn memory(stats: &Stats) -> Value {
+    let limit = stats.memory_limit.unwrap_or_else(host_memory);
+    let mut details = stats.memory_details.clone();
+    for name in ["inactive_file", "total_inactive_file"] {
+        details
+            .entry(name.to_owned())
+            .or_insert(stats.memory_inactive_file);
+    }
+    let mut memory = json!({ "usage": stats.memory, "stats": details, "limit": limit });
+    if let Some(max_usage) = stats.memory_max {
+        memory["max_usage"] = json!(max_usage);
+    }
+    memory
+}
+
+/// This host's memory in bytes.
+fn host_memory() -> u64 {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kib: Option<u64> = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))
+        .and_then(|value| value.split_whitespace().next()?.parse().ok());
+    kib.unwrap_or_default() * 1024
+}

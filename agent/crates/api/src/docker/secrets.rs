@@ -1,0 +1,291 @@
+//! Secrets and configs, created by a user or by a stack; `external: true` refers to them by name. The
+//! contents of a secret are never returned.
+//!
+//! Swarm identifies them by random ids. Here their names are unique, and the id is derived from the name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::StatusCode;
+use scheduler::content_template;
+use scheduler::control_plane::Command;
+use scheduler::model::service::Service;
+use scheduler::model::stack::{ContentSpec, FORMER_MARK, StoredContent};
+use scheduler::sha256::Sha256;
+use scheduler::state::State;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use wharfie_sys::time_format;
+
+use super::swarm::{labels_with_stack, out_of_sequence, version_of, wait_for_removed_services};
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// Swarm's limits.
+const MAX_SECRET_BYTES: usize = 500 << 10;
+const MAX_CONFIG_BYTES: usize = 1000 << 10;
+/// Characters of Swarm's ids.
+const ID_LENGTH: usize = 25;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ContentKind {
+    Secret,
+    Config,
+}
+
+/// Routes requests below `/secrets` and `/configs`.
+pub(crate) async fn route(
+    context: &Context,
+    request: ApiRequest,
+    method: &str,
+    kind: ContentKind,
+    path: &[&str],
+) -> ApiResult {
+    match (method, path) {
+        ("GET", []) => list(context, &request, kind),
+        ("POST", ["create"]) => create(context, request, kind).await,
+        ("GET", [name]) => inspect(context, kind, name),
+        ("DELETE", [name]) => delete(context, kind, name).await,
+        ("POST", [name, "update"]) => update(context, request, kind, name).await,
+        _ => Err(EngineError::NoRoute),
+    }
+}
+
+impl ContentKind {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+
+    /// Without the earlier contents that containers of earlier versions have.
+    fn all(self, state: &State) -> impl Iterator<Item = &Arc<StoredContent>> {
+        let all = match self {
+            Self::Secret => state.secrets.values(),
+            Self::Config => state.configs.values(),
+        };
+        all.filter(|content| !content.spec.name.contains(FORMER_MARK))
+    }
+
+    pub(super) fn id(self, name: &str) -> String {
+        let digest = Sha256::digest(format!("{} {name}", self.as_str()));
+        let mut id = hex::encode(digest);
+        id.truncate(ID_LENGTH);
+        id
+    }
+
+    /// Finds a secret or config by name, id, or unique prefix of its id.
+    fn find(self, state: &State, text: &str) -> Result<Arc<StoredContent>, EngineError> {
+        if let Some(content) = self.all(state).find(|content| content.spec.name == text) {
+            return Ok(content.clone());
+        }
+        let mut matches = self
+            .all(state)
+            .filter(|content| self.id(&content.spec.name).starts_with(text));
+        match (matches.next(), matches.next()) {
+            (Some(content), None) => Ok(content.clone()),
+            (Some(_), Some(_)) => Err(EngineError::Ambiguous(text.to_owned())),
+            (None, _) => Err(EngineError::NotFound(format!(
+                "{} {text} not found",
+                self.as_str()
+            ))),
+        }
+    }
+
+    fn describe(self, content: &StoredContent) -> Value {
+        let spec = &content.spec;
+        let created_at = time_format::rfc3339(content.created_at);
+        let mut body = json!({
+            "ID": self.id(&spec.name),
+            "Version": { "Index": version_of(&spec.labels) },
+            "CreatedAt": created_at,
+            "UpdatedAt": created_at,
+            "Spec": { "Name": spec.name, "Labels": labels(content) },
+        });
+        if let (Self::Config, Some(bytes)) = (self, &spec.content) {
+            body["Spec"]["Data"] = STANDARD.encode(bytes).into();
+        }
+        if spec.is_template {
+            body["Spec"]["Templating"] = json!({ "Name": content_template::DRIVER });
+        }
+        body
+    }
+}
+
+/// With that of the stack, by which `docker stack` finds its resources.
+fn labels(content: &StoredContent) -> BTreeMap<String, String> {
+    labels_with_stack(&content.spec.labels, content.stack.as_ref())
+}
+
+fn list(context: &Context, request: &ApiRequest, kind: ContentKind) -> ApiResult {
+    let filters = Filters::read(&request.params, &["id", "label", "name", "names"])?;
+    let names = filters.names()?;
+    let rows: Vec<Value> = kind
+        .all(&context.state())
+        .filter(|content| {
+            let spec = &content.spec;
+            names.matches(&spec.name)
+                && filters.match_labels(&labels(content))
+                && filters.any("id", |id| kind.id(&spec.name).starts_with(id))
+                && filters.any("names", |name| spec.name == name)
+        })
+        .map(|content| kind.describe(content))
+        .collect();
+    response::json(&rows)
+}
+
+fn inspect(context: &Context, kind: ContentKind, name: &str) -> ApiResult {
+    let content = kind.find(&context.state(), name)?;
+    response::json(&kind.describe(&content))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SecretCreateBody {
+    name: String,
+    labels: BTreeMap<String, String>,
+    data: String,
+    driver: Option<Value>,
+    templating: Option<TemplateDriver>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TemplateDriver {
+    /// docker-py sends it in lower case, which Go accepts.
+    #[serde(alias = "name")]
+    name: String,
+}
+
+async fn create(context: &Context, mut request: ApiRequest, kind: ContentKind) -> ApiResult {
+    let body: SecretCreateBody = request.json().await?;
+    let kind_name = kind.as_str();
+    if body.driver.is_some() {
+        let text = format!("{kind_name} drivers are not supported");
+        return Err(EngineError::NotImplemented(text));
+    }
+    check_name(kind_name, &body.name)?;
+    let content = STANDARD.decode(body.data.as_bytes()).map_err(|error| {
+        bad_request(format!(
+            "invalid data of {kind_name} {}: {error}",
+            body.name
+        ))
+    })?;
+    let max_bytes = match kind {
+        ContentKind::Secret => MAX_SECRET_BYTES,
+        ContentKind::Config => MAX_CONFIG_BYTES,
+    };
+    if content.len() > max_bytes {
+        return Err(bad_request(format!(
+            "{kind_name} {} is larger than {max_bytes} bytes",
+            body.name
+        )));
+    }
+    let is_template = match &body.templating {
+        None => false,
+        Some(driver) if driver.name == content_template::DRIVER => true,
+        Some(driver) => {
+            let name = &driver.name;
+            return Err(bad_request(format!(
+                "unknown template driver `{name}`: use `golang`"
+            )));
+        }
+    };
+    if is_template && let Err(reason) = content_template::check(&content) {
+        return Err(bad_request(format!(
+            "the template {} is wrong: {reason}",
+            body.name
+        )));
+    }
+    let id = kind.id(&body.name);
+    let spec = ContentSpec {
+        is_template,
+        name: body.name,
+        labels: body.labels,
+        external: false,
+        content: Some(content),
+    };
+    let command = match kind {
+        ContentKind::Secret => Command::CreateSecret { spec },
+        ContentKind::Config => Command::CreateConfig { spec },
+    };
+    context.command(command).await?;
+    response::json_with_status(StatusCode::CREATED, &json!({ "ID": id }))
+}
+
+/// Source: swarmkit `manager/controlapi/secret.go`, `validateSecretSpec`.
+fn check_name(kind_name: &str, name: &str) -> Result<(), EngineError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_alphanumeric = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+    let bytes = name.as_bytes();
+    let is_valid = bytes.len() <= 64
+        && bytes.iter().copied().all(is_allowed)
+        && is_alphanumeric(bytes.first())
+        && is_alphanumeric(bytes.last());
+    if is_valid {
+        return Ok(());
+    }
+    Err(bad_request(format!(
+        "invalid {kind_name} name `{name}`: use at most 64 letters, digits and -_. and begin and end with a letter or digit"
+    )))
+}
+
+/// `POST /secrets/{id}/update`: changes the labels. `docker stack deploy` sends this for every secret and config that
+/// exists, with the content of the file.
+async fn update(
+    context: &Context,
+    mut request: ApiRequest,
+    kind: ContentKind,
+    name: &str,
+) -> ApiResult {
+    let version = request.params.number("version")?;
+    let body: SecretCreateBody = request.json().await?;
+    let known = kind.find(&context.state(), name)?;
+    let current = version_of(&known.spec.labels);
+    if version.and_then(|version| u64::try_from(version).ok()) != Some(current) {
+        return Err(out_of_sequence());
+    }
+    let is_same = |content: &Vec<u8>| {
+        let sent = STANDARD.decode(body.data.as_bytes());
+        body.data.is_empty() || sent.is_ok_and(|sent| sent == *content)
+    };
+    if body.name != known.spec.name || !known.spec.content.as_ref().is_none_or(is_same) {
+        return Err(bad_request(format!(
+            "only updates to Labels are allowed: give the {} with the new content another name",
+            kind.as_str()
+        )));
+    }
+    let (name, labels) = (body.name, body.labels);
+    let command = match kind {
+        ContentKind::Secret => Command::LabelSecret { name, labels },
+        ContentKind::Config => Command::LabelConfig { name, labels },
+    };
+    context.command(command).await?;
+    response::empty(StatusCode::OK)
+}
+
+async fn delete(context: &Context, kind: ContentKind, name: &str) -> ApiResult {
+    let name = kind.find(&context.state(), name)?.spec.name.clone();
+    let uses = |service: &Service| {
+        let container = &service.spec.container;
+        let grants = match kind {
+            ContentKind::Secret => &container.secrets,
+            ContentKind::Config => &container.configs,
+        };
+        grants.iter().any(|grant| grant.source == name)
+    };
+    wait_for_removed_services(context, uses).await?;
+    let command = match kind {
+        ContentKind::Secret => Command::RemoveSecret { name },
+        ContentKind::Config => Command::RemoveConfig { name },
+    };
+    context.command(command).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}

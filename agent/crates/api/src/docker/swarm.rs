@@ -1,0 +1,175 @@
+//! Docker's commands for clusters: `docker node`, `service`, `stack` and `swarm`, which Portainer, Prometheus and
+//! Traefik use as well.
+//!
+//!     docker stack deploy ─► Docker's definition ─► [`translate`] ─► wharfie's ─► the same deployment as `wharfie up`
+//!     docker service ls  ◄── Docker's definition ◄─ [`describe`] ◄── wharfie's ◄─ state
+//!
+//! | module | content |
+//! |---|---|
+//! | [`services`], [`tasks`], [`logs`], [`nodes`], [`cluster`] | the endpoints that show something |
+//! | [`change`], [`membership`] | creation, change and removal of services; `docker swarm` |
+//! | [`spec`] | Docker's definition of a service |
+//! | [`name`] | `shop_web` is `web` of the stack `shop` |
+//!
+//! `docker stack` has no endpoints: it finds services, networks, secrets and configs by the label of their stack. A host
+//! without a cluster is a manager of its own services.
+
+mod change;
+mod cluster;
+mod describe;
+mod logs;
+mod membership;
+mod name;
+mod nodes;
+mod services;
+mod spec;
+mod tasks;
+mod translate;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::control_plane::CommandError;
+use scheduler::model::node::Role;
+use scheduler::model::service::Service;
+use scheduler::model::task::Task;
+use scheduler::sha256::Sha256;
+use serde::Serialize;
+use serde_json::json;
+
+use self::logs::LogSource;
+use super::lifecycle::wait_for_state;
+use crate::Context;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response::ApiResult;
+use crate::x;
+
+pub(super) use self::cluster::{info, ping_status};
+pub(super) use self::describe::labels_with_stack;
+pub(super) use self::name::ServiceName;
+
+/// Containers have ten seconds to stop, unless their definition says otherwise.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs the handler of a request below `/swarm`, `/nodes`, `/services` and `/tasks`.
+pub(crate) async fn route(
+    context: Arc<Context>,
+    request: ApiRequest,
+    method: &str,
+    path: &[&str],
+) -> ApiResult {
+    let is_about_this_node = matches!(path, ["swarm", "init" | "join" | "leave"]);
+    if context.membership.role() == Some(Role::Worker) && !is_about_this_node {
+        return Err(EngineError::SwarmWorker);
+    }
+    handle(context, request, method, path)
+        .await
+        .map_err(with_hint)
+}
+
+async fn handle(
+    context: Arc<Context>,
+    request: ApiRequest,
+    method: &str,
+    path: &[&str],
+) -> ApiResult {
+    match (method, path) {
+        ("GET", ["swarm"]) => cluster::inspect(&context),
+        ("GET", ["swarm", "unlockkey"]) => cluster::unlock_key(&context),
+        ("POST", ["swarm", action]) => membership::change(&context, request, action).await,
+        ("GET", ["nodes"]) => nodes::list(&context, &request),
+        ("GET", ["nodes", id]) => nodes::inspect(&context, id),
+        ("POST", ["nodes", id, "update"]) => nodes::update(&context, request, id).await,
+        ("DELETE", ["nodes", id]) => x::cluster::remove(&context, &request, id).await,
+        ("GET", ["services"]) => services::list(&context, &request),
+        ("POST", ["services", "create"]) => change::create(&context, request).await,
+        ("GET", ["services", id]) => services::inspect(&context, &request, id),
+        ("DELETE", ["services", id]) => change::delete(&context, id).await,
+        ("POST", ["services", id, "update"]) => change::update(&context, request, id).await,
+        ("GET", ["services", id, "logs"]) => {
+            let state = context.state();
+            let (_, service) = services::find(&state, id)?;
+            let source = LogSource::Service(service.id.clone());
+            logs::logs(context, &request, source, service.spec.container.tty)
+        }
+        ("GET", ["tasks"]) => tasks::list(&context, &request),
+        ("GET", ["tasks", id]) => tasks::inspect(&context, id),
+        ("GET", ["tasks", id, "logs"]) => {
+            let state = context.state();
+            let found = tasks::find(&state, id)?;
+            let source = LogSource::Task(found.task.id.clone());
+            logs::logs(context, &request, source, found.spec.container.tty)
+        }
+        _ => Err(EngineError::NoRoute),
+    }
+}
+
+/// Docker's clients show only the message, so wharfie's advice becomes a part of it.
+fn with_hint(error: EngineError) -> EngineError {
+    let is_dockers = matches!(
+        error,
+        EngineError::Refused(CommandError::ServiceChanged { .. })
+    );
+    match error.hint().filter(|_| !is_dockers) {
+        Some(hint) => EngineError::Hinted {
+            status: error.status(),
+            message: format!("{error}\n{hint}"),
+            hint: None,
+        },
+        None => error,
+    }
+}
+
+/// Swarm's labels for the container of a task; none for a standalone container.
+pub(super) fn task_labels(service: &Service, task: &Task) -> Vec<(String, String)> {
+    let Some(name) = ServiceName::of(service).map(|name| name.full()) else {
+        return Vec::new();
+    };
+    // A worker does not know the ids of services: it uses `STACK/SERVICE` in their place.
+    let service_id = Some(service.id.to_string()).filter(|id| !id.contains('/'));
+    let labels = [
+        (
+            "task.name",
+            Some(format!("{name}.{}.{}", task.slot, task.id)),
+        ),
+        ("task.id", Some(task.id.to_string())),
+        ("service.name", Some(name)),
+        ("service.id", service_id),
+        ("node.id", task.node.as_ref().map(ToString::to_string)),
+    ];
+    labels
+        .into_iter()
+        .filter_map(|(key, value)| Some((format!("com.docker.swarm.{key}"), value?)))
+        .collect()
+}
+
+/// A number that changes with an object: clients send it back with their changes. 31 bits fit into the numbers of every
+/// client.
+pub(super) fn version_of(object: &impl Serialize) -> u64 {
+    let digest = Sha256::digest(json!(object).to_string());
+    let bytes = digest.iter().take(4);
+    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)) >> 1
+}
+
+/// Waits until removed services that use a resource are gone. `docker stack rm` removes the resources right after the
+/// services, which still have to stop. Gives up when one does not end: the removal of the resource then names it.
+pub(super) async fn wait_for_removed_services(
+    context: &Context,
+    uses: impl Fn(&Service) -> bool,
+) -> Result<(), EngineError> {
+    let gone = wait_for_state(context, |state| {
+        let mut services = state.services.values();
+        let is_leaving = services.any(|service| service.removal.is_some() && uses(service));
+        (!is_leaving).then_some(())
+    });
+    tokio::time::timeout(REMOVAL_TIMEOUT, gone)
+        .await
+        .unwrap_or(Ok(()))
+}
+
+/// The error for a change of a definition that has changed since the client read it. Tools that try again look for
+/// Docker's text.
+pub(super) fn out_of_sequence() -> EngineError {
+    EngineError::Internal("rpc error: code = Unknown desc = update out of sequence".into())
+}

@@ -1,0 +1,265 @@
+//! `docker service create`, `update`, `rollback` and `rm`: services change by the same deployment as with `wharfie up`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::StatusCode;
+use scheduler::control_plane::command::{ExpectedService, Volumes};
+use scheduler::control_plane::{Command, CommandError, DeployOptions};
+use scheduler::model::cluster::Secret;
+use scheduler::model::container::FileGrant;
+use scheduler::model::image::registry_of;
+use scheduler::model::service::{ServiceMode, ServiceSpec};
+use scheduler::model::stack::{ContentSpec, Stack};
+use scheduler::model::volume::VolumeSpec;
+use scheduler::reconcile::own_volumes;
+use scheduler::state::State;
+use serde_json::{Value, json};
+use wharfie_image::{Credentials, ImageError};
+
+use super::name::ServiceName;
+use super::spec::{self, SwarmService};
+use super::{services, translate};
+use crate::Context;
+use crate::docker::config::{HostConfig, LogConfig};
+use crate::docker::create;
+use crate::docker::lifecycle::wait_for_state;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::x::deploy::{deploy_stack, user_of};
+
+/// Parameters of the query, which dockerode repeats in the definition.
+const PARAMETERS: [&str; 3] = ["RegistryAuthFrom", "Rollback", "Version"];
+
+/// A new definition of a service, with everything that its deployment needs.
+struct ServiceChange {
+    name: ServiceName,
+    spec: ServiceSpec,
+    volumes: BTreeMap<String, VolumeSpec>,
+    logins: BTreeMap<String, Secret>,
+    expected: ExpectedService,
+    /// The new number of containers, if it is another one: a rollback keeps it.
+    replicas: Option<u32>,
+    /// As in [`DeployOptions::by`].
+    by: String,
+}
+
+/// `POST /services/create`
+pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let mut wanted = read(&mut request).await?;
+    if wanted.name.is_empty() {
+        wanted.name = format!("service_{}", hex::encode(rand::random::<[u8; 4]>()));
+    }
+    let name = ServiceName::parse(&wanted.name, &wanted.labels)?;
+    let state = context.state();
+    // Of another stack, but with the same name in Docker.
+    if services::has_name(&state, &wanted.name) {
+        let service = wanted.name;
+        return Err(CommandError::ServiceExists { service }.into());
+    }
+    let change = ServiceChange {
+        spec: translate::service(&state, &name, &wanted, None)?,
+        volumes: translate::volumes(&state, &wanted)?,
+        logins: logins(&request, &wanted)?,
+        expected: ExpectedService::Absent,
+        replicas: None,
+        by: user_of(context, &request),
+        name: name.clone(),
+    };
+    let (revision, mut warnings) = deploy(context, &state, change).await?;
+    warnings.extend(log_warnings(&wanted));
+    let id = wait_for_state(context, |state| {
+        let service = state.service_named(&name.stack, &name.service);
+        (state.version >= revision).then(|| service.map(|service| service.id.to_string()))
+    });
+    let body = json!({ "ID": id.await?, "Warnings": non_empty(warnings) });
+    response::json_with_status(StatusCode::CREATED, &body)
+}
+
+/// `POST /services/{id}/update?version=&rollback=`
+pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+    let state = context.state();
+    let (name, service) = services::find(&state, id)?;
+    let version = request.params.number("version")?;
+    let version = version.ok_or_else(|| bad_request("the request names no `version`"))?;
+    if u64::try_from(version) != Ok(services::version(service)) {
+        let service = name.full();
+        return Err(CommandError::ServiceChanged { service }.into());
+    }
+    match request.params.get("rollback") {
+        None | Some("none") => {}
+        Some("previous") => {
+            let by = user_of(context, &request);
+            return roll_back(context, name, by).await;
+        }
+        Some(other) => return Err(bad_request(format!("unrecognized rollback option {other}"))),
+    }
+    let wanted = read(&mut request).await?;
+    if wanted.name != name.full() || ServiceName::parse(&wanted.name, &wanted.labels)? != name {
+        return Err(EngineError::NotImplemented(
+            "renaming services is not supported".into(),
+        ));
+    }
+    let spec = translate::service(&state, &name, &wanted, Some(&service.spec))?;
+    let replicas = match (service.spec.mode, spec.mode) {
+        (ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas: new }) => {
+            Some(new).filter(|new| *new != old)
+        }
+        _ => None,
+    };
+    let change = ServiceChange {
+        name,
+        spec,
+        volumes: translate::volumes(&state, &wanted)?,
+        logins: logins(&request, &wanted)?,
+        expected: ExpectedService::ChangedAt(service.updated_at),
+        replicas,
+        by: user_of(context, &request),
+    };
+    let (_, mut warnings) = deploy(context, &state, change).await?;
+    warnings.extend(log_warnings(&wanted));
+    response::json(&json!({ "Warnings": non_empty(warnings) }))
+}
+
+async fn roll_back(context: &Context, name: ServiceName, by: String) -> ApiResult {
+    let command = Command::RollBack {
+        stack: name.stack,
+        services: vec![name.service],
+        to: None,
+        by,
+    };
+    context.command(command).await?;
+    response::json(&json!({ "Warnings": null }))
+}
+
+/// `DELETE /services/{id}`
+pub(super) async fn delete(context: &Context, id: &str) -> ApiResult {
+    let state = context.state();
+    let (name, _) = services::find(&state, id)?;
+    let steps = steps(&state, &name).map(|step| step.name.clone());
+    let services = steps.chain([name.service.clone()]).collect();
+    let command = Command::RemoveStack {
+        stack: name.stack.clone(),
+        services,
+        volumes: Volumes::DeleteAnonymous,
+        grace_seconds: None,
+    };
+    context.command(command).await?;
+    response::empty(StatusCode::OK)
+}
+
+/// Reads a definition.
+///
+/// # Errors
+///
+/// [`EngineError::NotImplemented`] with the name of a field that wharfie lacks.
+async fn read(request: &mut ApiRequest) -> Result<SwarmService, EngineError> {
+    let mut body = spec::capitalized(request.json().await?);
+    if let Value::Object(fields) = &mut body {
+        fields.retain(|name, _| !PARAMETERS.contains(&name.as_str()));
+    }
+    let wanted: SwarmService = serde_json::from_value(body.clone())
+        .map_err(|error| bad_request(format!("invalid definition of a service: {error}")))?;
+    let understood = serde_json::to_value(&wanted).unwrap_or_default();
+    match spec::unsupported_field(&body, &understood) {
+        Some(field) => Err(EngineError::NotImplemented(format!(
+            "`{field}` is not supported by wharfie"
+        ))),
+        None => Ok(wanted),
+    }
+}
+
+/// The client's credentials for the image's registry.
+fn logins(
+    request: &ApiRequest,
+    wanted: &SwarmService,
+) -> Result<BTreeMap<String, Secret>, EngineError> {
+    let Some(header) = request.header("x-registry-auth") else {
+        return Ok(BTreeMap::new());
+    };
+    if Credentials::from_header(header).map_err(ImageError::from)? == Credentials::Anonymous {
+        return Ok(BTreeMap::new());
+    }
+    let registry = registry_of(&wanted.task_template.container_spec.image);
+    Ok(BTreeMap::from([(registry.to_owned(), Secret::new(header))]))
+}
+
+fn log_warnings(wanted: &SwarmService) -> Vec<String> {
+    let driver = wanted.task_template.log_driver.clone().unwrap_or_default();
+    create::warnings(&HostConfig {
+        log_config: LogConfig {
+            r#type: driver.name,
+            config: driver.options,
+        },
+        ..HostConfig::default()
+    })
+}
+
+/// Go's clients take `null` and an empty list alike; scripts print `null` as nothing.
+fn non_empty(warnings: Vec<String>) -> Option<Vec<String>> {
+    Some(warnings).filter(|warnings| !warnings.is_empty())
+}
+
+/// The `pre_start` steps of a service, which Docker does not have: they stay a part of it.
+fn steps<'a>(state: &'a State, name: &'a ServiceName) -> impl Iterator<Item = &'a ServiceSpec> {
+    let services = state.stack_services(&name.stack);
+    services
+        .map(|service| &*service.spec)
+        .filter(|spec| spec.pre_start_of.as_ref() == Some(&name.service))
+}
+
+/// Deploys one service, and leaves the others of its stack alone. Returns the first revision with the change, and
+/// warnings.
+async fn deploy(
+    context: &Context,
+    state: &State,
+    change: ServiceChange,
+) -> Result<(u64, Vec<String>), EngineError> {
+    let ServiceChange { name, spec, .. } = change;
+    let external = |grants: &[FileGrant]| {
+        let names = grants.iter().map(|grant| grant.source.clone());
+        names
+            .map(|name| {
+                let spec = ContentSpec {
+                    name: name.clone(),
+                    external: true,
+                    ..ContentSpec::default()
+                };
+                (name, spec)
+            })
+            .collect()
+    };
+    let record = state.stacks.get(&name.stack);
+    let mut stack = Stack {
+        name: name.stack.clone(),
+        volumes: change.volumes,
+        secrets: external(&spec.container.secrets),
+        configs: external(&spec.container.configs),
+        working_dir: record.map_or_else(String::new, |record| record.working_dir.clone()),
+        config_files: record.map_or_else(Vec::new, |record| record.config_files.clone()),
+        ..Stack::default()
+    };
+    for step in steps(state, &name) {
+        stack.services.insert(step.name.clone(), step.clone());
+    }
+    stack.services.insert(name.service.clone(), spec);
+    own_volumes::distribute(&mut stack);
+    let others: BTreeSet<String> = (state.stack_services(&name.stack))
+        .map(|service| service.spec.name.clone())
+        .filter(|other| !stack.services.contains_key(other))
+        .collect();
+    let scale = change
+        .replicas
+        .map(|replicas| (name.service.clone(), replicas));
+    let options = DeployOptions {
+        services: vec![name.service.clone()],
+        disabled: others,
+        scale: scale.into_iter().collect(),
+        expected: BTreeMap::from([(name.service, change.expected)]),
+        by: change.by,
+        ..DeployOptions::default()
+    };
+    let accepted = deploy_stack(context, stack, options, change.logins).await?;
+    Ok((accepted.revision, accepted.warnings))
+}

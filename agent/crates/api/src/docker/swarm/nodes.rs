@@ -1,0 +1,253 @@
+//! `/nodes`: the nodes of the cluster. A host without a cluster is a manager of its own services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::StatusCode;
+use scheduler::control_plane::command::{Command, NodeUpdate};
+use scheduler::control_plane::find_node;
+use scheduler::model::node::{Availability, Node, Role};
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use wharfie_cluster::info::{self, ManagerStatus, NodeView};
+use wharfie_sys::time_format::rfc3339;
+
+use super::cluster::{node_address, tls_info};
+use super::{out_of_sequence, version_of};
+use crate::Context;
+use crate::docker::ENGINE_VERSION;
+use crate::error::{EngineError, bad_request};
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// The part of a node that users change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NodeSpec {
+    labels: BTreeMap<String, String>,
+    role: String,
+    availability: String,
+}
+
+impl NodeSpec {
+    fn of(node: &Node) -> Self {
+        let availability = match node.availability {
+            Availability::Active => "active",
+            Availability::Pause => "pause",
+            Availability::Drain => "drain",
+        };
+        Self {
+            labels: node.labels.clone(),
+            role: node.role.as_str().to_owned(),
+            availability: availability.to_owned(),
+        }
+    }
+}
+
+/// `GET /nodes`
+pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let known_filters = ["id", "label", "membership", "name", "node.label", "role"];
+    let filters = Filters::read(&request.params, &known_filters)?;
+    filters.check_values("role", &["manager", "worker"])?;
+    filters.check_values("membership", &["accepted", "pending"])?;
+    let state = context.state();
+    let has_label = |node: &Node, filter: &str| match filter.split_once('=') {
+        Some((key, value)) => node.labels.get(key).is_some_and(|own| own == value),
+        None => node.labels.contains_key(filter),
+    };
+    let matches = |node: &&Node| {
+        let node_labels = filters.values("node.label").iter();
+        filters.any("id", |id| node.id.as_str().starts_with(id))
+            && filters.any("name", |name| node.name().starts_with(name))
+            && filters.any("role", |role| role == node.role.as_str())
+            && filters.any("membership", |membership| membership == "accepted")
+            && filters.match_labels(&node.description.engine_labels)
+            && node_labels.into_iter().all(|label| has_label(node, label))
+    };
+    let rows: Vec<Value> = (state.nodes.values())
+        .map(AsRef::as_ref)
+        .filter(matches)
+        .map(|node| view(context, &state, node))
+        .collect();
+    response::json(&rows)
+}
+
+/// `GET /nodes/{id}`
+pub(super) fn inspect(context: &Context, id: &str) -> ApiResult {
+    let state = context.state();
+    let id = if id == "self" {
+        context.node.as_str()
+    } else {
+        id
+    };
+    response::json(&view(context, &state, find_node(&state, id)?))
+}
+
+/// `POST /nodes/{id}/update?version=`
+pub(super) async fn update(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+    let version = request.params.number("version")?;
+    let wanted: NodeSpec = request.json().await?;
+    let state = context.state();
+    let node = find_node(&state, id)?;
+    let current = NodeSpec::of(node);
+    if version.and_then(|version| u64::try_from(version).ok()) != Some(version_of(&current)) {
+        return Err(out_of_sequence());
+    }
+    let command = Command::UpdateNode {
+        node: node.id.to_string(),
+        update: changes(&current, wanted)?,
+    };
+    context.command(command).await?;
+    response::empty(StatusCode::OK)
+}
+
+pub(super) fn availability(text: &str) -> Result<Availability, EngineError> {
+    match text.to_ascii_lowercase().as_str() {
+        "active" => Ok(Availability::Active),
+        "pause" => Ok(Availability::Pause),
+        "drain" => Ok(Availability::Drain),
+        _ => Err(bad_request(format!("invalid Availability: `{text}`"))),
+    }
+}
+
+/// Only what differs: another client may change the rest at the same time.
+fn changes(current: &NodeSpec, wanted: NodeSpec) -> Result<NodeUpdate, EngineError> {
+    let availability = availability(&wanted.availability)?;
+    let role = match wanted.role.to_ascii_lowercase().as_str() {
+        "manager" => Role::Manager,
+        "worker" => Role::Worker,
+        _ => return Err(bad_request(format!("invalid Role: `{}`", wanted.role))),
+    };
+    let removed: BTreeSet<String> = (current.labels.keys())
+        .filter(|label| !wanted.labels.contains_key(*label))
+        .cloned()
+        .collect();
+    Ok(NodeUpdate {
+        availability: (wanted.availability != current.availability).then_some(availability),
+        role: (wanted.role != current.role).then_some(role),
+        set_labels: (wanted.labels.into_iter())
+            .filter(|(label, value)| current.labels.get(label) != Some(value))
+            .collect(),
+        remove_labels: removed,
+        down_after_millis: None,
+    })
+}
+
+fn view(context: &Context, state: &State, node: &Node) -> Value {
+    let raft_status = context.manager.raft_status().borrow().clone();
+    let seen = info::node(state, &raft_status, &context.node, node);
+    let spec = NodeSpec::of(node);
+    let address = node_address(context, node);
+    let mut view = json!({
+        "ID": node.id.as_str(),
+        "Version": { "Index": version_of(&spec) },
+        "CreatedAt": rfc3339(node.created_at),
+        "UpdatedAt": seen.status_since,
+        "Spec": spec,
+        "Description": description(state, node, &seen),
+        "Status": {
+            "State": seen.status,
+            "Message": match node.status_reason.as_str() {
+                "" => seen.condition_names(),
+                reason => reason.to_owned(),
+            },
+            "Addr": address.ip().to_string(),
+        },
+    });
+    if let Some(status) = seen.manager {
+        view["ManagerStatus"] = json!({
+            "Leader": status == ManagerStatus::Leader,
+            "Reachability": match status {
+                ManagerStatus::Leader | ManagerStatus::Reachable => "reachable",
+                ManagerStatus::Unreachable => "unreachable",
+                ManagerStatus::CatchingUp => "unknown",
+            },
+            "Addr": address.to_string(),
+        });
+    }
+    view
+}
+
+fn description(state: &State, node: &Node, seen: &NodeView) -> Value {
+    let mut resources = Vec::new();
+    for (kind, count) in &node.description.generic_resources {
+        resources.push(json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": count } }));
+    }
+    for (kind, names) in &node.description.named_resources {
+        for name in names {
+            resources.push(json!({ "NamedResourceSpec": { "Kind": kind, "Value": name } }));
+        }
+    }
+    let plugins = [
+        ("Log", "journald"),
+        ("Log", "json-file"),
+        ("Log", "local"),
+        ("Log", "syslog"),
+        ("Network", "bridge"),
+        ("Network", "overlay"),
+        ("Volume", "local"),
+    ];
+    json!({
+        "Hostname": seen.hostname,
+        "Platform": { "Architecture": machine(&seen.architecture), "OS": seen.os },
+        "Resources": {
+            "NanoCPUs": seen.cpu_millis.saturating_mul(1_000_000),
+            "MemoryBytes": seen.memory,
+            "GenericResources": resources,
+        },
+        "Engine": {
+            "EngineVersion": ENGINE_VERSION,
+            "Labels": seen.engine_labels,
+            "Plugins": plugins.map(|(kind, name)| json!({ "Type": kind, "Name": name })),
+        },
+        "TLSInfo": tls_info(state, seen.needs_rotation),
+    })
+}
+
+/// The name of an architecture in uname(2), which Docker shows, from Go's.
+fn machine(architecture: &str) -> &str {
+    match architecture {
+        "amd64" => "x86_64",
+        "arm64" => "aarch64",
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(labels: &str, role: &str, availability: &str) -> NodeSpec {
+        let labels = labels
+            .split_whitespace()
+            .filter_map(|label| label.split_once('='));
+        NodeSpec {
+            labels: labels
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+            role: role.to_owned(),
+            availability: availability.to_owned(),
+        }
+    }
+
+    #[test]
+    fn an_update_contains_only_what_differs() {
+        let current = spec("zone=a disk=ssd", "worker", "active");
+        let update = changes(&current, spec("zone=b new=1", "worker", "drain")).unwrap();
+        let expected = NodeUpdate {
+            availability: Some(Availability::Drain),
+            role: None,
+            set_labels: spec("zone=b new=1", "", "").labels,
+            remove_labels: BTreeSet::from(["disk".to_owned()]),
+            down_after_millis: None,
+        };
+        assert_eq!(update, expected);
+        assert_eq!(
+            changes(&current, current.clone()).unwrap(),
+            NodeUpdate::default()
+        );
+        assert!(changes(&current, spec("", "worker", "away")).is_err());
+    }
+}

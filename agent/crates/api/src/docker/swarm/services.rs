@@ -1,0 +1,286 @@
+//! `GET /services` and `/services/{id}`: services with their endpoints and updates, as Docker shows them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use scheduler::model::id::NetworkId;
+use scheduler::model::network::Attachment;
+use scheduler::model::rollout::RolloutPhase;
+use scheduler::model::service::{Service, ServiceMode, UpdateConfig};
+use scheduler::model::task::{DesiredState, Task, TaskState};
+use scheduler::reconcile::{restart, slot};
+use scheduler::state::State;
+use serde_json::{Value, json};
+use wharfie_sys::time_format::{rfc3339, rfc3339_or_never};
+
+use super::describe;
+use super::name::ServiceName;
+use super::tasks::{is_down, swarm_state};
+use crate::Context;
+use crate::error::EngineError;
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// `GET /services`
+pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let known_filters = ["id", "label", "mode", "name", "runtime"];
+    let filters = Filters::read(&request.params, &known_filters)?;
+    let modes = ["replicated", "global", "replicated-job", "global-job"];
+    filters.check_values("mode", &modes)?;
+    let state = context.state();
+    let matches = |(name, service): &(ServiceName, &Arc<Service>)| {
+        let described = describe::service(&state, name.namespace(), &service.spec);
+        filters.match_labels(&described.labels)
+            && filters.any("id", |id| service.id.as_str().starts_with(id))
+            && filters.any("name", |prefix| described.name.starts_with(prefix))
+            && filters.any("mode", |mode| mode == mode_name(service.spec.mode))
+            && filters.any("runtime", |runtime| runtime == "container")
+    };
+    let with_status = request.params.flag("status");
+    let row = |(name, service): (ServiceName, &Arc<Service>)| {
+        let mut row = view(&state, &name, service);
+        if with_status {
+            row["ServiceStatus"] = status(&state, service);
+        }
+        row
+    };
+    let rows: Vec<Value> = all(&state).filter(matches).map(row).collect();
+    response::json(&rows)
+}
+
+/// `GET /services/{id}`
+pub(super) fn inspect(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let state = context.state();
+    let (name, service) = find(&state, id)?;
+    let mut view = view(&state, &name, service);
+    if request.params.flag("insertDefaults") {
+        let default = describe::update_policy(&UpdateConfig::default());
+        let rollback = view["Spec"]["RollbackConfig"].take();
+        view["Spec"]["RollbackConfig"] = match rollback {
+            Value::Null => json!(default),
+            own => own,
+        };
+    }
+    response::json(&view)
+}
+
+/// The services, in the order of their creation, without those that are being removed.
+fn all(state: &State) -> impl Iterator<Item = (ServiceName, &Arc<Service>)> {
+    let services = state.services.values();
+    services
+        .filter(|service| service.removal.is_none())
+        .filter_map(|service| Some((ServiceName::of(service)?, service)))
+}
+
+/// True if a service has this name in Docker.
+pub(super) fn has_name(state: &State, name: &str) -> bool {
+    all(state).any(|(other, _)| other.full() == name)
+}
+
+/// Finds a service by id, by name, or by a unique prefix of its id.
+///
+/// # Errors
+///
+/// [`EngineError::NotFound`], or [`EngineError::Ambiguous`].
+pub(super) fn find<'a>(
+    state: &'a State,
+    text: &str,
+) -> Result<(ServiceName, &'a Arc<Service>), EngineError> {
+    let exact = |(name, service): &(ServiceName, &Arc<Service>)| {
+        service.id.as_str() == text || name.full() == text
+    };
+    if let Some(found) = all(state).find(exact) {
+        return Ok(found);
+    }
+    let begins = |(_, service): &(ServiceName, &Arc<Service>)| {
+        !text.is_empty() && service.id.as_str().starts_with(text)
+    };
+    let mut matches = all(state).filter(begins);
+    match (matches.next(), matches.next()) {
+        (Some(found), None) => Ok(found),
+        (Some(_), Some(_)) => Err(EngineError::Ambiguous(text.to_owned())),
+        (None, _) => Err(EngineError::NotFound(format!("service {text} not found"))),
+    }
+}
+
+fn mode_name(mode: ServiceMode) -> &'static str {
+    match mode {
+        ServiceMode::Replicated { .. } | ServiceMode::Standalone { .. } => "replicated",
+        ServiceMode::Global => "global",
+        ServiceMode::ReplicatedJob { .. } => "replicated-job",
+        ServiceMode::GlobalJob => "global-job",
+    }
+}
+
+/// A number that grows with each change of the definition: clients send it back with their changes. It stays small, since
+/// those that are generated from Docker's specification, such as bollard, send it as an `i32`.
+pub(super) fn version(service: &Service) -> u64 {
+    service.revision + 1
+}
+
+fn view(state: &State, name: &ServiceName, service: &Service) -> Value {
+    let spec = describe::service(state, name.namespace(), &service.spec);
+    let previous = service.rollout.previous;
+    let previous = previous.and_then(|version| service.versions.get(&version));
+    let mut endpoint = json!({ "Spec": spec.endpoint_spec });
+    if !service.spec.container.ports.is_empty() {
+        endpoint["Ports"] = json!(ports(state, service));
+    }
+    let addresses = virtual_addresses(state, service);
+    if !addresses.is_empty() {
+        endpoint["VirtualIPs"] = json!(addresses);
+    }
+    let mut view = json!({
+        "ID": service.id.as_str(),
+        "Version": { "Index": version(service) },
+        "CreatedAt": rfc3339(service.created_at),
+        "UpdatedAt": rfc3339(service.updated_at),
+        "Spec": spec,
+        "Endpoint": endpoint,
+    });
+    if let Some(previous) = previous {
+        view["PreviousSpec"] = json!(describe::service(state, name.namespace(), previous));
+    }
+    if let Some(status) = update_status(state, service) {
+        view["UpdateStatus"] = status;
+    }
+    if service.is_job() {
+        view["JobStatus"] = json!({
+            "JobIteration": { "Index": service.version },
+            "LastExecution": rfc3339(service.updated_at),
+        });
+    }
+    view
+}
+
+/// A container of the current version that cannot be started, and is not tried again: the docker CLI would wait for it for
+/// ever.
+fn unstartable<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Task>> {
+    let mut tasks = state.slots(&service.id).values();
+    tasks.find(|task| {
+        task.version == service.version
+            && task.status.state == TaskState::Rejected
+            && restart::is_final(state, task)
+    })
+}
+
+/// The published ports. Any free port is known when a container has it.
+fn ports(state: &State, service: &Service) -> Vec<Value> {
+    let ports = service.spec.container.ports.iter();
+    let chosen = |key: &str| {
+        let mut tasks = state.service_tasks(&service.id).rev();
+        tasks.find_map(|task| task.status.ports.get(key).copied())
+    };
+    ports
+        .map(|port| {
+            let mut described = describe::port(port);
+            if described.published_port == 0 {
+                described.published_port = chosen(&port.key()).unwrap_or_default();
+            }
+            json!(described)
+        })
+        .collect()
+}
+
+/// The address of the service's name on each network: a virtual one, or that of its only container.
+fn virtual_addresses(state: &State, service: &Service) -> Vec<Value> {
+    let row = |id: &NetworkId, address: IpAddr| {
+        let network = state.networks.get(id)?;
+        let length = network.subnet_for(address).prefix_len();
+        Some(json!({ "NetworkID": id.as_str(), "Addr": format!("{address}/{length}") }))
+    };
+    let shared = service.virtual_addresses.iter();
+    let shared: Vec<Value> = shared
+        .filter_map(|(network, address)| row(network, *address))
+        .collect();
+    if !shared.is_empty() {
+        return shared;
+    }
+    let mut running = state.service_tasks(&service.id).filter(is_running);
+    let (Some(only), None) = (running.next(), running.next()) else {
+        return Vec::new();
+    };
+    let own = |attachment: &Attachment| row(&attachment.network, attachment.address);
+    only.attachments.iter().filter_map(own).collect()
+}
+
+fn is_running(task: &&Arc<Task>) -> bool {
+    task.status.state == TaskState::Running && task.desired == DesiredState::Running
+}
+
+/// The numbers in the column `REPLICAS`.
+fn status(state: &State, service: &Service) -> Value {
+    let tasks = || state.service_tasks(&service.id);
+    let is_complete = |task: &&Arc<Task>| {
+        task.version == service.version && task.status.state == TaskState::Complete
+    };
+    let completed = tasks().filter(is_complete).count();
+    let total = slot::layout(state, service)
+        .values()
+        .filter(|node| !is_down(state, node.as_ref()))
+        .count();
+    let running =
+        tasks().filter(|task| is_running(task) && swarm_state(state, task) == TaskState::Running);
+    let desired = match service.spec.mode {
+        ServiceMode::ReplicatedJob { concurrent, .. } if concurrent > 0 => {
+            let concurrent = usize::try_from(concurrent).unwrap_or(usize::MAX);
+            concurrent.min(total.saturating_sub(completed))
+        }
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => {
+            total.saturating_sub(completed)
+        }
+        ServiceMode::Replicated { .. } | ServiceMode::Global | ServiceMode::Standalone { .. } => {
+            total
+        }
+    };
+    json!({
+        "RunningTasks": running.count(),
+        "DesiredTasks": desired,
+        "CompletedTasks": if service.is_job() { completed } else { 0 },
+    })
+}
+
+/// The last update. `None` before the first one, and after a change that replaced no containers, such as another number
+/// of replicas: the docker CLI would take it for the result of that change.
+fn update_status(state: &State, service: &Service) -> Option<Value> {
+    let rollout = &service.rollout;
+    if let Some(failed) = unstartable(state, service) {
+        return Some(json!({
+            "State": RolloutPhase::Paused,
+            "StartedAt": rfc3339(rollout.started_at),
+            "Message": failed.status.reason,
+        }));
+    }
+    let is_first = rollout.previous.is_none()
+        && matches!(
+            rollout.phase,
+            RolloutPhase::Deploying | RolloutPhase::Completed
+        );
+    if is_first || service.is_job() || rollout.started_at < service.updated_at {
+        return None;
+    }
+    let message = match (rollout.phase, rollout.reason.as_str()) {
+        (RolloutPhase::Deploying | RolloutPhase::Updating, "") => "update in progress",
+        (RolloutPhase::Canary, "") => "the canaries serve; the update is to be promoted",
+        (RolloutPhase::Completed, "") => "update completed",
+        (RolloutPhase::RolledBack, "") => "rollback completed",
+        (_, reason) => reason,
+    };
+    let phase = match rollout.phase {
+        // Swarm has no canaries. Its clients stop waiting for a paused update.
+        RolloutPhase::Canary => RolloutPhase::Paused,
+        phase => phase,
+    };
+    let mut status = json!({
+        // The serialized names are Swarm's.
+        "State": phase,
+        "StartedAt": rfc3339(rollout.started_at),
+        "Message": message,
+    });
+    if rollout.ended_at.is_some() {
+        status["CompletedAt"] = json!(rfc3339_or_never(rollout.ended_at));
+    }
+    Some(status)
+}

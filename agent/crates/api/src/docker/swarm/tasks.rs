@@ -1,0 +1,347 @@
+//! `GET /tasks` and `/tasks/{id}`: the runs of the services' containers.
+
+use std::sync::Arc;
+
+use scheduler::control_plane::find_node;
+use scheduler::model::container::PublishMode;
+use scheduler::model::id::NodeId;
+use scheduler::model::network::Attachment;
+use scheduler::model::node::NodeState;
+use scheduler::model::service::{Service, ServiceMode, ServiceSpec};
+use scheduler::model::task::{DesiredState, HealthStatus, Task, TaskState};
+use scheduler::state::State;
+use serde_json::{Value, json};
+use wharfie_sys::time_format::rfc3339;
+
+use super::name::ServiceName;
+use super::{describe, services, version_of};
+use crate::Context;
+use crate::error::EngineError;
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// A task of a service, with the definition that it runs.
+pub(super) struct ServiceTask<'a> {
+    pub(super) task: &'a Arc<Task>,
+    pub(super) service: &'a Arc<Service>,
+    name: ServiceName,
+    pub(super) spec: &'a ServiceSpec,
+    /// See [`swarm_state`].
+    state: TaskState,
+}
+
+impl<'a> ServiceTask<'a> {
+    /// `None` for the task of a standalone container.
+    fn of(state: &'a State, task: &'a Arc<Task>) -> Option<Self> {
+        let service = state.service_of(task)?;
+        Some(Self {
+            task,
+            service,
+            name: ServiceName::of(service)?,
+            state: swarm_state(state, task),
+            spec: service.versions.get(&task.version).unwrap_or(&service.spec),
+        })
+    }
+
+    /// All tasks of services: the former ones, then the current ones, oldest first.
+    fn all(state: &'a State) -> impl DoubleEndedIterator<Item = Self> {
+        let former = (state.task_histories.values())
+            .flat_map(|history| history.tasks())
+            .filter_map(|(task, spec)| {
+                let spec = spec.as_ref();
+                Self::of(state, task).map(|found| Self { spec, ..found })
+            });
+        former.chain((state.tasks.values()).filter_map(|task| Self::of(state, task)))
+    }
+
+    /// `web.1`
+    fn name(&self) -> String {
+        format!("{}.{}", self.name.full(), self.slot())
+    }
+
+    /// Swarm counts the parts of a job from zero.
+    fn slot(&self) -> u32 {
+        match self.service.spec.mode {
+            ServiceMode::ReplicatedJob { .. } => self.task.slot.saturating_sub(1),
+            _ => self.task.slot,
+        }
+    }
+}
+
+/// The state of a task in Swarm, where `running` means that it can serve: proxies send requests to all such tasks.
+pub(super) fn swarm_state(state: &State, task: &Task) -> TaskState {
+    let health = task.status.health.as_ref();
+    match task.status.state {
+        ended if ended.is_terminal() => ended,
+        _ if is_down(state, task.node.as_ref()) => TaskState::Orphaned,
+        TaskState::Running
+            if health.is_some_and(|health| health.status != HealthStatus::Healthy) =>
+        {
+            TaskState::Starting
+        }
+        other => other,
+    }
+}
+
+pub(super) fn is_down(state: &State, node: Option<&NodeId>) -> bool {
+    node.and_then(|id| state.nodes.get(id))
+        .is_some_and(|node| node.state() != NodeState::Ready)
+}
+
+/// `GET /tasks`
+pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let known_filters = [
+        "_up-to-date",
+        "desired-state",
+        "id",
+        "label",
+        "name",
+        "node",
+        "runtime",
+        "service",
+    ];
+    let filters = Filters::read(&request.params, &known_filters)?;
+    filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
+    let state = context.state();
+    let mut service_ids = Vec::new();
+    for name in filters.values("service") {
+        service_ids.push(&services::find(&state, name)?.1.id);
+    }
+    let mut node_ids = Vec::new();
+    for name in filters.values("node") {
+        let name = if name == "self" {
+            context.node.as_str()
+        } else {
+            name
+        };
+        node_ids.push(&find_node(&state, name)?.id);
+    }
+    let matches = |found: &ServiceTask<'_>| {
+        let (task, service) = (found.task, found.service);
+        let labels = describe::labels_with_stack(&service.spec.labels, service.stack.as_ref());
+        let is_current = task.version == service.version;
+        (service_ids.is_empty() || service_ids.contains(&&task.service))
+            && (node_ids.is_empty() || node_ids.iter().any(|id| Some(*id) == task.node.as_ref()))
+            && filters.match_labels(&labels)
+            && filters.any("id", |id| task.id.as_str().starts_with(id))
+            && filters.any("name", |prefix| found.name().starts_with(prefix))
+            && filters.any("runtime", |runtime| runtime == "container")
+            && filters.any("desired-state", |wanted| wanted == desired_state(found))
+            && filters.any("_up-to-date", |wanted| (wanted == "true") == is_current)
+    };
+    let rows: Vec<Value> = ServiceTask::all(&state)
+        .filter(matches)
+        .map(|found| view(&state, &found))
+        .collect();
+    response::json(&rows)
+}
+
+/// `GET /tasks/{id}`
+pub(super) fn inspect(context: &Context, id: &str) -> ApiResult {
+    let state = context.state();
+    response::json(&view(&state, &find(&state, id)?))
+}
+
+/// Finds a task by id, by a unique prefix of its id, or by its name: `web.1`.
+///
+/// # Errors
+///
+/// [`EngineError::NotFound`], or [`EngineError::Ambiguous`].
+pub(super) fn find<'a>(state: &'a State, text: &str) -> Result<ServiceTask<'a>, EngineError> {
+    let newest_first = || ServiceTask::all(state).rev();
+    let exact = |found: &ServiceTask<'_>| found.task.id.as_str() == text || found.name() == text;
+    if let Some(found) = newest_first().find(exact) {
+        return Ok(found);
+    }
+    let begins =
+        |found: &ServiceTask<'_>| !text.is_empty() && found.task.id.as_str().starts_with(text);
+    let mut matches = newest_first().filter(begins);
+    match (matches.next(), matches.next()) {
+        (Some(found), None) => Ok(found),
+        (Some(_), Some(_)) => Err(EngineError::Ambiguous(text.to_owned())),
+        (None, _) => Err(EngineError::NotFound(format!("task {text} not found"))),
+    }
+}
+
+/// A container that has ended by itself and will not run again is shut down in Swarm, except for the completed part of a job.
+fn desired_state(found: &ServiceTask<'_>) -> &'static str {
+    match found.task.desired {
+        DesiredState::Ready | DesiredState::Running if found.state == TaskState::Orphaned => {
+            "shutdown"
+        }
+        DesiredState::Ready => "ready",
+        DesiredState::Running => "running",
+        DesiredState::Shutdown
+            if found.service.is_job() && found.task.status.state == TaskState::Complete =>
+        {
+            "complete"
+        }
+        DesiredState::Shutdown => "shutdown",
+        // In Swarm, only the tasks of a slot that goes away are removed.
+        DesiredState::Remove if found.task.status.state.is_terminal() => "shutdown",
+        DesiredState::Remove => "remove",
+    }
+}
+
+fn view(state: &State, found: &ServiceTask<'_>) -> Value {
+    let (task, status) = (found.task, &found.task.status);
+    let created_at = rfc3339(task.created_at);
+    let mut view = json!({
+        "ID": task.id.as_str(),
+        "Version": { "Index": version_of(&status.at) },
+        "CreatedAt": created_at,
+        "UpdatedAt": rfc3339(status.at),
+        "Labels": {},
+        "Spec": describe::task_template(state, found.name.namespace(), found.spec),
+        "ServiceID": task.service.as_str(),
+        "Status": task_status(found),
+        "DesiredState": desired_state(found),
+        "NetworksAttachments": (task.attachments.iter())
+            .filter_map(|attachment| network_attachment(state, attachment))
+            .collect::<Vec<_>>(),
+    });
+    if let Some(node) = &task.node {
+        view["NodeID"] = json!(node.as_str());
+    }
+    // In Docker, the tasks of a global service have a node instead of a number.
+    if !found.service.is_on_each_node() {
+        view["Slot"] = json!(found.slot());
+    }
+    if !task.resources.is_empty() {
+        view["GenericResources"] = generic_resources(task);
+    }
+    if found.service.is_job() {
+        view["JobIteration"] = json!({ "Index": task.version });
+    }
+    view
+}
+
+fn task_status(found: &ServiceTask<'_>) -> Value {
+    let status = &found.task.status;
+    let reason = match found.state {
+        TaskState::Orphaned if !status.state.is_terminal() => "its node is down",
+        TaskState::Starting if status.state == TaskState::Running => "not healthy",
+        _ => status.reason.as_str(),
+    };
+    let is_problem = match found.state {
+        TaskState::Pending | TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => true,
+        TaskState::New
+        | TaskState::Assigned
+        | TaskState::Preparing
+        | TaskState::Ready
+        | TaskState::Starting
+        | TaskState::Running
+        | TaskState::Complete
+        | TaskState::Shutdown => false,
+    };
+    let mut body = json!({
+        "Timestamp": rfc3339(status.at),
+        // The serialized names are Swarm's.
+        "State": found.state,
+        "Message": if is_problem || reason.is_empty() { json!(found.state) } else { json!(reason) },
+        "PortStatus": { "Ports": host_ports(found) },
+    });
+    if is_problem && !reason.is_empty() {
+        body["Err"] = json!(reason);
+    } else if let Some(failure) = stopped_for(found.task) {
+        body["Err"] = json!(failure);
+    }
+    if found.task.node.is_some() {
+        body["ContainerStatus"] = json!({
+            "ContainerID": found.task.container.as_str(),
+            "PID": status.pid.unwrap_or_default(),
+            "ExitCode": status.exit_code.unwrap_or_default(),
+        });
+    }
+    body
+}
+
+/// The failure for which the scheduler has stopped this run, such as a health check that never passed.
+fn stopped_for(task: &Task) -> Option<&str> {
+    let failure = task.stop.as_ref()?.failure.as_ref()?;
+    // The failure may be that of an earlier run of the container.
+    (failure.at >= task.created_at).then_some(failure.reason.as_str())
+}
+
+/// The ports that the container's own node publishes.
+fn host_ports(found: &ServiceTask<'_>) -> Vec<Value> {
+    if found.task.status.state.is_terminal() {
+        return Vec::new();
+    }
+    let ports = found.spec.container.ports.iter();
+    let own = ports.filter(|port| port.mode == PublishMode::Host || port.published.is_none());
+    own.filter_map(|port| {
+        let mut described = describe::port(port);
+        let chosen = found.task.status.ports.get(&port.key());
+        let fixed = Some(described.published_port).filter(|port| *port > 0);
+        described.published_port = chosen.copied().or(fixed)?;
+        Some(json!(described))
+    })
+    .collect()
+}
+
+fn network_attachment(state: &State, attachment: &Attachment) -> Option<Value> {
+    let network = state.networks.get(&attachment.network)?;
+    let created_at = rfc3339(network.created_at);
+    let configs: Vec<Value> = (network.subnets())
+        .map(|subnet| json!({ "Subnet": subnet.to_string() }))
+        .collect();
+    let addresses: Vec<String> = (attachment.addresses())
+        .map(|address| format!("{address}/{}", network.subnet_for(address).prefix_len()))
+        .collect();
+    Some(json!({
+        "Network": {
+            "ID": network.id.as_str(),
+            "Version": { "Index": version_of(&network.created_at) },
+            "CreatedAt": created_at,
+            "UpdatedAt": created_at,
+            "Spec": {
+                "Name": network.spec.name,
+                "Labels": describe::labels_with_stack(&network.spec.labels, network.stack.as_ref()),
+                "DriverConfiguration": { "Name": "overlay" },
+                "IPAMOptions": { "Driver": { "Name": "default" } },
+                "Scope": "swarm",
+            },
+            "DriverState": { "Name": "overlay" },
+            "IPAMOptions": { "Driver": { "Name": "default" }, "Configs": configs },
+        },
+        "Addresses": addresses,
+    }))
+}
+
+/// Names of resources, or their number.
+fn generic_resources(task: &Task) -> Value {
+    let mut rows = Vec::new();
+    for (kind, granted) in &task.resources {
+        for value in granted {
+            rows.push(match value.parse::<u64>() {
+                Ok(value) => json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": value } }),
+                Err(_) => json!({ "NamedResourceSpec": { "Kind": kind, "Value": value } }),
+            });
+        }
+    }
+    Value::Array(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use scheduler::state::testing::draw;
+
+    #[test]
+    fn a_task_counts_as_running_once_it_is_healthy() {
+        for (drawing, expected) in [
+            ("c running", TaskState::Running),
+            ("c running health=starting", TaskState::Starting),
+            ("c running health=unhealthy", TaskState::Starting),
+            ("c running health=healthy", TaskState::Running),
+            ("c failed health=starting", TaskState::Failed),
+        ] {
+            let state = draw(drawing);
+            let task = state.tasks.values().next().unwrap();
+            assert_eq!(swarm_state(&state, task), expected, "{drawing}");
+        }
+    }
+}

@@ -1,0 +1,595 @@
+//! Translates Docker's definition of a service into wharfie's. [`describe`] is the way back.
+//!
+//!     current ─► describe ─► Docker's form ─► changed by a client ─► service ─► new definition
+//!        └───────────────────── what Docker's form cannot say ───────────┘
+//!
+//! Does no I/O. A client sends the whole definition also for a change of one field, so everything that is as it was
+//! described keeps its meaning, and settings without a place in Docker's form stay as they are.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::content_template;
+use scheduler::model::container::{
+    ContainerSpec, FileGrant, HostAddress, Mount, MountSource, NetworkAttachment, NetworkMode,
+    Protocol, PublishMode, PublishedPort, Resources, Ulimit,
+};
+use scheduler::model::service::{
+    EndpointMode, FailureAction, Placement, RestartCondition, RestartPolicy, STACK_LABEL,
+    ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+};
+use scheduler::model::volume::VolumeSpec;
+use scheduler::reconcile::place::constraint::Constraint;
+use scheduler::state::State;
+use wharfie_image::Reference;
+
+use super::describe::{self, IMAGE_LABEL, SECRETS_DIRECTORY};
+use super::name::ServiceName;
+use super::spec::{
+    EndpointPort, GrantedFile, Mode, NetworkTarget, ResourceRequirements, SwarmService,
+    TaskContainer, TaskPlacement, TaskRestart, UpdatePolicy,
+};
+use crate::docker::config::{HealthConfig, LogConfig, MountPoint};
+use crate::docker::create::{self, DEFAULT_NETWORK, environment, text};
+use crate::docker::network_ids::predefined_id;
+use crate::docker::{lookup, mounts};
+use crate::error::{EngineError, bad_request};
+
+/// Swarm's delay before a restart.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+/// Swarm's monitoring time after an update.
+const MONITOR: Duration = Duration::from_secs(5);
+
+/// The definition that a client wants. `current` is the one that it has changed.
+///
+/// # Errors
+///
+/// [`EngineError::BadRequest`] for an invalid field, and [`EngineError::NoSuchNetwork`].
+pub(crate) fn service(
+    state: &State,
+    name: &ServiceName,
+    wanted: &SwarmService,
+    current: Option<&ServiceSpec>,
+) -> Result<ServiceSpec, EngineError> {
+    let template = &wanted.task_template;
+    if !matches!(template.runtime.as_str(), "" | "container") {
+        return Err(unsupported("TaskTemplate.Runtime", &template.runtime));
+    }
+    let described = current.map(|current| describe::service(state, name.namespace(), current));
+    let changes = Changes {
+        wanted,
+        described: described.as_ref(),
+    };
+    let mut spec = current.cloned().unwrap_or_else(|| ServiceSpec {
+        name: name.service.clone(),
+        attach: true,
+        ..ServiceSpec::default()
+    });
+    spec.labels = own_labels(&wanted.labels);
+    spec.force_update = template.force_update;
+    spec.placement = placement(&template.placement)?;
+    if changes.include(|service| &service.mode) {
+        spec.mode = mode(&wanted.mode)?;
+    }
+    if changes.include(|service| &service.task_template.restart_policy) {
+        spec.restart = restart(template.restart_policy.as_ref(), spec.mode)?;
+    }
+    if changes.include(|service| &service.update_config) {
+        let policy = wanted.update_config.as_ref();
+        spec.update = policy.map(update_config).transpose()?;
+    }
+    if changes.include(|service| &service.rollback_config) {
+        let policy = wanted.rollback_config.as_ref();
+        spec.rollback = policy.map(update_config).transpose()?;
+    }
+    spec.endpoint_mode = match wanted.endpoint_spec.mode.as_str() {
+        "" | "vip" => EndpointMode::Vip,
+        "dnsrr" => EndpointMode::Dnsrr,
+        other => return Err(invalid("EndpointSpec.Mode", other)),
+    };
+    let own = Arc::make_mut(&mut spec.container);
+    container(state, &template.container_spec, current, own)?;
+    // Networks are described in two places: a client that removes them from the template may send back the others.
+    let is_echo = described.as_ref().is_some_and(|described| {
+        template.networks.is_empty() && wanted.networks == described.networks
+    });
+    let wanted_targets = if is_echo {
+        Vec::new()
+    } else {
+        targets(state, wanted)
+    };
+    let known_targets = described.as_ref().map(|service| targets(state, service));
+    if known_targets.as_ref() != Some(&wanted_targets) {
+        own.network = network(state, name, &wanted_targets, &own.network)?;
+    }
+    own.ports = each(
+        &wanted.endpoint_spec.ports,
+        &own.ports,
+        describe::port,
+        port,
+    )?;
+    own.resources = resources(template.resources.as_ref(), &own.resources)?;
+    if changes.include(|service| &service.task_template.log_driver) {
+        let driver = template.log_driver.clone().unwrap_or_default();
+        own.logging = create::logging(&LogConfig {
+            r#type: driver.name,
+            config: driver.options,
+        })?;
+    }
+    check_ports(&spec)?;
+    Ok(spec)
+}
+
+/// The named volumes of a service, which are created with it. As in Docker, a mount without options takes an existing
+/// volume as it is.
+///
+/// # Errors
+///
+/// [`EngineError::NotFound`] for a volume driver that wharfie lacks, with Docker's text.
+pub(crate) fn volumes(
+    state: &State,
+    wanted: &SwarmService,
+) -> Result<BTreeMap<String, VolumeSpec>, EngineError> {
+    let mounts = wanted.task_template.container_spec.mounts.iter();
+    let named = mounts.filter(|mount| mount.r#type == "volume" && !mount.source.is_empty());
+    let mut volumes = BTreeMap::new();
+    for mount in named {
+        let options = mount.volume_options.clone().unwrap_or_default();
+        let driver = options.driver_config.unwrap_or_default();
+        if !matches!(driver.name.as_str(), "" | "local") {
+            return Err(EngineError::NotFound(format!(
+                "error looking up volume plugin {0}: plugin \"{0}\" not found",
+                driver.name
+            )));
+        }
+        let known = state.volumes.get(&mount.source);
+        let spec = match known.filter(|_| driver.options.is_empty()) {
+            Some(known) => known.spec.clone(),
+            None => VolumeSpec {
+                name: mount.source.clone(),
+                driver: "local".to_owned(),
+                driver_opts: driver.options,
+                labels: options.labels,
+                external: false,
+            },
+        };
+        volumes.insert(mount.source.clone(), spec);
+    }
+    Ok(volumes)
+}
+
+/// The differences between what a client was shown and what it wants.
+struct Changes<'a> {
+    wanted: &'a SwarmService,
+    /// `None` for a new service.
+    described: Option<&'a SwarmService>,
+}
+
+impl Changes<'_> {
+    fn include<T: PartialEq>(&self, part: impl Fn(&SwarmService) -> &T) -> bool {
+        self.described
+            .is_none_or(|described| part(described) != part(self.wanted))
+    }
+}
+
+/// Translates a list. An entry that the client got from [`describe`] keeps what Docker's form cannot say.
+fn each<Docker: PartialEq, Own: Clone>(
+    wanted: &[Docker],
+    current: &[Own],
+    describe: impl Fn(&Own) -> Docker,
+    translate: impl Fn(&Docker) -> Result<Own, EngineError>,
+) -> Result<Vec<Own>, EngineError> {
+    let entry = |wanted: &Docker| match current.iter().find(|own| describe(own) == *wanted) {
+        Some(own) => Ok(own.clone()),
+        None => translate(wanted),
+    };
+    wanted.iter().map(entry).collect()
+}
+
+fn invalid(field: &str, value: &str) -> EngineError {
+    bad_request(format!("invalid `{field}`: `{value}`"))
+}
+
+pub(super) fn unsupported(field: &str, value: &str) -> EngineError {
+    EngineError::NotImplemented(format!("`{field}` cannot be `{value}` in wharfie"))
+}
+
+/// Without the labels that [`describe`] adds.
+fn own_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut labels = labels.clone();
+    labels.remove(STACK_LABEL);
+    labels.remove(IMAGE_LABEL);
+    labels
+}
+
+/// Changes a container's definition, which is still that of the `current` service, if there is one.
+fn container(
+    state: &State,
+    wanted: &TaskContainer,
+    current: Option<&ServiceSpec>,
+    own: &mut ContainerSpec,
+) -> Result<(), EngineError> {
+    if wanted.image.is_empty() {
+        return Err(bad_request(
+            "ContainerSpec: image reference must be provided",
+        ));
+    }
+    if !matches!(wanted.isolation.as_str(), "" | "default") {
+        let field = "TaskTemplate.ContainerSpec.Isolation";
+        return Err(unsupported(field, &wanted.isolation));
+    }
+    let words = |words: &Vec<String>| Some(words.clone()).filter(|words| !words.is_empty());
+    // The docker CLI sends `nginx` back as `nginx:latest`, which must not replace the containers.
+    let canonical = |image: &str| Some(image.parse::<Reference>().ok()?.canonical());
+    if canonical(&own.image).is_none_or(|image| Some(image) != canonical(&wanted.image)) {
+        own.image.clone_from(&wanted.image);
+    }
+    own.labels = own_labels(&wanted.labels);
+    own.entrypoint = words(&wanted.command);
+    own.command = words(&wanted.args);
+    let hostname = text(&wanted.hostname);
+    if hostname != own.hostname {
+        check_template(&wanted.hostname)?;
+        own.hostname = hostname;
+    }
+    let environment = environment(&wanted.env);
+    for (name, value) in &environment {
+        if own.environment.get(name) != Some(value) {
+            check_template(value.as_deref().unwrap_or_default())?;
+        }
+    }
+    own.environment = environment;
+    own.working_dir = text(&wanted.dir);
+    own.user = text(&wanted.user);
+    own.group_add.clone_from(&wanted.groups);
+    let privileges = wanted.privileges.clone().unwrap_or_default();
+    if privileges.no_new_privileges != (own.security.no_new_privileges == Some(true)) {
+        own.security.no_new_privileges = Some(privileges.no_new_privileges);
+    }
+    own.security.disables_selinux =
+        (privileges.selinux_context).is_some_and(|context| context.disable);
+    own.init = wanted.init.unwrap_or_default();
+    own.stop_signal = text(&wanted.stop_signal);
+    own.tty = wanted.tty;
+    own.stdin_open = wanted.open_stdin;
+    own.read_only = wanted.read_only;
+    let describe_mount = |mount: &Mount| match current {
+        Some(current) => describe::mount(state, current, mount),
+        None => mounts::point(mount),
+    };
+    own.mounts = each(&wanted.mounts, &own.mounts, describe_mount, mount)?;
+    mounts::check_targets(&own.mounts)?;
+    own.stop_grace = wanted.stop_grace_period.map(Duration::from_nanos);
+    let healthcheck = wanted.healthcheck.as_ref();
+    own.healthcheck = healthcheck
+        .filter(|check| **check != HealthConfig::default())
+        .map(create::healthcheck)
+        .transpose()?;
+    own.extra_hosts = hosts(&wanted.hosts)?;
+    let dns = wanted.dns_config.clone().unwrap_or_default();
+    own.dns = (dns.nameservers.iter())
+        .map(|server| create::address(server))
+        .collect::<Result<_, _>>()?;
+    own.dns_search = dns.search;
+    own.dns_options = dns.options;
+    own.secrets = each(&wanted.secrets, &own.secrets, describe::secret, |secret| {
+        grant(&secret.name, &secret.file, SECRETS_DIRECTORY)
+    })?;
+    own.configs = each(&wanted.configs, &own.configs, describe::config, |config| {
+        grant(&config.name, &config.file, "/")
+    })?;
+    own.sysctls.clone_from(&wanted.sysctls);
+    own.cap_add.clone_from(&wanted.capability_add);
+    own.cap_drop.clone_from(&wanted.capability_drop);
+    let ulimits = wanted.ulimits.iter().map(|limit| {
+        let (soft, hard) = (limit.soft, limit.hard);
+        (limit.name.clone(), Ulimit { soft, hard })
+    });
+    own.ulimits = ulimits.collect();
+    own.oom_score_adj = wanted.oom_score_adj;
+    Ok(())
+}
+
+/// Refuses a wrong template, as Swarm does, and returns an example of its result. What a service has had before is not
+/// checked: in a Compose file, a text that is no template is one for the program.
+fn check_template(text: &str) -> Result<String, EngineError> {
+    let example = content_template::fill_sample(text);
+    example.map_err(|reason| bad_request(format!("invalid template `{text}`: {reason}")))
+}
+
+/// A mount, whose source and target may be templates.
+fn mount(wanted: &MountPoint) -> Result<Mount, EngineError> {
+    let example = MountPoint {
+        source: check_template(&wanted.source)?,
+        target: check_template(&wanted.target)?,
+        ..wanted.clone()
+    };
+    let mut mount = mounts::mount_point(&example)?;
+    mount.target = wanted.target.trim_end_matches('/').to_owned();
+    match &mut mount.source {
+        MountSource::Volume { name: source, .. } | MountSource::Bind { path: source, .. } => {
+            source.clone_from(&wanted.source);
+        }
+        MountSource::Anonymous { .. } | MountSource::Image { .. } | MountSource::Tmpfs { .. } => {}
+    }
+    Ok(mount)
+}
+
+/// Lines of `/etc/hosts`: an address with one or more names.
+fn hosts(lines: &[String]) -> Result<Vec<(String, HostAddress)>, EngineError> {
+    let mut hosts = Vec::new();
+    for line in lines {
+        let mut words = line.split_whitespace();
+        let address = match words.next() {
+            Some("host-gateway") => HostAddress::Gateway,
+            Some(word) => HostAddress::Address(create::address(word)?),
+            None => return Err(invalid("TaskTemplate.ContainerSpec.Hosts", line)),
+        };
+        hosts.extend(words.map(|name| (name.to_owned(), address.clone())));
+    }
+    Ok(hosts)
+}
+
+/// A secret or config as a file; a relative name is one in `directory`.
+fn grant(source: &str, file: &GrantedFile, directory: &str) -> Result<FileGrant, EngineError> {
+    let id = |field: &str, text: &str| match text {
+        "" => Ok(0),
+        text => text.parse().map_err(|_| invalid(field, text)),
+    };
+    let name = match file.name.as_str() {
+        "" => source,
+        name => name,
+    };
+    let target = if name.starts_with('/') {
+        name.to_owned()
+    } else {
+        format!("{directory}{name}")
+    };
+    Ok(FileGrant {
+        source: source.to_owned(),
+        target,
+        uid: id("File.UID", &file.uid)?,
+        gid: id("File.GID", &file.gid)?,
+        mode: file.mode,
+        rendered: None,
+    })
+}
+
+/// The networks that a client names in one of two places, by id as far as they exist.
+fn targets(state: &State, service: &SwarmService) -> Vec<NetworkTarget> {
+    let named = match service.task_template.networks.as_slice() {
+        [] => &service.networks,
+        _ => &service.task_template.networks,
+    };
+    let id = |target: &str| match target {
+        "host" | "none" => predefined_id(target),
+        other => lookup::network(state, other)
+            .map_or_else(|_| other.to_owned(), |network| network.id.to_string()),
+    };
+    let by_id = |named: &NetworkTarget| NetworkTarget {
+        target: id(&named.target),
+        aliases: named.aliases.clone(),
+    };
+    named.iter().map(by_id).collect()
+}
+
+/// An attachment keeps the settings that Docker's form lacks, such as a fixed address.
+fn network(
+    state: &State,
+    name: &ServiceName,
+    targets: &[NetworkTarget],
+    current: &NetworkMode,
+) -> Result<NetworkMode, EngineError> {
+    let is = |predefined: &str| {
+        let id = predefined_id(predefined);
+        targets.iter().any(|target| target.target == id)
+    };
+    match targets {
+        [] => {
+            return Ok(NetworkMode::Attached(vec![NetworkAttachment {
+                network: DEFAULT_NETWORK.to_owned(),
+                ..NetworkAttachment::default()
+            }]));
+        }
+        [_] if is("host") => return Ok(NetworkMode::Host),
+        [_] if is("none") => return Ok(NetworkMode::None),
+        _ if is("host") || is("none") => {
+            return Err(bad_request(
+                "the networks `host` and `none` cannot be combined with others",
+            ));
+        }
+        _ => {}
+    }
+    let known = match current {
+        NetworkMode::Attached(attachments) => attachments.as_slice(),
+        _ => &[],
+    };
+    let attachment = |target: &NetworkTarget| {
+        let network = &lookup::network(state, &target.target)?.spec.name;
+        let known = known.iter().find(|known| known.network == *network);
+        let aliases = target.aliases.iter();
+        Ok(NetworkAttachment {
+            network: network.clone(),
+            // The service's own name is an alias anyway.
+            aliases: aliases
+                .filter(|alias| **alias != name.service)
+                .cloned()
+                .collect(),
+            ..known.cloned().unwrap_or_default()
+        })
+    };
+    let attachments: Result<_, EngineError> = targets.iter().map(attachment).collect();
+    Ok(NetworkMode::Attached(attachments?))
+}
+
+fn port(wanted: &EndpointPort) -> Result<PublishedPort, EngineError> {
+    let protocol = match wanted.protocol.as_str() {
+        "" | "tcp" => Protocol::Tcp,
+        "udp" => Protocol::Udp,
+        other => return Err(unsupported("EndpointSpec.Ports.Protocol", other)),
+    };
+    let mode = match wanted.publish_mode.as_str() {
+        "" | "ingress" => PublishMode::Ingress,
+        "host" => PublishMode::Host,
+        other => return Err(invalid("EndpointSpec.Ports.PublishMode", other)),
+    };
+    if wanted.target_port == 0 {
+        return Err(invalid("EndpointSpec.Ports.TargetPort", "0"));
+    }
+    let published = Some(wanted.published_port).filter(|port| *port > 0);
+    Ok(PublishedPort {
+        host_ip: None,
+        published: published.map(|port| (port, port)),
+        target: wanted.target_port,
+        protocol,
+        mode,
+    })
+}
+
+/// Source: swarmkit `manager/controlapi/service.go`, `validateEndpointSpec`.
+fn check_ports(spec: &ServiceSpec) -> Result<(), EngineError> {
+    let mut ports = spec.container.ports.iter();
+    if spec.endpoint_mode == EndpointMode::Dnsrr && ports.any(PublishedPort::is_ingress) {
+        return Err(bad_request(
+            "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
+        ));
+    }
+    Ok(())
+}
+
+/// Limits that services of Docker do not have stay as they are.
+fn resources(
+    wanted: Option<&ResourceRequirements>,
+    current: &Resources,
+) -> Result<Resources, EngineError> {
+    let wanted = wanted.cloned().unwrap_or_default();
+    let limits = wanted.limits.unwrap_or_default();
+    let reservations = wanted.reservations.unwrap_or_default();
+    let non_zero = |number: u64| Some(number).filter(|number| *number > 0);
+    let millis = |field: &str, nano_cpus: u64| match nano_cpus {
+        1..1_000_000 => Err(bad_request(format!(
+            "invalid `{field}`: the smallest part of a CPU is a thousandth"
+        ))),
+        nano_cpus => Ok(non_zero(nano_cpus / 1_000_000)),
+    };
+    let generic = reservations.generic_resources.into_iter();
+    Ok(Resources {
+        cpu_limit_millis: millis("Limits.NanoCPUs", limits.nano_cpus)?,
+        memory_limit: non_zero(limits.memory_bytes),
+        pids_limit: Some(limits.pids).filter(|pids| *pids != 0),
+        cpu_reservation_millis: millis("Reservations.NanoCPUs", reservations.nano_cpus)?,
+        memory_reservation: non_zero(reservations.memory_bytes),
+        generic_reservations: generic
+            .map(|resource| resource.discrete_resource_spec)
+            .map(|resource| (resource.kind, resource.value))
+            .collect(),
+        ..current.clone()
+    })
+}
+
+fn placement(wanted: &TaskPlacement) -> Result<Placement, EngineError> {
+    for constraint in &wanted.constraints {
+        Constraint::parse(constraint).map_err(|error| bad_request(error.to_string()))?;
+    }
+    let preferences = wanted.preferences.iter();
+    Ok(Placement {
+        constraints: wanted.constraints.clone(),
+        spread: preferences
+            .map(|preference| preference.spread.spread_descriptor.clone())
+            .collect(),
+        max_replicas_per_node: number("Placement.MaxReplicas", wanted.max_replicas)?,
+        platforms: (wanted.platforms.iter())
+            .map(|platform| format!("{}/{}", platform.os, platform.architecture))
+            .collect(),
+    })
+}
+
+fn number(field: &str, number: u64) -> Result<u32, EngineError> {
+    u32::try_from(number).map_err(|_| invalid(field, &number.to_string()))
+}
+
+fn mode(wanted: &Mode) -> Result<ServiceMode, EngineError> {
+    let modes = [
+        wanted.replicated.is_some(),
+        wanted.global.is_some(),
+        wanted.replicated_job.is_some(),
+        wanted.global_job.is_some(),
+    ];
+    if modes.into_iter().filter(|is_set| *is_set).count() > 1 {
+        return Err(bad_request("must specify only one service mode"));
+    }
+    if wanted.global.is_some() {
+        return Ok(ServiceMode::Global);
+    }
+    if wanted.global_job.is_some() {
+        return Ok(ServiceMode::GlobalJob);
+    }
+    if let Some(job) = &wanted.replicated_job {
+        let concurrent = job.max_concurrent.unwrap_or(1);
+        let completions = job.total_completions.unwrap_or(concurrent);
+        return Ok(ServiceMode::ReplicatedJob {
+            completions: number("Mode.ReplicatedJob.TotalCompletions", completions)?,
+            concurrent: number("Mode.ReplicatedJob.MaxConcurrent", concurrent)?,
+        });
+    }
+    let replicated = wanted.replicated.as_ref();
+    let replicas = replicated.and_then(|replicated| replicated.replicas);
+    let replicas = number("Mode.Replicated.Replicas", replicas.unwrap_or(1))?;
+    Ok(ServiceMode::Replicated { replicas })
+}
+
+/// Without a policy, Swarm restarts containers always, and jobs after failures.
+fn restart(wanted: Option<&TaskRestart>, mode: ServiceMode) -> Result<RestartPolicy, EngineError> {
+    let wanted = wanted.cloned().unwrap_or_default();
+    let is_job = matches!(
+        mode,
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob
+    );
+    let condition = match wanted.condition.as_str() {
+        "none" => RestartCondition::Never,
+        "on-failure" => RestartCondition::OnFailure,
+        "" | "any" if is_job => RestartCondition::OnFailure,
+        "" | "any" => RestartCondition::Always,
+        other => return Err(invalid("TaskTemplate.RestartPolicy.Condition", other)),
+    };
+    let max_attempts = wanted.max_attempts.unwrap_or_default();
+    Ok(RestartPolicy {
+        condition,
+        delay: wanted.delay.map_or(RESTART_DELAY, Duration::from_nanos),
+        max_attempts: number("TaskTemplate.RestartPolicy.MaxAttempts", max_attempts)?,
+        window: Duration::from_nanos(wanted.window.unwrap_or_default()),
+    })
+}
+
+fn update_config(wanted: &UpdatePolicy) -> Result<UpdateConfig, EngineError> {
+    if !(0.0..=1.0).contains(&wanted.max_failure_ratio) {
+        return Err(bad_request(
+            "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1",
+        ));
+    }
+    Ok(UpdateConfig {
+        parallelism: number("UpdateConfig.Parallelism", wanted.parallelism)?,
+        delay: Duration::from_nanos(wanted.delay),
+        failure_action: match wanted.failure_action.as_str() {
+            "" | "pause" => FailureAction::Pause,
+            "continue" => FailureAction::Continue,
+            "rollback" => FailureAction::Rollback,
+            other => return Err(invalid("UpdateConfig.FailureAction", other)),
+        },
+        monitor: match wanted.monitor {
+            0 => MONITOR,
+            monitor => Duration::from_nanos(monitor),
+        },
+        max_failure_ratio: wanted.max_failure_ratio,
+        order: match wanted.order.as_str() {
+            "" | "stop-first" => UpdateOrder::StopFirst,
+            "start-first" => UpdateOrder::StartFirst,
+            other => return Err(invalid("UpdateConfig.Order", other)),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,337 @@
+//! Volumes: named ones from the cluster's state, and the anonymous ones of this host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use http::StatusCode;
+use scheduler::assignment::build::spec_of;
+use scheduler::control_plane::Command;
+use scheduler::model::container::{MountSource, Sibling};
+use scheduler::model::id::ContainerId;
+use scheduler::model::task::{DesiredState, Task};
+use scheduler::model::time::Timestamp;
+use scheduler::model::volume::{Volume, VolumeSpec, is_generated_name};
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use wharfie_host::first_to_mount;
+use wharfie_sys::time_format;
+use wharfie_volume::StoredVolume;
+
+use super::config::DriverConfig;
+use super::lifecycle::wait_for_state;
+use super::lookup;
+use super::mounts::volume_name;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::filters::Filters;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// A volume in a list.
+pub(super) struct VolumeRow {
+    pub(super) spec: VolumeSpec,
+    created_at: Timestamp,
+    /// The containers that may use an anonymous volume of this host; empty for any other volume.
+    holders: Vec<ContainerId>,
+}
+
+/// Docker's label, with an empty value, for volumes that were created without a name.
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
+impl VolumeRow {
+    fn named(volume: &Volume) -> Self {
+        Self {
+            spec: volume.spec.clone(),
+            created_at: volume.created_at,
+            holders: Vec::new(),
+        }
+    }
+
+    fn stored(volume: StoredVolume) -> Self {
+        Self {
+            holders: volume.holders().map(|(id, _)| id.clone()).collect(),
+            spec: volume.spec,
+            created_at: volume.created_at,
+        }
+    }
+
+    /// True if the container has the anonymous volume, or is about to take it over.
+    fn is_held_by(&self, task: &Task) -> bool {
+        let predecessor = (task.replaces.iter()).filter(|_| !task.status.was_prepared());
+        let mut containers = predecessor.chain([&task.container]);
+        containers.any(|container| self.holders.contains(container))
+    }
+
+    pub(super) fn is_anonymous(&self) -> bool {
+        !self.holders.is_empty()
+            || self.spec.labels.contains_key(ANONYMOUS_LABEL)
+            // Another container has mounted it by this name since.
+            || is_generated_name(&self.spec.name)
+    }
+}
+
+/// `GET /volumes`
+pub(crate) async fn list(context: &Context, request: &ApiRequest) -> ApiResult {
+    let known_filters = ["dangling", "driver", "label", "label!", "name"];
+    let filters = Filters::read(&request.params, &known_filters)?;
+    let names = filters.names()?;
+    let state = context.state();
+    let rows = all(context, &state).await?;
+    let ref_counts = count_refs(&state, &rows);
+    let volumes: Vec<Value> = rows
+        .iter()
+        .filter(|(name, row)| {
+            let is_dangling = !ref_counts.contains_key(*name) && !is_used(&state, name);
+            names.matches(name)
+                && filters.match_labels(&row.spec.labels)
+                && filters.any("driver", |driver| driver == "local")
+                && filters.any("dangling", |filter| {
+                    matches!(filter, "1" | "true") == is_dangling
+                })
+        })
+        .map(|(_, row)| describe(context, row))
+        .collect();
+    response::json(&json!({ "Volumes": volumes, "Warnings": null }))
+}
+
+/// All volumes by name: those of the cluster's state, and the anonymous ones of this host.
+pub(super) async fn all(
+    context: &Context,
+    state: &State,
+) -> Result<BTreeMap<String, VolumeRow>, EngineError> {
+    let stored = context.volumes.list().await?;
+    // A volume with a damaged description is not listed: without its owner, `prune` might remove it.
+    let anonymous = (stored.into_iter()).filter_map(|(name, volume)| {
+        let volume = volume.filter(|volume| volume.anonymous.is_some())?;
+        Some((name, VolumeRow::stored(volume)))
+    });
+    let named = state
+        .volumes
+        .iter()
+        .map(|(name, volume)| (name.clone(), VolumeRow::named(volume)));
+    // An anonymous volume that is mounted by its name is in both.
+    Ok(named.chain(anonymous).collect())
+}
+
+/// The number of containers, running or not, that have each volume.
+pub(super) fn count_refs(
+    state: &State,
+    rows: &BTreeMap<String, VolumeRow>,
+) -> BTreeMap<String, usize> {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for container in lookup::containers(state) {
+        let mut names: BTreeSet<&str> = slot::volumes(&container.definition).collect();
+        let anonymous = rows
+            .iter()
+            .filter(|(_, row)| row.is_held_by(&container.task))
+            .map(|(name, _)| name.as_str());
+        names.extend(anonymous);
+        for name in names {
+            *counts.entry(name.to_owned()).or_default() += 1;
+        }
+    }
+    counts
+}
+
+/// True if a version of a service mounts the volume, with or without containers.
+pub(super) fn is_used(state: &State, name: &str) -> bool {
+    state
+        .services
+        .values()
+        .flat_map(|service| service.versions.values().chain([&service.spec]))
+        .flat_map(|spec| &spec.container.mounts)
+        .any(
+            |mount| matches!(&mount.source, MountSource::Volume { name: used, .. } if used == name),
+        )
+}
+
+pub(super) fn describe(context: &Context, row: &VolumeRow) -> Value {
+    let spec = &row.spec;
+    let null_if_empty = |map: &BTreeMap<String, String>| {
+        if map.is_empty() {
+            Value::Null
+        } else {
+            json!(map)
+        }
+    };
+    let mut labels = spec.labels.clone();
+    if !row.holders.is_empty() {
+        labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+    }
+    json!({
+        "CreatedAt": time_format::rfc3339_seconds(row.created_at),
+        "Driver": "local",
+        "Labels": null_if_empty(&labels),
+        "Mountpoint": context.volumes.data_path(&spec.name).display().to_string(),
+        "Name": spec.name,
+        "Options": null_if_empty(&spec.driver_opts),
+        "Scope": "local",
+    })
+}
+
+/// `GET /volumes/{name}`
+pub(crate) async fn inspect(context: &Context, name: &str) -> ApiResult {
+    let rows = all(context, &context.state()).await?;
+    let row = rows
+        .get(name)
+        .ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
+    response::json(&describe(context, row))
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct VolumeCreateBody {
+    name: String,
+    driver: String,
+    driver_opts: BTreeMap<String, String>,
+    labels: BTreeMap<String, String>,
+}
+
+/// `POST /volumes/create`
+pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: VolumeCreateBody = request.json().await?;
+    let mut labels = body.labels;
+    let name = match body.name.as_str() {
+        "" => {
+            labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
+            hex::encode(rand::random::<[u8; 32]>())
+        }
+        name => volume_name(name)?,
+    };
+    let driver = DriverConfig {
+        name: body.driver,
+        options: body.driver_opts,
+    };
+    ensure(context, &name, driver, labels).await?;
+    let rows = all(context, &context.state()).await?;
+    let row = rows
+        .get(&name)
+        .ok_or_else(|| bad_request(format!("volume {name} was removed in the meantime")))?;
+    response::json_with_status(StatusCode::CREATED, &describe(context, row))
+}
+
+/// Refuses a name that no volume can have.
+pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
+    volume_name(name).map(drop)
+}
+
+/// Creates a volume. An existing one stays as it is, whatever the request says, as in Docker.
+pub(super) async fn ensure(
+    context: &Context,
+    name: &str,
+    driver: DriverConfig,
+    labels: BTreeMap<String, String>,
+) -> Result<(), EngineError> {
+    let DriverConfig {
+        name: driver,
+        options,
+    } = driver;
+    if !matches!(driver.as_str(), "" | "local") {
+        return Err(EngineError::NotFound(format!(
+            "create {name}: error looking up volume plugin {driver}: plugin \"{driver}\" not found"
+        )));
+    }
+    let is_known = |option: &&String| matches!(option.as_str(), "type" | "o" | "device" | "size");
+    if let Some(option) = options.keys().find(|option| !is_known(option)) {
+        let text = format!("create {name}: invalid option: \"{option}\"");
+        return Err(bad_request(text));
+    }
+    if !all(context, &context.state()).await?.contains_key(name) {
+        let spec = VolumeSpec {
+            name: name.to_owned(),
+            driver: "local".into(),
+            driver_opts: options,
+            labels,
+            external: false,
+        };
+        context.command(Command::CreateVolume { spec }).await?;
+    }
+    Ok(())
+}
+
+/// `DELETE /volumes/{name}?force=`
+pub(crate) async fn delete(context: &Context, request: &ApiRequest, name: &str) -> ApiResult {
+    match remove(context, name).await {
+        Err(EngineError::NoSuchVolume(_)) if request.params.flag("force") => {}
+        other => other?,
+    }
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// Removes a volume, and waits until its data is deleted.
+pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineError> {
+    check_not_borrowed(context, name).await?;
+    let stored = context.volumes.list().await?.remove(name);
+    if let Some(Some(volume)) = &stored {
+        check_not_held(&context.state(), &VolumeRow::stored(volume.clone()))?;
+    }
+    if !context.state().volumes.contains_key(name) {
+        stored.ok_or_else(|| EngineError::NoSuchVolume(name.to_owned()))?;
+        return Ok(context.volumes.remove(name).await?);
+    }
+    let command = Command::RemoveVolume {
+        name: name.to_owned(),
+    };
+    context.command(command).await?;
+    wait_for_state(context, |state| {
+        (!state.volumes.contains_key(name)).then_some(())
+    })
+    .await
+}
+
+/// A container with `volumes_from` keeps its mounts when the other container is gone. Only its node knows them then.
+async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineError> {
+    let state = context.state();
+    let borrows = |task: &&Arc<Task>| {
+        let service = state.service_of(task);
+        task.desired != DesiredState::Remove
+            && service.is_some_and(|service| !service.spec.container.volumes_from.is_empty())
+    };
+    let homes = state
+        .volumes
+        .get(name)
+        .into_iter()
+        .flat_map(|volume| volume.nodes());
+    for node in homes.filter(|node| **node != context.node) {
+        let mut tasks = state.node_tasks(node).filter(borrows);
+        if let Some(task) = tasks.find(|task| has_lost_volume_source(&state, task)) {
+            return Err(EngineError::Conflict(format!(
+                "remove {name}: container {} on its node may use it, through the volumes of a removed container: remove {0} first",
+                task.name
+            )));
+        }
+    }
+    let tasks = state.node_tasks(&context.node).filter(borrows);
+    let candidates = tasks.map(|task| task.container.clone()).collect();
+    let data = context.volumes.data_path(name);
+    let user = first_to_mount(&context.containers, candidates, &data).await;
+    match user.map_err(|error| EngineError::internal(&error))? {
+        Some(user) => Err(EngineError::Conflict(format!(
+            "remove {name}: volume is in use - [{user}]"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn has_lost_volume_source(state: &State, task: &Task) -> bool {
+    let spec = spec_of(state, task).into_iter();
+    spec.flat_map(|spec| &spec.container.volumes_from)
+        .any(|from| match &from.container {
+            Sibling::Container(name) => lookup::container(state, name).is_err(),
+            // Such a container follows the service's mounts.
+            Sibling::Service(_) => false,
+        })
+}
+
+fn check_not_held(state: &State, row: &VolumeRow) -> Result<(), EngineError> {
+    match state.tasks.values().find(|task| row.is_held_by(task)) {
+        Some(task) => Err(EngineError::Conflict(format!(
+            "remove {}: volume is in use - [{}]",
+            row.spec.name, task.container
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,112 @@
+//! `POST /containers/{id}/wait`: responds with the exit code when a container has ended.
+//!
+//! The headers are sent at once: the docker CLI starts the container only after it has received them.
+
+use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::task::Task;
+use scheduler::state::State;
+use serde_json::json;
+use wharfie_sys::tasks;
+
+use super::lookup;
+use crate::Context;
+use crate::error::bad_request;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    NotRunning,
+    NextExit,
+    Removed,
+}
+
+/// `POST /containers/{id}/wait?condition=`
+pub(crate) fn wait(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
+    let condition = match request.params.get("condition") {
+        None | Some("not-running") => Condition::NotRunning,
+        Some("next-exit") => Condition::NextExit,
+        Some("removed") => Condition::Removed,
+        Some(other) => return Err(bad_request(format!("invalid condition: \"{other}\""))),
+    };
+    // Subscribed before the headers are sent, so that no change after them is missed.
+    let mut states = context.watch();
+    let state = states.borrow_and_update().clone();
+    let container = lookup::container(&state, id)?;
+    let mut watcher = ExitWatcher::new(&state, &container.id, condition);
+    let (body_tx, response) = response::stream("application/json");
+    tasks::spawn(async move {
+        loop {
+            let state = states.borrow_and_update().clone();
+            if let Some(code) = watcher.exit_code(&state) {
+                let body = json!({ "StatusCode": code, "Error": null });
+                let _ = body_tx.send(response::json_line(&body)).await;
+                return;
+            }
+            tokio::select! {
+                changed = states.changed() => if changed.is_err() { return },
+                () = body_tx.closed() => return,
+            }
+        }
+    });
+    Ok(response)
+}
+
+/// Checks one state after the other until the condition is met.
+struct ExitWatcher {
+    container: ContainerId,
+    condition: Condition,
+    /// The last run that had ended before the wait; [`Condition::NextExit`] needs a later one.
+    previous_run: Option<TaskId>,
+    /// Of the last run that has ended.
+    exit_code: i32,
+}
+
+impl ExitWatcher {
+    fn new(state: &State, container: &ContainerId, condition: Condition) -> Self {
+        let last_ended = state
+            .container_tasks(container)
+            .rfind(|task| task.status.state.is_terminal());
+        Self {
+            container: container.clone(),
+            condition,
+            previous_run: last_ended.map(|task| task.id.clone()),
+            exit_code: last_ended.map_or(0, |task| exit_code(task)),
+        }
+    }
+
+    /// The exit code, once the condition is met.
+    fn exit_code(&mut self, state: &State) -> Option<i32> {
+        let mut has_exited = false;
+        for task in state.container_tasks(&self.container) {
+            if task.status.state.is_terminal() {
+                self.exit_code = exit_code(task);
+                has_exited |= self
+                    .previous_run
+                    .as_ref()
+                    .is_none_or(|previous| task.id > *previous);
+            }
+        }
+        let task = state.container(&self.container);
+        let is_met = match self.condition {
+            // A container that was only created, or waits for its restart, is not running.
+            Condition::NotRunning => task.is_none_or(|task| {
+                task.status.started_at.is_none() || task.status.state.is_terminal()
+            }),
+            Condition::NextExit => has_exited || task.is_none(),
+            Condition::Removed => task.is_none(),
+        };
+        is_met.then_some(self.exit_code)
+    }
+}
+
+/// Docker's exit code. For a process that could not start, the task has 125 to 127 already.
+fn exit_code(task: &Task) -> i32 {
+    let status = &task.status;
+    let default = if status.started_at.is_some() { 0 } else { 125 };
+    status.exit_code.unwrap_or(default)
+}
+
+#[cfg(test)]
+mod tests;

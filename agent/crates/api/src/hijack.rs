@@ -1,0 +1,170 @@
+//! Hijacked connections: streams in both directions, for `attach` and `exec`.
+//!
+//!     with `Upgrade: tcp`  ─► 101, then raw bytes both ways
+//!     without it           ─► 200 without a length; input is the request's body, or what follows it
+//!
+//! Output waits until the client has read the head of the response. Clients such as docker-py read the
+//! head from the socket themselves, and lose output that arrives together with it.
+
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use http::{HeaderValue, Response, StatusCode, Version, header};
+use hyper::body::Body as _;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio_util::io::{ReaderStream, StreamReader};
+use wharfie_sys::body::Body;
+
+use super::frame::Encoding;
+use super::socket::Socket;
+use crate::request::ApiRequest;
+use crate::response::set_content_type;
+
+/// Output that waits for a slow client; when the buffer is full, the process waits.
+const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
+
+/// The streams between a client and a process.
+pub(super) struct HijackedStream {
+    pub(super) input: Box<dyn AsyncRead + Send + Unpin>,
+    pub(super) output: Box<dyn AsyncWrite + Send + Unpin>,
+    /// Completes when the client has closed its connection. Never completes for a request that a
+    /// manager forwarded: there, reading or writing fails.
+    pub(super) closed: BoxFuture<'static, ()>,
+    pub(super) closer: Closer,
+}
+
+/// Closes a connection after the last byte of output.
+pub(super) struct Closer(Option<Arc<Socket>>);
+
+impl Closer {
+    /// Ends the output, and waits for the client to receive it.
+    pub(super) async fn close(self, mut output: Box<dyn AsyncWrite + Send + Unpin>) {
+        // Fails when the client has disconnected.
+        if output.shutdown().await.is_ok()
+            && let Some(socket) = self.0
+        {
+            socket.drain().await;
+        }
+    }
+}
+
+/// A connection whose response has not been sent yet.
+pub(super) struct PendingStream(BoxFuture<'static, Option<HijackedStream>>);
+
+impl PendingStream {
+    /// Returns as soon as the client has read the response's head; `None` if it disconnects before.
+    pub(super) async fn open(self) -> Option<HijackedStream> {
+        self.0.await
+    }
+}
+
+/// Takes over the connection of a request. The stream opens after the response has been returned.
+pub(super) fn hijack(
+    request: &mut ApiRequest,
+    encoding: Encoding,
+) -> (PendingStream, Response<Body>) {
+    let (pending, mut response) = match request.take_upgrade() {
+        Some(upgrade) => with_upgrade(request, upgrade),
+        None => without_upgrade(request),
+    };
+    set_content_type(&mut response, encoding.content_type());
+    (pending, response)
+}
+
+fn with_upgrade(request: &ApiRequest, upgrade: OnUpgrade) -> (PendingStream, Response<Body>) {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let headers = response.headers_mut();
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("tcp"));
+    let socket = request.socket();
+    let pending = async move {
+        let connection = TokioIo::new(upgrade.await.ok()?);
+        if let Some(socket) = &socket {
+            socket.wait_until_read().await;
+        }
+        let (input, output) = tokio::io::split(connection);
+        Some(HijackedStream {
+            input: Box::new(input),
+            output: Box::new(output),
+            closed: closed(socket.clone()),
+            closer: Closer(socket),
+        })
+    };
+    (PendingStream(Box::pin(pending)), response)
+}
+
+fn without_upgrade(request: &mut ApiRequest) -> (PendingStream, Response<Body>) {
+    let input = request.take_input();
+    let (output, body) = tokio::io::duplex(OUTPUT_BUFFER_BYTES);
+    let mut response = Response::new(Body::from_stream(ReaderStream::new(body)));
+    // HTTP/1.0 has no chunked encoding: the client gets the bytes as they are, until the connection ends.
+    *response.version_mut() = Version::HTTP_10;
+    let headers = response.headers_mut();
+    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    let stream = HijackedStream {
+        input,
+        output: Box::new(output),
+        closed: closed(request.socket()),
+        // The HTTP server closes the connection.
+        closer: Closer(None),
+    };
+    let pending = std::future::ready(Some(stream));
+    (PendingStream(Box::pin(pending)), response)
+}
+
+fn closed(socket: Option<Arc<Socket>>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        match socket {
+            Some(socket) => socket.closed().await,
+            None => std::future::pending().await,
+        }
+    })
+}
+
+/// The part of a request that holds its parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ParameterSource {
+    /// `exec`: the body, before the input.
+    Body,
+    /// `attach`: the query; a body of known length only repeats it.
+    Query,
+}
+
+impl ApiRequest {
+    /// The client's input for the process, if the client did not ask for an upgrade.
+    ///
+    /// A body of known length holds parameters (docker-modem repeats those of the query there), and the
+    /// input follows it.
+    fn take_input(&mut self) -> Box<dyn AsyncRead + Send + Unpin> {
+        let body = self.take_body();
+        let has_length = self.header("content-length").is_some();
+        if !has_length && !body.is_end_stream() {
+            return Box::new(StreamReader::new(body.into_data_stream()));
+        }
+        match self.socket() {
+            Some(socket) => Box::new(socket.take_input()),
+            None => Box::new(tokio::io::empty()),
+        }
+    }
+
+    /// Appends the input that follows the request to its body, so that the request can be forwarded to
+    /// another node.
+    pub(super) fn append_input(&mut self, parameters: ParameterSource) {
+        let body = self.take_body();
+        let has_length = self.header("content-length").is_some();
+        let input = match self.socket() {
+            Some(socket) if has_length || body.is_end_stream() => socket.take_input(),
+            _ => return self.set_body(body),
+        };
+        let body = match parameters {
+            ParameterSource::Body => body,
+            ParameterSource::Query => Body::empty(),
+        };
+        let chunks = body.into_data_stream().chain(ReaderStream::new(input));
+        self.set_body(Body::from_stream(chunks));
+    }
+}

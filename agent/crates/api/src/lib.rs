@@ -1,0 +1,108 @@
+//! The HTTP API on the node's Unix sockets: the Docker Engine API, and `/x/` for what Docker lacks.
+//!
+//!     client ─► server ─► request ─► route ─► docker::… or x::… ─► manager, drivers
+//!                                                └─► EngineError ─► status and Docker's message
+//!
+//! | path | served by |
+//! |---|---|
+//! | `/…`, `/v1.N/…` | [`docker`]: the Docker Engine API, one implementation for all versions |
+//! | `/x/…` | [`x`]: stacks, nodes, the cluster |
+//! | `/ui…` | [`ui`]: the web view, and the gateway that lets browsers in |
+//!
+//! [`proxy`] forwards a request to the node that runs the container, if only its host can answer.
+//! [`read_consistency`] confirms the cluster's state with the leader before it is shown.
+//!
+//! Docker's JSON types stay in [`docker`]; everything else uses the scheduler's types. Handlers keep no
+//! state between requests except in [`Context`]: they answer from the cluster's state and the drivers.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use scheduler::model::node::Role;
+use tokio::net::UnixListener;
+use tokio_util::sync::CancellationToken;
+use wharfie_sys::tasks;
+
+pub mod backup_schedule;
+mod buildkit;
+mod context;
+pub mod detach;
+pub mod docker;
+mod error;
+mod filters;
+mod frame;
+mod hijack;
+mod listen;
+pub mod locked;
+pub mod proxy;
+mod query;
+mod read_consistency;
+pub mod remote;
+mod request;
+mod request_line;
+mod response;
+mod rootless;
+mod route;
+mod server;
+mod socket;
+mod startup;
+pub mod ui;
+mod upload;
+mod version;
+pub mod x;
+
+pub use context::Context;
+pub use docker::event_history::Events;
+use docker::event_history::Versions;
+use docker::webhooks;
+pub use error::EngineError;
+pub use frame::OWN_USER_AGENT;
+pub use listen::{ListenError, listen};
+pub use read_consistency::HEADER as STALE_HEADER;
+use remote::RemoteListener;
+pub use response::ERROR_TRAILER;
+
+/// Serves the sockets until shutdown; open connections get a moment to end. Remote clients are passed on to `socket`, one of
+/// them. Meanwhile, events are published, saved and sent to webhooks.
+pub async fn serve(
+    context: Arc<Context>,
+    listeners: Vec<UnixListener>,
+    remote: Vec<RemoteListener>,
+    socket: PathBuf,
+    shutdown: CancellationToken,
+) {
+    x::volumes::resume_paused(&context).await;
+    let events = context.events.clone();
+    let versions = match context.membership.role() {
+        Some(Role::Worker) => Versions::Own,
+        Some(Role::Manager) | None => Versions::Replicated,
+    };
+    let publisher =
+        tasks::spawn((events.clone()).publish_changes(context.watch(), versions, shutdown.clone()));
+    let webhooks = tasks::spawn(webhooks::run(context.clone()));
+    let cleanup = (context.membership.role() != Some(Role::Worker))
+        .then(|| tasks::spawn(x::volumes::abort_leftovers(context.clone())));
+    let saver = tasks::spawn(events.save(shutdown.clone()));
+    tokio::select! {
+        () = startup::wait_for_first_report(&context) => {}
+        () = shutdown.cancelled() => {}
+    }
+    let servers = listeners
+        .into_iter()
+        .map(|listener| server::run(context.clone(), listener, shutdown.clone()));
+    let remote = remote
+        .into_iter()
+        .map(|listener| remote::serve(listener, socket.clone(), shutdown.clone()));
+    let ui = ui::serve(context.clone(), socket.clone(), shutdown.clone());
+    let readers = ui::serve_readers(context.clone(), socket.clone(), shutdown.clone());
+    futures::future::join4(join_all(servers), join_all(remote), ui, readers).await;
+    publisher.abort();
+    webhooks.abort();
+    if let Some(cleanup) = cleanup {
+        cleanup.abort();
+    }
+    // It ends after a last write. Errors are panics.
+    let _ = saver.await;
+}

@@ -1,0 +1,109 @@
+//! The API of a locked manager, until a user brings the unlock key.
+//!
+//! | request | response |
+//! |---|---|
+//! | `POST /swarm/unlock` | 200 and the node starts, or 401 for a wrong key |
+//! | `GET /_ping`, `/info`, `/version` | enough for `docker swarm unlock` |
+//! | all others | 503, with the command that unlocks |
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+
+use futures::future::select_all;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::mpsc;
+use wharfie_sys::body::Body;
+use wharfie_sys::encryption::NodeKey;
+use wharfie_sys::tasks;
+
+use super::error::{Dialect, EngineError};
+use super::request::ApiRequest;
+use super::response::{self, ApiResult};
+use super::{docker, server};
+
+/// `POST /swarm/unlock`
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UnlockRequest {
+    pub unlock_key: String,
+}
+
+/// The node's key, and the unlock key that has opened it.
+type Unlocked = (NodeKey, String);
+
+/// Serves the sockets until a request has the right key. Later clients wait in the sockets' queues for the whole API.
+pub async fn wait_for_unlock(data_root: &Path, listeners: &[UnixListener]) -> Unlocked {
+    let (unlocked_tx, mut unlocked_rx) = mpsc::channel(1);
+    loop {
+        let accepting = listeners.iter().map(|listener| Box::pin(listener.accept()));
+        tokio::select! {
+            biased;
+            Some(unlocked) = unlocked_rx.recv() => return unlocked,
+            (accepted, ..) = select_all(accepting) => match accepted {
+                Ok((stream, _)) => drop(tasks::spawn(serve(stream, data_root.to_owned(), unlocked_tx.clone()))),
+                Err(_) => tokio::time::sleep(server::ACCEPT_BACKOFF).await,
+            },
+        }
+    }
+}
+
+async fn serve(stream: UnixStream, data_root: PathBuf, unlocked_tx: mpsc::Sender<Unlocked>) {
+    let service = service_fn(|request: Request<Incoming>| async {
+        let answer = respond(request.map(Body::new), &data_root, &unlocked_tx).await;
+        let mut response: Response<Body> =
+            answer.unwrap_or_else(|error| error.into_response(Dialect::Wharfie));
+        server::add_docker_headers(response.headers_mut());
+        Ok::<_, Infallible>(response)
+    });
+    // One request a connection: the next one may be for the unlocked node. Errors are those of clients that disconnect.
+    let _ = http1::Builder::new()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service)
+        .await;
+}
+
+async fn respond(
+    request: Request<Body>,
+    data_root: &Path,
+    unlocked_tx: &mpsc::Sender<Unlocked>,
+) -> ApiResult {
+    let mut request = ApiRequest::new(request)?;
+    let (method, path) = (request.method().clone(), request.path.join("/"));
+    match (method.as_str(), path.as_str()) {
+        ("GET" | "HEAD", "_ping") => Ok(Response::new(Body::from("OK"))),
+        ("GET", "info") => response::json(&json!({"Swarm": {"LocalNodeState": "locked"}})),
+        ("GET", "version") => response::json(&json!({
+            "Version": env!("CARGO_PKG_VERSION"),
+            "ApiVersion": docker::API_VERSION,
+        })),
+        ("POST", "swarm/unlock") => {
+            let UnlockRequest { unlock_key } = request.json().await?;
+            let unlock_key = unlock_key.trim().to_owned();
+            let key =
+                NodeKey::unlock(data_root, &unlock_key).ok_or_else(|| EngineError::Hinted {
+                    status: StatusCode::UNAUTHORIZED,
+                    message: "invalid key".to_owned(),
+                    hint: Some(
+                        "A manager that was away while the key was rotated needs the one before."
+                            .to_owned(),
+                    ),
+                })?;
+            // Another request may have been first.
+            let _ = unlocked_tx.try_send((key, unlock_key));
+            response::empty(StatusCode::OK)
+        }
+        _ => Err(EngineError::Hinted {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            message: "this manager is locked: its state is encrypted with the cluster's unlock key"
+                .to_owned(),
+            hint: Some("Run `wharfie cluster unlock`. Another manager shows the key with `wharfie cluster unlock-key`; without it, restore a backup on an empty data root.".to_owned()),
+        }),
+    }
+}

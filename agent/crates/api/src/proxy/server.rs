@@ -1,0 +1,95 @@
+//! Serves the requests that managers forward to this node.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use http::uri::PathAndQuery;
+use http::{Request, Response, StatusCode, Uri};
+use hyper::body::Incoming;
+use wharfie_cluster::peer;
+use wharfie_cluster::peer::refuse;
+use wharfie_sys::body::Body;
+
+use super::PREFIX;
+use crate::request::Origin;
+use crate::{Context, server};
+
+/// Responds with 503 until [`ProxyServer::open`] is called: the port for other nodes opens before the
+/// API can serve anything. Does not keep the API's context alive.
+#[derive(Clone, Default)]
+pub struct ProxyServer(Arc<OnceLock<Weak<Context>>>);
+
+impl ProxyServer {
+    /// Starts to serve requests. Later calls have no effect.
+    pub fn open(&self, context: &Arc<Context>) {
+        let _ = self.0.set(Arc::downgrade(context));
+    }
+
+    /// The handler for everything below [`PREFIX`].
+    pub fn handler(&self) -> peer::Handler {
+        let server = self.clone();
+        Arc::new(move |_caller, request| {
+            let server = server.clone();
+            Box::pin(async move { server.handle(request).await })
+        })
+    }
+
+    async fn handle(&self, mut request: Request<Incoming>) -> Response<Body> {
+        let Some(context) = self.0.get().and_then(Weak::upgrade) else {
+            return refuse(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this node is starting: its API is not ready yet",
+            );
+        };
+        let Some(uri) = local_uri(request.uri()) else {
+            return refuse(
+                StatusCode::NOT_FOUND,
+                "this path is not served to other nodes",
+            );
+        };
+        *request.uri_mut() = uri;
+        request.extensions_mut().insert(Origin::Manager);
+        server::handle(context, request.map(Body::new)).await
+    }
+}
+
+/// The path in the node's own API; `None` unless it is one of those that need the host.
+fn local_uri(uri: &Uri) -> Option<Uri> {
+    let path = uri.path().strip_prefix(PREFIX)?;
+    let needs_host = ["containers/", "exec/", "x/host/"]
+        .iter()
+        .any(|prefix| path.starts_with(prefix));
+    if !needs_host {
+        return None;
+    }
+    let query = uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
+    let path: PathAndQuery = format!("/{path}{query}").parse().ok()?;
+    Some(Uri::from(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(forwarded: &str, expected: Option<&str>) {
+        let local = local_uri(&forwarded.parse().unwrap());
+        assert_eq!(local.map(|uri| uri.to_string()).as_deref(), expected);
+    }
+
+    #[test]
+    fn serves_only_paths_that_need_the_host() {
+        check(
+            "/peer/api/containers/1f/logs?follow=1&tail=all",
+            Some("/containers/1f/logs?follow=1&tail=all"),
+        );
+        check("/peer/api/exec/1f/start", Some("/exec/1f/start"));
+        check("/peer/api/x/host/containers", Some("/x/host/containers"));
+        check("/peer/api/x/cluster/leave", None);
+        check("/peer/api/images/json", None);
+        check("/peer/api/", None);
+        check("/containers/1f/logs", None);
+    }
+}

@@ -1,0 +1,197 @@
+//! Decides which node must serve a request: the one that runs the container, unless the state is enough.
+
+use std::sync::Arc;
+
+use scheduler::model::id::{ContainerId, NodeId};
+use scheduler::model::node::{Node, NodeStatus, Role};
+use scheduler::state::State;
+use wharfie_cluster::peer::{PeerAddress, PeerError};
+use wharfie_runtime::spec::parse_signal;
+use wharfie_sys::time_format;
+
+use super::ProxyError;
+use crate::Context;
+use crate::docker::exec::id;
+use crate::docker::lookup::{self, ContainerRef};
+use crate::error::EngineError;
+use crate::request::{ApiRequest, Origin};
+
+/// Another node that a request is forwarded to.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(super) node: Arc<Node>,
+    pub(super) peer: PeerAddress,
+    /// The container's name, for messages.
+    pub(super) container: String,
+}
+
+impl Target {
+    pub(super) fn no_response(&self, source: PeerError) -> ProxyError {
+        ProxyError::NoResponse {
+            node: self.node.description.hostname.clone(),
+            container: self.container.clone(),
+            source: Box::new(source),
+        }
+    }
+
+    pub(super) fn invalid_response(&self, reason: &impl ToString) -> ProxyError {
+        ProxyError::InvalidResponse {
+            node: self.node.description.hostname.clone(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// The target of a request below `/containers/`; `None` if this node can answer it.
+///
+/// # Errors
+///
+/// Returns [`ProxyError`] when the container's node is down.
+pub(crate) fn container_target(
+    context: &Context,
+    request: &ApiRequest,
+    id: &str,
+    action: &str,
+) -> Result<Option<(Target, ContainerId)>, EngineError> {
+    if !needs_host(request, action) {
+        return Ok(None);
+    }
+    let state = context.state();
+    // The handler looks it up again, and reports a missing container in Docker's words for the action.
+    let Ok(container) = lookup::container(&state, id) else {
+        return Ok(None);
+    };
+    let Some(target) = target_of(context, &state, &container)? else {
+        return Ok(None);
+    };
+    match request.origin() {
+        Origin::Socket => Ok(Some((target, container.id))),
+        // The container has moved since the manager looked it up.
+        Origin::Manager => Err(EngineError::NoSuchContainer(id.to_owned())),
+    }
+}
+
+/// The target of a request below `/exec/`: the id of an exec contains its node.
+///
+/// # Errors
+///
+/// Returns [`ProxyError`] when that node is down.
+pub(crate) fn exec_target(
+    context: &Context,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Option<Target>, EngineError> {
+    let Some(node) = id::node_of(id).filter(|node| *node != context.node) else {
+        return Ok(None);
+    };
+    let state = context.state();
+    match state.nodes.get(&node) {
+        Some(node) if is_manager(context) && request.origin() == Origin::Socket => {
+            Ok(Some(target(node, "of this exec instance")?))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The node of a container; `None` if it is this one.
+///
+/// # Errors
+///
+/// Returns [`ProxyError`] when that node is down.
+pub(crate) fn target_of(
+    context: &Context,
+    state: &State,
+    container: &ContainerRef,
+) -> Result<Option<Target>, ProxyError> {
+    let Some(node) = container
+        .task
+        .node
+        .as_ref()
+        .filter(|node| **node != context.node)
+    else {
+        return Ok(None);
+    };
+    match state.nodes.get(node) {
+        Some(node) if is_manager(context) => target(node, &container.task.name).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// The node with the data of a volume; `None` if it is this one.
+///
+/// # Errors
+///
+/// Returns [`ProxyError`] when that node is down.
+pub(crate) fn volume_target(
+    context: &Context,
+    state: &State,
+    id: &NodeId,
+    volume: &str,
+) -> Result<Option<Target>, ProxyError> {
+    if *id == context.node {
+        return Ok(None);
+    }
+    let container = format!("with volume {volume}");
+    match state.nodes.get(id) {
+        Some(node) => target(node, &container).map(Some),
+        None => Err(ProxyError::NoAddress {
+            node: id.to_string(),
+            container,
+        }),
+    }
+}
+
+/// A node as a target; `None` if it is this one, or cannot be reached.
+pub(crate) fn node_target(context: &Context, state: &State, id: &NodeId) -> Option<Target> {
+    let node = state.nodes.get(id).filter(|node| node.id != context.node)?;
+    if !is_manager(context) {
+        return None;
+    }
+    target(node, "").ok()
+}
+
+fn is_manager(context: &Context) -> bool {
+    context.membership.role() == Some(Role::Manager)
+}
+
+fn target(node: &Arc<Node>, container: &str) -> Result<Target, ProxyError> {
+    if node.status == NodeStatus::Down {
+        return Err(node_down(node, container));
+    }
+    let address = node.address.ok_or_else(|| ProxyError::NoAddress {
+        node: node.description.hostname.clone(),
+        container: container.to_owned(),
+    })?;
+    Ok(Target {
+        node: node.clone(),
+        peer: PeerAddress::member(node.id.clone(), address),
+        container: container.to_owned(),
+    })
+}
+
+pub(crate) fn node_down(node: &Node, container: &str) -> ProxyError {
+    ProxyError::NodeDown {
+        node: node.description.hostname.clone(),
+        since: time_format::rfc3339_seconds(node.status_since),
+        container: container.to_owned(),
+    }
+}
+
+/// True if only the container's host can serve the request. Managers answer all others from the state,
+/// or turn them into commands.
+fn needs_host(request: &ApiRequest, action: &str) -> bool {
+    match (request.method().as_str(), action) {
+        ("GET", "logs" | "top" | "stats" | "archive" | "export" | "changes")
+        | ("HEAD" | "PUT", "archive")
+        | ("POST", "attach" | "resize" | "exec" | "pause" | "unpause") => true,
+        // SIGKILL changes the desired state; any other signal goes to the process.
+        ("POST", "kill") => {
+            let signal = request.params.get("signal").unwrap_or("KILL");
+            parse_signal(signal).is_ok_and(|signal| signal != nix::libc::SIGKILL)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,206 @@
+//! Makes reads linearizable: before a manager answers, it confirms with the leader that its state is
+//! current (ReadIndex).
+//!
+//!     request ─► [`StateUse::of`] ─► None ──────────────────────────────────► handler
+//!                    ├─► Lookup ─► read index, if there is a quorum ────────► handler
+//!                    └─► Response ─► read index ── confirmed ───────────────► handler
+//!                                       └── no quorum ─► stale read accepted? ── yes ─► handler, [`HEADER`]
+//!                                                                             └─ no ──► 503
+//!
+//! So any manager can answer, also one that lags behind, or that was the leader a moment ago; and what
+//! one manager has answered, every other one answers from then on. Concurrent requests share one read
+//! index.
+//!
+//! Without a quorum the current state is unknown. Docker's clients have no way to learn that a response
+//! is stale, so they get an error. Wharfie's own client sends [`HEADER`], gets the last state that this
+//! manager knows, and prints the warning. Requests that need only this host (logs, exec, files) are
+//! served as usual.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use wharfie_sys::body::Body;
+
+use super::Context;
+use super::error::EngineError;
+use crate::request::{ApiRequest, Origin};
+
+/// In a request: the client accepts a stale read. In a response: the warning that it is one.
+pub const HEADER: &str = "wharfie-stale";
+
+/// An election takes a second or two, and a few on a busy machine.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
+/// For this long after a timeout, requests wait only for [`SHORT_READ_INDEX_TIMEOUT`].
+const QUORUM_BACKOFF: Duration = Duration::from_secs(15);
+const SHORT_READ_INDEX_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The part that the cluster's state has in a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StateUse {
+    /// None: the request is about this node alone, or its response says itself how current it is.
+    None,
+    /// The handler looks something up and then acts; its changes are committed by the leader anyway.
+    Lookup,
+    /// The response shows the state.
+    Response,
+}
+
+impl StateUse {
+    fn of(method: &str, path: &[&str]) -> Self {
+        let is_read = method == "GET" || method == "HEAD";
+        match path {
+            ["containers", "json"]
+            | ["containers", _, "json"]
+            | ["networks" | "volumes" | "secrets" | "configs", ..]
+            | ["swarm" | "nodes" | "services" | "tasks"]
+            | ["nodes" | "services" | "tasks", _]
+            | ["x", "stacks" | "nodes" | "jobs" | "ui" | "unused", ..]
+            | ["x", "cluster", "ca" | "backup"]
+                if is_read =>
+            {
+                Self::Response
+            }
+            [
+                "containers" | "exec" | "networks" | "volumes" | "secrets" | "configs",
+                ..,
+            ]
+            | ["nodes" | "services" | "tasks", ..]
+            | ["swarm", "update"]
+            | ["x", "stacks" | "nodes" | "volumes", ..]
+            | ["x", "cluster", "tokens" | "ca" | "settings"] => Self::Lookup,
+            _ => Self::None,
+        }
+    }
+}
+
+/// Remembers the last read that found no quorum, so that later requests fail fast.
+#[derive(Debug, Default)]
+pub struct QuorumBackoff(Mutex<Option<Instant>>);
+
+impl QuorumBackoff {
+    fn record(&self, timed_out_at: Option<Instant>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = timed_out_at;
+    }
+
+    fn timeout(&self) -> Duration {
+        let timed_out_at = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if timed_out_at.is_some_and(|at| at.elapsed() < QUORUM_BACKOFF) {
+            SHORT_READ_INDEX_TIMEOUT
+        } else {
+            READ_INDEX_TIMEOUT
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Freshness {
+    Current,
+    Stale,
+}
+
+/// Brings this node's state up to date before a request is handled.
+///
+/// # Errors
+///
+/// Returns [`EngineError::Hinted`] if there is no quorum and the client does not accept a stale read.
+pub(super) async fn ensure(
+    context: &Context,
+    request: &ApiRequest,
+) -> Result<Freshness, EngineError> {
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    let state_use = StateUse::of(request.method().as_str(), &path);
+    // A manager has already confirmed its state before it forwards a request.
+    if state_use == StateUse::None || request.origin() == Origin::Manager {
+        return Ok(Freshness::Current);
+    }
+    let backoff = &context.quorum_backoff;
+    let confirmed = tokio::time::timeout(backoff.timeout(), context.manager.read_index()).await;
+    if matches!(confirmed, Ok(Ok(()))) {
+        backoff.record(None);
+        return Ok(Freshness::Current);
+    }
+    backoff.record(Some(Instant::now()));
+    match state_use {
+        StateUse::None | StateUse::Lookup => Ok(Freshness::Current),
+        StateUse::Response if request.header(HEADER).is_some() => Ok(Freshness::Stale),
+        StateUse::Response => Err(EngineError::Hinted {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            message: "the cluster has no quorum: its current state is unknown".to_owned(),
+            hint: Some(
+                "The `wharfie` command shows the last state that this manager knows.".to_owned(),
+            ),
+        }),
+    }
+}
+
+/// Adds the warning to a stale response.
+pub(super) fn mark(context: &Context, freshness: Freshness, response: &mut Response<Body>) {
+    if freshness == Freshness::Current {
+        return;
+    }
+    let state = context.state();
+    let name = state
+        .nodes
+        .get(&context.node)
+        .map_or(context.node.as_str(), |node| node.name());
+    let warning = format!(
+        "the cluster has no quorum: this is the last state that {name} knows, and may be out of date"
+    );
+    // A host name with characters that no header can have is left out.
+    let value = HeaderValue::from_str(&warning).unwrap_or(HeaderValue::from_static(
+        "the cluster has no quorum: this is the last known state, and may be out of date",
+    ));
+    response
+        .headers_mut()
+        .insert(HeaderName::from_static(HEADER), value);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(request: &str, expected: StateUse) {
+        let (method, path) = request.split_once(" /").unwrap();
+        let path: Vec<&str> = path.split('/').collect();
+        assert_eq!(StateUse::of(method, &path), expected, "{request}");
+    }
+
+    #[test]
+    fn responses_that_show_the_state_need_a_quorum() {
+        check("GET /containers/json", StateUse::Response);
+        check("GET /containers/web/json", StateUse::Response);
+        check("GET /networks/front", StateUse::Response);
+        check("GET /volumes", StateUse::Response);
+        check("GET /x/stacks/shop/why/web", StateUse::Response);
+        check("GET /x/nodes", StateUse::Response);
+        check("GET /x/jobs", StateUse::Response);
+        check("GET /x/cluster/backup", StateUse::Response);
+        check("GET /services", StateUse::Response);
+        check("GET /tasks/web.1", StateUse::Response);
+    }
+
+    #[test]
+    fn lookups_go_on_without_a_quorum() {
+        check("GET /containers/web/logs", StateUse::Lookup);
+        check("POST /containers/web/exec", StateUse::Lookup);
+        check("GET /containers/web/archive", StateUse::Lookup);
+        check("PUT /x/stacks/shop", StateUse::Lookup);
+        check("GET /services/web/logs", StateUse::Lookup);
+        check("DELETE /networks/front", StateUse::Lookup);
+        check("GET /x/volumes/data/archive", StateUse::Lookup);
+    }
+
+    #[test]
+    fn requests_about_this_node_never_wait_for_the_leader() {
+        check("GET /_ping", StateUse::None);
+        check("GET /images/json", StateUse::None);
+        check("GET /x/cluster", StateUse::None);
+        // It says itself how current it is.
+        check("GET /x/overview/watch", StateUse::None);
+        check("GET /ui", StateUse::None);
+        check("GET /x/host/containers", StateUse::None);
+        check("POST /x/cluster/recover", StateUse::None);
+    }
+}

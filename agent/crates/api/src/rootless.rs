@@ -1,0 +1,15 @@
+//! Warnings about the settings of a container that a rootless node cannot honour.
+
+use scheduler::model::container::{ContainerSpec, NetworkMode};
+use wharfie_runtime::ignored_limits;
+use wharfie_sys::host_network::is_rootless;
+
+/// A sentence for each such setting; none on a node with root.
+pub(super) fn warnings(spec: &ContainerSpec) -> Vec<String> {
+    let host_network = (is_rootless() && spec.network == NetworkMode::Host).then(|| {
+        "the network `host` of a rootless node is its own namespace: the host does not reach ports there; publish them on another network".to_owned()
+    });
+    (host_network.into_iter())
+        .chain(ignored_limits(&spec.resources))
+        .collect()
+}

@@ -1,0 +1,162 @@
+//! The HTTP server on the node's Unix sockets.
+//!
+//!     accept ─► HTTP/1 ─► from a web page? 403 ─► route ─► response + Api-Version, Ostype, Server
+//!
+//! Access to the socket is as good as root: file permissions are its only protection, and there is no
+//! TCP port without certificates. A panic in a handler ends that connection and nothing else.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use wharfie_sys::body::Body;
+
+use super::error::{Dialect, EngineError};
+use super::socket::{Socket, SocketStream};
+use super::{Context, docker, route};
+use crate::read_consistency;
+use crate::request::ApiRequest;
+
+/// Time for open requests to end on shutdown. Streams never end by themselves.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// Time for a client that has just connected to send its first request, when the node ends or restarts.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Pause after an error of `accept` (too many open files), so that the loop does not spin.
+pub(super) const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Serves one socket until shutdown.
+pub(super) async fn run(
+    context: Arc<Context>,
+    listener: UnixListener,
+    shutdown: CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    // A client that has just made the node join a cluster must ask the next process about it.
+    let restart = context.membership.restart_requested();
+    loop {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => break,
+            () = restart.cancelled() => break,
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => {
+                    connections.spawn(serve_connection(context.clone(), stream, shutdown.clone()).boxed());
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
+            },
+        }
+    }
+    let all_ended = async { while connections.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, all_ended).await;
+}
+
+async fn serve_connection(context: Arc<Context>, stream: UnixStream, shutdown: CancellationToken) {
+    let socket = Socket::new(stream);
+    let connection = SocketStream::new(socket.clone());
+    let has_request = CancellationToken::new();
+    let first_request = has_request.clone();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        first_request.cancel();
+        let context = context.clone();
+        request.extensions_mut().insert(socket.clone());
+        async move { Ok::<_, Infallible>(handle(context, request.map(Body::new)).await) }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .serve_connection(TokioIo::new(connection), service)
+        .with_upgrades();
+    tokio::pin!(connection);
+    tokio::select! {
+        // Errors are those of clients that disconnect.
+        _ = connection.as_mut() => {}
+        () = shutdown.cancelled() => {
+            // hyper closes a connection without a request at once, and the client would see it reset.
+            tokio::select! {
+                _ = connection.as_mut() => return,
+                _ = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, has_request.cancelled()) => {}
+            }
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
+        }
+    }
+}
+
+/// Responds to one request; errors become responses, too.
+pub(super) async fn handle(context: Arc<Context>, request: Request<Body>) -> Response<Body> {
+    let started = Instant::now();
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let mut response = match respond(context, request).await {
+        Ok(response) => response,
+        Err((dialect, error)) => error.into_response(dialect),
+    };
+    add_docker_headers(response.headers_mut());
+    tracing::debug!(
+        %method, path, status = response.status().as_u16(), elapsed = ?started.elapsed(),
+        "handled request"
+    );
+    response
+}
+
+async fn respond(
+    context: Arc<Context>,
+    request: Request<Body>,
+) -> Result<Response<Body>, (Dialect, EngineError)> {
+    refuse_browsers(request.headers()).map_err(|error| (Dialect::Docker, error))?;
+    let request = ApiRequest::new(request).map_err(|error| (Dialect::Docker, error))?;
+    let dialect = request.dialect;
+    let freshness = read_consistency::ensure(&context, &request)
+        .await
+        .map_err(|error| (dialect, error))?;
+    let mut response = route::route(context.clone(), request)
+        .await
+        .map_err(|error| (dialect, error))?;
+    read_consistency::mark(&context, freshness, &mut response);
+    Ok(response)
+}
+
+/// A web page in a browser on this machine must not reach the engine through a proxy or a port forward.
+fn refuse_browsers(headers: &HeaderMap) -> Result<(), EngineError> {
+    let sent_by_browsers = ["origin", "sec-fetch-site", "sec-fetch-mode"];
+    match sent_by_browsers
+        .iter()
+        .find(|name| headers.contains_key(**name))
+    {
+        Some(name) => Err(EngineError::Forbidden(format!(
+            "requests from web pages are refused (this one has the header `{name}`)"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Adds the headers that every response of Docker has.
+pub(super) fn add_docker_headers(headers: &mut HeaderMap) {
+    let docker_headers = [
+        (HeaderName::from_static("api-version"), docker::API_VERSION),
+        (HeaderName::from_static("docker-experimental"), "false"),
+        (HeaderName::from_static("ostype"), "linux"),
+        (
+            header::SERVER,
+            concat!("wharfie/", env!("CARGO_PKG_VERSION"), " (linux)"),
+        ),
+    ];
+    for (name, value) in docker_headers {
+        headers
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+}

@@ -1,0 +1,45 @@
+//! Holds the API back until the state knows the containers that ended while the node was away.
+//!
+//! After a reboot the state still says "running". An `up` that starts the node would find nothing to do, and succeed
+//! while nothing runs. Clients wait in the socket's queue meanwhile.
+
+use std::time::Duration;
+
+use scheduler::model::node::Role;
+use scheduler::model::task::TaskState;
+use wharfie_runtime::Phase;
+
+use super::Context;
+use super::docker::lifecycle::wait_for_state;
+
+/// The node reports within milliseconds, unless its disk is full.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns at once on a node that needs other managers: they may be away, and its API must answer all the same.
+pub(super) async fn wait_for_first_report(context: &Context) {
+    let state = context.state();
+    let has_other_managers =
+        (state.nodes.values()).any(|node| node.role == Role::Manager && node.id != context.node);
+    if has_other_managers || context.membership.role() == Some(Role::Worker) {
+        return;
+    }
+    let mut ended = Vec::new();
+    for task in state.node_tasks(&context.node) {
+        if task.status.state == TaskState::Running {
+            let observed = context.containers.observe(&task.container).await;
+            if observed.is_none_or(|observed| matches!(observed.phase, Phase::Ended(_))) {
+                ended.push(&task.id);
+            }
+        }
+    }
+    let reported = wait_for_state(context, |state| {
+        let mut tasks = ended.iter().filter_map(|id| state.tasks.get(*id));
+        (tasks.all(|task| task.status.state.is_terminal())).then_some(())
+    });
+    if tokio::time::timeout(REPORT_TIMEOUT, reported)
+        .await
+        .is_err()
+    {
+        tracing::warn!("the state still shows containers as running that have ended");
+    }
+}

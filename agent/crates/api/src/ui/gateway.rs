@@ -1,0 +1,534 @@
+//! Lets browsers in, and programs with a token: logs users in, checks each request, and passes it on to the API's socket.
+//!
+//!     request with `Authorization` ─► token ─► only reads? ────────────────► socket
+//!     request ─► Host, Origin ─┬─► `GET /ui…` ─────────────────────────────► socket     the files are no secret
+//!                              ├─► `POST /ui/session` ─ token ─► cookie, page token
+//!                              └─► cookie and page token ─► allowed? ──────► socket
+//!
+//! A wrong token makes the next login wait for a second: all clients together have one guess a second.
+//! Endless answers, such as events and logs, end with the session that asked for them.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use hyper::body::{Body as _, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use scheduler::model::ui_access::{UiAccess, UiToken};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use wharfie_cluster::identity::new_secret;
+use wharfie_sys::body::{self, Body};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::listener::{self, ConnectionPermits, Listener, PermitLimits};
+use wharfie_sys::tasks;
+use wharfie_sys::time_format::unix_seconds;
+
+use super::session::{self, PassKind};
+use super::{USER_HEADER, guard};
+use crate::error::{Dialect, EngineError, bad_request};
+use crate::read_consistency;
+use crate::remote::ServerTls;
+use crate::response::{self, ApiResult};
+use crate::x::ui_tokens::digest_of;
+
+/// A page has two or three connections.
+const CONNECTION_LIMITS: PermitLimits = PermitLimits::shared(256);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a client to send the head of a request, also of the next one.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for a client to send the body of a request: a few hundred bytes.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// A working day.
+const SESSION_SECONDS: u64 = 12 * 60 * 60;
+/// The cluster's state changes many times a second, its tokens hardly ever: asking is cheaper than following it.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The page asks for a new one each minute.
+const TICKET_SECONDS: u64 = 3 * 60;
+const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
+/// Further ones are refused.
+const MAX_WAITING_LOGINS: usize = 8;
+
+pub const SESSION_PATH: &str = "/ui/session";
+const TICKET_PATH: &str = "/ui/ticket";
+/// The header with the half of a session that the page has.
+const PAGE_HEADER: &str = "wharfie-page";
+
+/// The answer to `GET` [`SESSION_PATH`].
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub struct SessionRights {
+    pub is_read_only: bool,
+}
+
+/// A connection to the API's socket, on this host or on another.
+pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
+
+/// Opens a connection.
+pub type Connect =
+    Box<dyn Fn() -> BoxFuture<'static, io::Result<Box<dyn Connection>>> + Send + Sync>;
+
+/// The number of logins with a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TokenUse {
+    Once,
+    Often,
+    /// Every request has the token.
+    Never,
+}
+
+pub(super) struct GatewayConfig {
+    pub(super) port: u16,
+    /// Names that browsers may use, besides addresses and `localhost`.
+    pub(super) hosts: Vec<String>,
+    /// `None` for a port of loopback.
+    pub(super) tls: Option<ServerTls>,
+    pub(super) token_use: TokenUse,
+    /// The tokens at present.
+    pub(super) access: Box<dyn Fn() -> Arc<UiAccess> + Send + Sync>,
+    pub(super) connect: Connect,
+}
+
+pub struct Gateway {
+    config: GatewayConfig,
+    /// Cookies are shared by all ports of a host, so that each gateway has a name of its own.
+    cookie: String,
+    has_logged_in: AtomicBool,
+    waiting_logins: Semaphore,
+    login_turn: Arc<Mutex<()>>,
+}
+
+/// `POST /ui/session`
+#[derive(Deserialize)]
+struct Login {
+    /// Or a ticket of another manager.
+    token: String,
+}
+
+impl Gateway {
+    pub(super) fn new(config: GatewayConfig) -> Arc<Self> {
+        Arc::new(Self {
+            cookie: format!("wharfie-{}", config.port),
+            config,
+            has_logged_in: AtomicBool::new(false),
+            waiting_logins: Semaphore::new(MAX_WAITING_LOGINS),
+            login_turn: Arc::default(),
+        })
+    }
+
+    /// For one user, who gets the token, on a port of loopback.
+    pub fn for_one_login(port: u16, connect: Connect) -> (Arc<Self>, String) {
+        let token = new_secret().reveal().to_owned();
+        let row = UiToken {
+            digest: digest_of(&token),
+            is_read_only: false,
+            created_at: wall_time(),
+        };
+        let access = Arc::new(UiAccess {
+            session_key: new_secret(),
+            tokens: [("browser".to_owned(), row)].into(),
+        });
+        let gateway = Self::new(GatewayConfig {
+            port,
+            hosts: Vec::new(),
+            tls: None,
+            token_use: TokenUse::Once,
+            access: Box::new(move || access.clone()),
+            connect,
+        });
+        (gateway, token)
+    }
+
+    /// Serves browsers until shutdown.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, shutdown: CancellationToken) {
+        listener::configure(&listener);
+        self.serve_all(listener, shutdown).await;
+    }
+
+    /// Serves the users of this host until shutdown.
+    pub(super) async fn serve_local(
+        self: Arc<Self>,
+        listener: UnixListener,
+        shutdown: CancellationToken,
+    ) {
+        self.serve_all(listener, shutdown).await;
+    }
+
+    async fn serve_all<L>(self: Arc<Self>, listener: L, shutdown: CancellationToken)
+    where
+        L: Listener,
+        L::Stream: Connection + 'static,
+    {
+        let permits = ConnectionPermits::new(CONNECTION_LIMITS);
+        let serving = listener::serve(&listener, &permits, |stream, client, permit| {
+            let connection = self.clone().serve_stream(Box::new(stream), client.ip());
+            let shutdown = shutdown.clone();
+            async move {
+                let _permit = permit;
+                shutdown.run_until_cancelled(connection).await;
+            }
+            .boxed()
+        });
+        shutdown.run_until_cancelled(serving).await;
+    }
+
+    async fn serve_stream(self: Arc<Self>, stream: Box<dyn Connection>, client: IpAddr) {
+        let stream: Box<dyn Connection> = match &self.config.tls {
+            None => stream,
+            Some(tls) => {
+                let acceptor = TlsAcceptor::from(tls.config());
+                match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                    Ok(Ok(stream)) => Box::new(stream),
+                    // Browsers break off when they do not know the certificate.
+                    Ok(Err(_)) | Err(_) => return,
+                }
+            }
+        };
+        let service = service_fn(move |request: Request<Incoming>| {
+            let gateway = self.clone();
+            async move { Ok::<_, Infallible>(gateway.handle(client, request).await) }.boxed()
+        });
+        // Errors are those of clients that disconnect.
+        let _ = listener::http1(HEAD_TIMEOUT)
+            .serve_connection(TokioIo::new(stream), service)
+            .await;
+    }
+
+    /// Responds to one request; errors become responses, too.
+    async fn handle(
+        self: &Arc<Self>,
+        client: IpAddr,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let mut response = match self.respond(client, request).await {
+            Ok(response) => response,
+            Err(error) => error.into_response(Dialect::Wharfie),
+        };
+        let headers = response.headers_mut();
+        let no_store = HeaderValue::from_static("no-store");
+        headers.entry(header::CACHE_CONTROL).or_insert(no_store);
+        let no_sniff = HeaderValue::from_static("nosniff");
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, no_sniff);
+        response
+    }
+
+    async fn respond(self: &Arc<Self>, client: IpAddr, request: Request<Incoming>) -> ApiResult {
+        let (parts, body) = request.into_parts();
+        if (parts.method.as_str(), parts.uri.path()) == ("GET", SESSION_PATH) {
+            return self.describe_session(&parts);
+        }
+        if self.is_of_program(&parts.headers) {
+            return self.read_for_program(parts).await;
+        }
+        self.check_source(&parts)?;
+        let path = parts.uri.path();
+        match (parts.method.as_str(), path) {
+            ("GET", "/" | "/ui/") => redirect("/ui"),
+            ("POST", SESSION_PATH) => self.log_in(client, read(body).await?).await,
+            ("DELETE", SESSION_PATH) => self.log_out(),
+            ("GET", path) if path == "/ui" || path.starts_with("/ui/") => {
+                self.pass_on(&parts, Bytes::new(), None).await
+            }
+            (method, path) => {
+                let user = self.user_of(&parts.headers)?;
+                if (method, path) == ("POST", TICKET_PATH) {
+                    return self.ticket(&user);
+                }
+                if !guard::is_allowed(&parts.method, path) {
+                    return Err(EngineError::Forbidden(
+                        "the web view has no access to this part of the API".to_owned(),
+                    ));
+                }
+                if guard::is_change(&parts.method, path) && self.is_read_only(&user) {
+                    return Err(EngineError::Forbidden(format!(
+                        "the token of {user} is read-only"
+                    )));
+                }
+                let body = read(body).await?;
+                let response = self.pass_on(&parts, body, Some(&user)).await?;
+                Ok(self.end_with_session(parts.headers, response))
+            }
+        }
+    }
+
+    /// A proxy in front of the view may have a login of its own, whose header browsers send as well.
+    fn is_of_program(&self, headers: &HeaderMap) -> bool {
+        match self.config.token_use {
+            TokenUse::Once => false,
+            TokenUse::Often => bearer_token(headers).is_some() && self.session(headers).is_none(),
+            TokenUse::Never => true,
+        }
+    }
+
+    /// No page can make a browser send the token, so that names and origins do not matter. Tokens have 128 random bits.
+    async fn read_for_program(self: &Arc<Self>, parts: Parts) -> ApiResult {
+        let user = self.user_of(&parts.headers)?;
+        if !guard::is_readable(&parts.method, parts.uri.path()) {
+            let (method, path) = (&parts.method, parts.uri.path());
+            return Err(EngineError::Forbidden(format!(
+                "`{method} {path}` is refused: a token changes nothing, and reads neither secrets nor files"
+            )));
+        }
+        let response = self.pass_on(&parts, Bytes::new(), Some(&user)).await?;
+        Ok(self.end_with_session(parts.headers, response))
+    }
+
+    /// Tells a client whether to offer changes. A program changes nothing with any token.
+    fn describe_session(&self, parts: &Parts) -> ApiResult {
+        let is_of_program = self.is_of_program(&parts.headers);
+        if !is_of_program {
+            self.check_source(parts)?;
+        }
+        let user = self.user_of(&parts.headers)?;
+        let is_read_only = is_of_program || self.is_read_only(&user);
+        response::json(&SessionRights { is_read_only })
+    }
+
+    fn is_read_only(&self, user: &str) -> bool {
+        let access = (self.config.access)();
+        access
+            .tokens
+            .get(user)
+            .is_none_or(|token| token.is_read_only)
+    }
+
+    /// Refuses requests under a foreign name, and from foreign pages.
+    fn check_source(&self, parts: &Parts) -> Result<(), EngineError> {
+        let text = |name| header_text(&parts.headers, &name).unwrap_or_default();
+        let host = text(header::HOST);
+        if !guard::is_known_host(host, &self.config.hosts) {
+            return Err(EngineError::Hinted {
+                status: StatusCode::MISDIRECTED_REQUEST,
+                message: format!("the web view does not answer as `{host}`"),
+                hint: Some(
+                    "Use the node's address, or add the name to `hosts` of the setting `ui`."
+                        .to_owned(),
+                ),
+            });
+        }
+        let is_foreign = parts.headers.contains_key(header::ORIGIN)
+            && !guard::is_own_origin(text(header::ORIGIN), host);
+        if is_foreign {
+            let message = "requests from other web pages are refused";
+            return Err(EngineError::Forbidden(message.to_owned()));
+        }
+        Ok(())
+    }
+
+    async fn log_in(&self, client: IpAddr, body: Bytes) -> ApiResult {
+        let Login { token } = serde_json::from_slice(&body)
+            .map_err(|error| bad_request(format!("invalid JSON in the request's body: {error}")))?;
+        let Ok(_place) = self.waiting_logins.try_acquire() else {
+            return Err(EngineError::Hinted {
+                status: StatusCode::TOO_MANY_REQUESTS,
+                message: "too many logins at the same time".to_owned(),
+                hint: Some("Try again in a few seconds.".to_owned()),
+            });
+        };
+        let turn = self.login_turn.clone().lock_owned().await;
+        let access = (self.config.access)();
+        let now = unix_seconds(wall_time());
+        let of_ticket = || session::user_of_pass(&access, PassKind::Ticket, &token, now);
+        let Some(user) = session::user_of_token(&access, &token).or_else(of_ticket) else {
+            tracing::warn!(%client, "a login to the web view had a wrong token");
+            // The next login waits, even if this client does not.
+            tasks::spawn(async move {
+                sleep(WRONG_TOKEN_DELAY).await;
+                drop(turn);
+            });
+            let hint = "`wharfie token create NAME` makes a token.";
+            return Err(unauthorized("this token is not valid", hint));
+        };
+        if self.config.token_use == TokenUse::Once
+            && self.has_logged_in.swap(true, Ordering::AcqRel)
+        {
+            let hint = "Run `wharfie ui` again.";
+            return Err(unauthorized("this link was already used", hint));
+        }
+        let expires = now + SESSION_SECONDS;
+        let Some(session) = session::sign(&access, PassKind::Session, user, expires) else {
+            return Err(EngineError::Internal("the user is gone".to_owned()));
+        };
+        let mut response = response::json(&json!({
+            "page_token": session::page_token(&access, &session),
+        }))?;
+        self.set_cookie(&mut response, &session)?;
+        Ok(response)
+    }
+
+    fn log_out(&self) -> ApiResult {
+        let mut response = response::empty(StatusCode::NO_CONTENT)?;
+        self.set_cookie(&mut response, "; Max-Age=0")?;
+        Ok(response)
+    }
+
+    fn set_cookie(&self, response: &mut Response<Body>, value: &str) -> Result<(), EngineError> {
+        let secure = if self.config.tls.is_some() {
+            "; Secure"
+        } else {
+            ""
+        };
+        let cookie = format!(
+            "{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}",
+            self.cookie
+        );
+        let cookie =
+            HeaderValue::from_str(&cookie).map_err(|error| EngineError::internal(&error))?;
+        response.headers_mut().insert(header::SET_COOKIE, cookie);
+        Ok(())
+    }
+
+    /// The user whose token a request has, or whose session, both halves of it.
+    fn user_of(&self, headers: &HeaderMap) -> Result<String, EngineError> {
+        let access = (self.config.access)();
+        if self.is_of_program(headers) {
+            let user =
+                bearer_token(headers).and_then(|token| session::user_of_token(&access, token));
+            return user.map(str::to_owned).ok_or_else(|| {
+                let hint = "`wharfie token create --read-only NAME` makes one for WHARFIE_TOKEN, or for `Authorization: Bearer`. Only managers know the tokens.";
+                unauthorized("this needs a valid token", hint)
+            });
+        }
+        let now = unix_seconds(wall_time());
+        let page_token = header_text(headers, &HeaderName::from_static(PAGE_HEADER));
+        let session = self.session(headers);
+        let user = session.zip(page_token).and_then(|(session, page_token)| {
+            session::has_page_token(&access, session, page_token)
+                .then(|| session::user_of_pass(&access, PassKind::Session, session, now))?
+        });
+        user.map(str::to_owned).ok_or_else(|| {
+            let hint = "Use a token of `wharfie token create`, or a link of `wharfie ui`.";
+            unauthorized("this needs a login", hint)
+        })
+    }
+
+    /// Ends a response of unknown length when the session of its request does: its token was removed, or its time is
+    /// over. `headers` are those of the request.
+    fn end_with_session(
+        self: &Arc<Self>,
+        headers: HeaderMap,
+        response: Response<Body>,
+    ) -> Response<Body> {
+        if response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        let gateway = self.clone();
+        let session_end = async move {
+            while gateway.user_of(&headers).is_ok() {
+                sleep(SESSION_CHECK_INTERVAL).await;
+            }
+        };
+        response.map(|body| {
+            let pieces = body.into_data_stream();
+            Body::from_stream(pieces.take_until(session_end.boxed()))
+        })
+    }
+
+    fn session<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        let cookies = headers.get_all(header::COOKIE).into_iter();
+        let mut pairs = cookies
+            .filter_map(|value| value.to_str().ok())
+            .flat_map(|value| value.split("; "))
+            .filter_map(|cookie| cookie.split_once('='));
+        let (_, session) = pairs.find(|(name, _)| *name == self.cookie)?;
+        Some(session)
+    }
+
+    /// Lets the page go on at another manager, which has the same tokens. The tokens of `wharfie ui` are its own.
+    fn ticket(&self, user: &str) -> ApiResult {
+        if self.config.token_use == TokenUse::Once {
+            return Err(EngineError::NoRoute);
+        }
+        let access = (self.config.access)();
+        let expires = unix_seconds(wall_time()) + TICKET_SECONDS;
+        let ticket = session::sign(&access, PassKind::Ticket, user, expires);
+        response::json(&json!({ "ticket": ticket }))
+    }
+
+    /// Sends a request to the API without the browser's headers, which it would refuse.
+    async fn pass_on(&self, parts: &Parts, body: Bytes, user: Option<&str>) -> ApiResult {
+        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let mut request = Request::builder()
+            .method(parts.method.clone())
+            .uri(path)
+            .header(header::HOST, "wharfie")
+            // The page shows the warning.
+            .header(read_consistency::HEADER, "accept");
+        if let Some(agent) = parts.headers.get(header::USER_AGENT) {
+            request = request.header(header::USER_AGENT, agent);
+        }
+        // With `wharfie ui`, the socket knows the user.
+        if let Some(user) = user.filter(|_| self.config.token_use == TokenUse::Often) {
+            request = request.header(USER_HEADER, user);
+        }
+        let request = request
+            .body(Body::from(body))
+            .map_err(|error| EngineError::internal(&error))?;
+        let unavailable = |error: &dyn std::error::Error| {
+            EngineError::Unavailable(format!("the node does not answer: {error}"))
+        };
+        let stream = (self.config.connect)().await;
+        let stream = TokioIo::new(stream.map_err(|error| unavailable(&error))?);
+        let connected = hyper::client::conn::http1::handshake(stream).await;
+        let (mut sender, connection) = connected.map_err(|error| unavailable(&error))?;
+        // Ends with the response's body.
+        tasks::spawn(connection);
+        let response = sender.send_request(request).await;
+        let mut response = response.map_err(|error| unavailable(&error))?;
+        for name in [header::CONNECTION, header::TRANSFER_ENCODING] {
+            response.headers_mut().remove(name);
+        }
+        Ok(response.map(Body::new))
+    }
+}
+
+async fn read(body: Incoming) -> Result<Bytes, EngineError> {
+    match timeout(BODY_TIMEOUT, body::collect(body, MAX_BODY_BYTES)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(error)) => Err(bad_request(format!(
+            "cannot read the request's body: {error}"
+        ))),
+        Err(_) => Err(bad_request("the request's body takes too long")),
+    }
+}
+
+fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+    headers.get(name).and_then(|value| value.to_str().ok())
+}
+
+/// Source: RFC 6750, section 2.1.
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    header_text(headers, &header::AUTHORIZATION)?.strip_prefix("Bearer ")
+}
+
+fn redirect(path: &'static str) -> ApiResult {
+    let mut response = response::empty(StatusCode::SEE_OTHER)?;
+    let location = HeaderValue::from_static(path);
+    response.headers_mut().insert(header::LOCATION, location);
+    Ok(response)
+}
+
+fn unauthorized(message: &str, hint: &str) -> EngineError {
+    EngineError::Hinted {
+        status: StatusCode::UNAUTHORIZED,
+        message: message.to_owned(),
+        hint: Some(hint.to_owned()),
+    }
+}

@@ -1,0 +1,155 @@
+//! Signs and checks what users of the web view have after their login. Pure: the time is an argument.
+//!
+//!     token ─► session, in a cookie that no script can read ─► page token, which only the page's own scripts have
+//!                 └─► ticket, for a login at another manager
+//!
+//! Browsers send a cookie to every port of a host, and to nothing but the host; scripts keep the page token for this port.
+//! So neither half is of use alone. Nothing is stored here: the text of a session says whose it is and when it ends, and
+//! its signature depends on the user's token, so that the session ends with it.
+
+use std::fmt::Write as _;
+
+use ring::hmac;
+use scheduler::model::ui_access::UiAccess;
+
+use crate::x::ui_tokens::digest_of;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PassKind {
+    Session,
+    Ticket,
+}
+
+impl PassKind {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Session => "session",
+            Self::Ticket => "ticket",
+        }
+    }
+}
+
+/// The user who has this token.
+pub(super) fn user_of_token<'a>(access: &'a UiAccess, token: &str) -> Option<&'a str> {
+    // The time for comparing digests says nothing about the token.
+    let digest = digest_of(token);
+    let mut tokens = access.tokens.iter();
+    let (name, _) = tokens.find(|(_, known)| known.digest == digest)?;
+    Some(name)
+}
+
+/// `EXPIRES.SIGNATURE.USER`, with the end in seconds since the epoch; `None` if there is no such user.
+pub(super) fn sign(access: &UiAccess, kind: PassKind, user: &str, expires: u64) -> Option<String> {
+    let text = signed_text(access, kind, user, expires)?;
+    let tag = hmac::sign(&key(access), text.as_bytes());
+    Some(format!("{expires}.{}.{user}", hex::encode(tag)))
+}
+
+/// The user of a valid session or ticket.
+pub(super) fn user_of_pass<'a>(
+    access: &UiAccess,
+    kind: PassKind,
+    pass: &'a str,
+    now: u64,
+) -> Option<&'a str> {
+    let mut parts = pass.splitn(3, '.');
+    let (expires, signature, user) = (parts.next()?, parts.next()?, parts.next()?);
+    let expires = expires.parse().ok().filter(|expires| now < *expires)?;
+    let text = signed_text(access, kind, user, expires)?;
+    let tag = hex::decode(signature).ok()?;
+    hmac::verify(&key(access), text.as_bytes(), &tag).ok()?;
+    Some(user)
+}
+
+/// The second half of a session.
+pub(super) fn page_token(access: &UiAccess, session: &str) -> String {
+    let tag = hmac::sign(&key(access), format!("page\n{session}").as_bytes());
+    hex::encode(tag)
+}
+
+/// True if both halves belong together.
+pub(super) fn has_page_token(access: &UiAccess, session: &str, page_token: &str) -> bool {
+    let text = format!("page\n{session}");
+    let tag = hex::decode(page_token).unwrap_or_default();
+    hmac::verify(&key(access), text.as_bytes(), &tag).is_ok()
+}
+
+fn signed_text(access: &UiAccess, kind: PassKind, user: &str, expires: u64) -> Option<String> {
+    let token = access.tokens.get(user)?;
+    let mut text = String::new();
+    let _ = write!(
+        text,
+        "{}\n{expires}\n{user}\n{}",
+        kind.as_str(),
+        token.digest
+    );
+    Some(text)
+}
+
+fn key(access: &UiAccess) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, access.session_key.reveal().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use scheduler::model::cluster::Secret;
+    use scheduler::model::time::Timestamp;
+    use scheduler::model::ui_access::UiToken;
+
+    use super::*;
+
+    fn access(tokens: &[(&str, &str)]) -> UiAccess {
+        let row = |(name, token): &(&str, &str)| {
+            let token = UiToken {
+                digest: digest_of(token),
+                is_read_only: false,
+                created_at: Timestamp::EPOCH,
+            };
+            ((*name).to_owned(), token)
+        };
+        UiAccess {
+            session_key: Secret::new("key"),
+            tokens: tokens.iter().map(row).collect(),
+        }
+    }
+
+    #[test]
+    fn only_a_token_of_the_cluster_logs_in() {
+        let access = access(&[("ann", "one"), ("b.ob", "two")]);
+        assert_eq!(user_of_token(&access, "two"), Some("b.ob"));
+        assert_eq!(user_of_token(&access, "three"), None);
+        assert_eq!(user_of_token(&access, ""), None);
+        assert_eq!(user_of_token(&access, &access.tokens["ann"].digest), None);
+        assert_eq!(user_of_token(&UiAccess::default(), ""), None);
+    }
+
+    #[test]
+    fn a_session_ends_with_its_time_and_with_its_token() {
+        let access_now = access(&[("b.ob", "two")]);
+        let session = sign(&access_now, PassKind::Session, "b.ob", 100).unwrap();
+        let user = |access: &UiAccess, kind, pass: &str, now| {
+            user_of_pass(access, kind, pass, now).map(str::to_owned)
+        };
+        let of_session = |access: &UiAccess, now| user(access, PassKind::Session, &session, now);
+        assert_eq!(of_session(&access_now, 99).as_deref(), Some("b.ob"));
+        assert_eq!(of_session(&access_now, 100), None);
+        assert_eq!(of_session(&access(&[]), 99), None);
+        assert_eq!(of_session(&access(&[("b.ob", "new")]), 99), None);
+        assert_eq!(user(&access_now, PassKind::Ticket, &session, 99), None);
+        let longer = session.replacen("100.", "900.", 1);
+        assert_eq!(user(&access_now, PassKind::Session, &longer, 99), None);
+        for broken in ["", "100", "100..b.ob", "x.00.b.ob"] {
+            assert_eq!(user(&access_now, PassKind::Session, broken, 99), None);
+        }
+        assert_eq!(sign(&access_now, PassKind::Session, "eve", 100), None);
+    }
+
+    #[test]
+    fn a_page_token_belongs_to_one_session() {
+        let access = access(&[("ann", "one")]);
+        let page = page_token(&access, "session 1");
+        assert!(has_page_token(&access, "session 1", &page));
+        assert!(!has_page_token(&access, "session 2", &page));
+        assert!(!has_page_token(&access, "session 1", ""));
+    }
+}

@@ -1,0 +1,152 @@
+//! `POST /x/build`: builds an image from a directory of this host, and streams its progress as lines of JSON.
+//!
+//! The build ends when the client disconnects.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::Response;
+use tokio::sync::mpsc;
+use tokio_util::io::SyncIoBridge;
+use tokio_util::sync::CancellationToken;
+use wharfie_builder::{
+    BuildError, BuildEvent, BuildRequest, Built, ContextListing, MissingFiles, compare_context,
+    unpack_files,
+};
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+
+use super::login;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+use crate::upload::Upload;
+
+/// An empty line so often notices that the client's machine is gone, and keeps firewalls from dropping the idle connection.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) async fn build(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
+    let logins = login::of_request(&request)?;
+    let wanted = BuildRequest {
+        logins,
+        ..request.json().await?
+    };
+    let line = |event: BuildEvent| vec![response::json_line(&event)];
+    let cancel = CancellationToken::new();
+    let kept = context.builder.keep_client_files(&wanted);
+    let kept = kept.map_err(|error| bad_request(error.to_string()))?;
+    let building = builds(&context, wanted, kept);
+    Ok(stream_build(context, building, line, cancel))
+}
+
+/// `POST /x/build/contexts`: the files that the node lacks of a context on another machine. The copy is the client's until it
+/// closes the answer.
+pub(super) async fn open_context(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let ContextListing { key, entries } = request.json_exact().await?;
+    let copy = context.builder.client_files(&key).await.map_err(unusable)?;
+    let compared = tasks::blocking::<_, io::Error>(move || {
+        let paths = compare_context(&copy.files(), &copy.versions(), &entries)?;
+        Ok((copy, paths))
+    });
+    let (copy, paths) = compared.await.map_err(unusable)?;
+    let missing = MissingFiles {
+        id: copy.id(),
+        directory: copy.files(),
+        paths,
+    };
+    let (body_tx, response) = response::stream("application/json");
+    tasks::spawn(async move {
+        let mut line = response::json_line(&missing);
+        while body_tx.send(line).await.is_ok() {
+            line = tokio::select! {
+                () = body_tx.closed() => break,
+                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => Bytes::from_static(b"\r\n"),
+            };
+        }
+        drop(copy);
+    });
+    Ok(response)
+}
+
+/// `PUT /x/build/contexts/{id}`: an archive of them.
+pub(super) async fn receive(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+    let copy = context.builder.open_client_files(id);
+    let copy = copy.ok_or_else(|| EngineError::NotFound(format!("no context {id} is open")))?;
+    let body = SyncIoBridge::new(Upload::new(request.take_body()));
+    let unpacked = tasks::spawn_blocking(move || unpack_files(body, &copy.files())).await;
+    let unpacked = unpacked.map_err(|error| EngineError::Internal(error.to_string()))?;
+    unpacked.map_err(|error| bad_request(error.to_string()))?;
+    response::json(&serde_json::Value::Null)
+}
+
+fn unusable(error: io::Error) -> EngineError {
+    EngineError::Internal(format!("cannot prepare the context: {error}"))
+}
+
+/// A build that begins when it gets its receiver of events.
+pub(crate) type Building = Box<
+    dyn FnOnce(mpsc::UnboundedSender<BuildEvent>) -> BoxFuture<'static, Result<Built, BuildError>>
+        + Send,
+>;
+
+/// Builds an image; `kept` lives as long.
+pub(crate) fn builds<T: Send + 'static>(
+    context: &Arc<Context>,
+    wanted: BuildRequest,
+    kept: T,
+) -> Building {
+    let context = context.clone();
+    Box::new(move |events| {
+        Box::pin(async move {
+            let _kept = kept;
+            context.builder.build(wanted, events).await
+        })
+    })
+}
+
+/// Runs a build, and sends each of its events in the client's form. `cancel` ends it.
+pub(crate) fn stream_build(
+    context: Arc<Context>,
+    building: Building,
+    mut lines: impl FnMut(BuildEvent) -> Vec<Bytes> + Send + 'static,
+    cancel: CancellationToken,
+) -> Response<Body> {
+    let (body_tx, response) = response::stream("application/json");
+    tasks::spawn(async move {
+        let (event_tx, mut event_rx) = mpsc::unbounded_channel();
+        let building = async {
+            let events = event_tx.clone();
+            let built = building(event_tx).await;
+            match built {
+                Ok(built) => context.events.image_created(&built.image),
+                Err(error) => {
+                    let _ = events.send(BuildEvent::Error {
+                        message: ErrorChain(&error).to_string(),
+                        detail: error.detail(),
+                        exit: error.exit().cloned(),
+                    });
+                }
+            }
+        };
+        let sending = async {
+            while let Some(event) = event_rx.recv().await {
+                for line in lines(event) {
+                    if body_tx.send(line).await.is_err() {
+                        return;
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            ((), ()) = async { tokio::join!(building, sending) } => {}
+            () = body_tx.closed() => {}
+            () = cancel.cancelled() => {}
+        }
+    });
+    response
+}

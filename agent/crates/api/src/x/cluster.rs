@@ -1,0 +1,361 @@
+//! `/x/cluster…` and `/x/nodes…`: membership, certificates, and nodes.
+//!
+//! | request | body → response |
+//! |---|---|
+//! | `GET /x/cluster` | → [`ClusterInfo`] |
+//! | `POST /x/cluster/init` | [`InitRequest`] → [`Tokens`] |
+//! | `POST /x/cluster/join` | [`JoinRequest`] → [`JoinResponse`](wharfie_cluster::JoinResponse); the node restarts |
+//! | `POST /x/cluster/leave` | [`LeaveRequest`] → nothing; the node restarts |
+//! | `POST /x/cluster/recover` | → nothing; the node restarts |
+//! | `POST /x/cluster/tokens` | [`TokensRequest`] → [`Tokens`] |
+//! | `GET /x/cluster/ca` | → [`CaView`](ca_rotation::CaView) |
+//! | `POST /x/cluster/ca` | [`RotateRequest`] → [`CaView`](ca_rotation::CaView) |
+//! | `POST /x/cluster/settings` | [`ClusterUpdate`] → nothing |
+//! | `POST /x/cluster/lock` | [`LockRequest`] → [`LockAnswer`] |
+//! | `GET /x/nodes`, `GET /x/nodes/{node}` | → [`NodeView`]s |
+//! | `GET /x/nodes/{node}/tasks` | → [`TaskView`]s |
+//! | `POST /x/nodes/{node}` | [`NodeUpdate`] → [`NodeView`] |
+//! | `DELETE /x/nodes/{node}?force=1` | → [`NodeRemoved`] |
+
+use http::StatusCode;
+use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
+use scheduler::control_plane::find_node;
+use scheduler::model::cluster::Secret;
+use scheduler::model::data::Data;
+use scheduler::model::node::Role;
+use serde::{Deserialize, Serialize};
+use wharfie_cluster::ca_rotation::RotateRequest;
+use wharfie_cluster::identity::{IdentityError, digest_of_pem, new_secret};
+use wharfie_cluster::info::{self, ClusterInfo, NodeView, TaskView};
+use wharfie_cluster::{ClusterError, InitRequest, JoinRequest, Tokens};
+use wharfie_cluster::{autolock, ca_rotation};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::time_format;
+
+use crate::Context;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// `POST /x/cluster/leave`
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LeaveRequest {
+    pub force: Force,
+}
+
+/// `POST /x/cluster/tokens`
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TokensRequest {
+    /// Replaces the token of this role: nodes cannot join with the old one any more.
+    pub rotate: Option<Role>,
+}
+
+/// `POST /x/cluster/lock`; with the defaults it changes nothing.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LockRequest {
+    /// True if managers need the unlock key after a reboot.
+    pub autolock: Option<bool>,
+    /// Replaces the unlock key, if there is one.
+    pub rotate: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LockAnswer {
+    /// `None` if the cluster is not locked.
+    pub unlock_key: Option<Secret>,
+}
+
+/// The response to the removal of a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRemoved {
+    pub id: String,
+    /// Data that was on the node. Its containers wait until it is restored or discarded.
+    pub lost: Vec<Data>,
+}
+
+pub(super) async fn route(
+    context: &Context,
+    mut request: ApiRequest,
+    method: &str,
+    path: &[&str],
+) -> ApiResult {
+    match (method, path) {
+        ("GET", ["cluster"]) => response::json(&cluster_info(context)),
+        ("POST", ["cluster", "init"]) => init(context, request).await,
+        ("POST", ["cluster", "join"]) => join(context, request).await,
+        ("POST", ["cluster", "leave"]) => leave(context, request).await,
+        ("POST", ["cluster", "recover"]) => {
+            context.membership.force_new_cluster()?;
+            response::empty(StatusCode::NO_CONTENT)
+        }
+        ("POST", ["cluster", "tokens"]) => tokens(context, request).await,
+        ("GET", ["cluster", "ca"]) => ca(context),
+        ("POST", ["cluster", "ca"]) => {
+            let body: RotateRequest = request.json().await?;
+            require_cluster(context)?;
+            ca_rotation::rotate(&context.manager, &body).await?;
+            ca(context)
+        }
+        ("POST", ["cluster", "settings"]) => {
+            let update: ClusterUpdate = request.json().await?;
+            require_cluster(context)?;
+            context.command(Command::UpdateCluster { update }).await?;
+            response::empty(StatusCode::NO_CONTENT)
+        }
+        ("POST", ["cluster", "lock"]) => {
+            response::json(&lock(context, request.json().await?).await?)
+        }
+        ("GET", ["nodes"]) => response::json(&nodes(context)?),
+        ("GET", ["nodes", name]) => response::json(&node_view(context, name)?),
+        ("GET", ["nodes", name, "tasks"]) => response::json(&tasks(context, name)?),
+        ("POST", ["nodes", name]) => update(context, request, name).await,
+        ("DELETE", ["nodes", name]) => remove(context, &request, name).await,
+        _ => Err(EngineError::NoRoute),
+    }
+}
+
+/// Refuses the request on a worker, which does not have the cluster's state.
+pub(super) fn require_manager(context: &Context) -> Result<(), EngineError> {
+    match context.membership.role() {
+        Some(Role::Worker) => Err(context.membership.not_a_manager().into()),
+        Some(Role::Manager) | None => Ok(()),
+    }
+}
+
+/// Refuses the request on a worker, and on a node that is in no cluster.
+fn require_cluster(context: &Context) -> Result<(), EngineError> {
+    require_manager(context)?;
+    match context.membership.role() {
+        Some(_) => Ok(()),
+        None => Err(ClusterError::NotMember.into()),
+    }
+}
+
+fn cluster_info(context: &Context) -> ClusterInfo {
+    let membership = &context.membership;
+    let mut cluster_info = ClusterInfo {
+        node: context.node.to_string(),
+        role: membership.role(),
+        address: membership.address(),
+        managers: membership
+            .managers()
+            .into_iter()
+            .map(|manager| manager.address)
+            .collect(),
+        ..ClusterInfo::default()
+    };
+    if let Some(identity) = membership.identities().borrow().as_ref() {
+        let certificate = &identity.certificate;
+        cluster_info.id = certificate.cluster.clone();
+        cluster_info.certificate_expires = time_format::rfc3339(timestamp(certificate.not_after));
+    }
+    if cluster_info.role != Some(Role::Manager) {
+        return cluster_info;
+    }
+    let state = context.state();
+    if let Some(cluster) = &state.cluster {
+        cluster_info.epoch = cluster.epoch;
+        cluster_info.created = time_format::rfc3339(cluster.created);
+        cluster_info.ca = digest_of_pem(&cluster.certificate_authority.certificate);
+    }
+    let raft_status = context.manager.raft_status().borrow().clone();
+    let nodes = info::nodes(&state, &raft_status, &context.node);
+    cluster_info.leader = nodes
+        .iter()
+        .find(|node| node.manager == Some(info::ManagerStatus::Leader))
+        .map(|leader| leader.hostname.clone())
+        .unwrap_or_default();
+    let managers = nodes.iter().filter(|node| node.role == Role::Manager);
+    cluster_info.managers = managers
+        .clone()
+        .filter_map(|manager| manager.address)
+        .collect();
+    cluster_info.manager_count = Some(managers.count());
+    cluster_info.node_count = Some(nodes.len());
+    cluster_info.warning = info::warning(&state, &raft_status);
+    cluster_info
+}
+
+async fn init(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: InitRequest = request.json().await?;
+    let tokens = context.membership.init(&context.manager, &body).await?;
+    response::json_with_status(StatusCode::CREATED, &tokens)
+}
+
+async fn join(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: JoinRequest = request.json().await?;
+    let joined = context.membership.join(&context.manager, &body).await?;
+    response::json(&joined)
+}
+
+async fn leave(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: LeaveRequest = request.json().await?;
+    let membership = &context.membership;
+    let manager = match membership.role() {
+        Some(Role::Manager) => Some(&context.manager),
+        _ => None,
+    };
+    membership.leave(manager, body.force).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+async fn tokens(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let body: TokensRequest = request.json().await?;
+    require_cluster(context)?;
+    if let Some(role) = body.rotate {
+        let secret = new_secret();
+        context
+            .command(Command::RotateToken { role, secret })
+            .await?;
+    }
+    let state = context.state();
+    let Some(cluster) = &state.cluster else {
+        return Err(ClusterError::NotMember.into());
+    };
+    let own_address = context.membership.address();
+    let other_addresses = state
+        .nodes
+        .values()
+        .filter(|node| node.role == Role::Manager && node.address != own_address)
+        .filter_map(|node| node.address);
+    let addresses: Vec<_> = own_address.into_iter().chain(other_addresses).collect();
+    let tokens: Tokens = wharfie_cluster::tokens(cluster, addresses)?;
+    response::json(&tokens)
+}
+
+/// Returns when this manager has stored its key accordingly. The others follow as they get the change.
+pub(crate) async fn lock(
+    context: &Context,
+    request: LockRequest,
+) -> Result<LockAnswer, EngineError> {
+    require_cluster(context)?;
+    let cluster = context.state().cluster.clone();
+    let before = cluster.and_then(|cluster| cluster.settings.unlock_key.clone());
+    let is_locked = request.autolock.unwrap_or(before.is_some());
+    let kept = before.clone().filter(|_| !request.rotate);
+    let unlock_key = is_locked.then(|| kept.unwrap_or_else(autolock::new_unlock_key));
+    if unlock_key != before {
+        let key = unlock_key.clone();
+        context.command(Command::SetUnlockKey { key }).await?;
+        let stored = context.key_file.store(unlock_key.clone()).await;
+        stored.map_err(|error| EngineError::internal(&error))?;
+    }
+    Ok(LockAnswer { unlock_key })
+}
+
+fn ca(context: &Context) -> ApiResult {
+    require_cluster(context)?;
+    let view = ca_rotation::view(&context.state()).ok_or(ClusterError::NotMember)?;
+    response::json(&view)
+}
+
+fn nodes(context: &Context) -> Result<Vec<NodeView>, EngineError> {
+    require_manager(context)?;
+    let raft_status = context.manager.raft_status().borrow().clone();
+    Ok(info::nodes(&context.state(), &raft_status, &context.node))
+}
+
+fn node_view(context: &Context, name: &str) -> Result<NodeView, EngineError> {
+    require_manager(context)?;
+    let name = resolve_self(context, name);
+    let raft_status = context.manager.raft_status().borrow().clone();
+    let state = context.state();
+    let node = find_node(&state, name)?;
+    Ok(info::node(&state, &raft_status, &context.node, node))
+}
+
+fn tasks(context: &Context, name: &str) -> Result<Vec<TaskView>, EngineError> {
+    require_manager(context)?;
+    let state = context.state();
+    let node = find_node(&state, resolve_self(context, name))?;
+    Ok(info::tasks(&state, node))
+}
+
+/// Replaces `self` by the id of this node.
+fn resolve_self<'a>(context: &'a Context, name: &'a str) -> &'a str {
+    match name {
+        "self" => context.node.as_str(),
+        name => name,
+    }
+}
+
+async fn update(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+    let update: NodeUpdate = request.json().await?;
+    require_manager(context)?;
+    let node = resolve_self(context, name).to_owned();
+    if update.role == Some(Role::Manager) {
+        require_cluster(context)?;
+    }
+    context
+        .command(Command::UpdateNode { node, update })
+        .await?;
+    response::json(&node_view(context, name)?)
+}
+
+pub(crate) async fn remove(context: &Context, request: &ApiRequest, name: &str) -> ApiResult {
+    require_cluster(context)?;
+    let force = if request.params.flag("force") {
+        Force::Yes
+    } else {
+        Force::No
+    };
+    let node = resolve_self(context, name).to_owned();
+    if find_node(&context.state(), &node)?.id == context.node {
+        return Err(EngineError::Conflict(
+            "this node cannot remove itself: run `wharfie leave` instead".into(),
+        ));
+    }
+    let answer = context.command(Command::RemoveNode { node, force }).await?;
+    match answer.reply {
+        Reply::NodeRemoved { id, lost } => response::json(&NodeRemoved {
+            id: id.to_string(),
+            lost,
+        }),
+        _ => response::json(&NodeRemoved::default()),
+    }
+}
+
+fn timestamp(time: std::time::SystemTime) -> scheduler::model::time::Timestamp {
+    let nanos = time
+        .duration_since(std::time::UNIX_EPOCH)
+        .map_or(0, |since| {
+            u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+        });
+    scheduler::model::time::Timestamp::from_nanos(nanos)
+}
+
+impl From<ClusterError> for EngineError {
+    fn from(error: ClusterError) -> Self {
+        if let ClusterError::Refused(command_error) = error {
+            return Self::Refused(command_error);
+        }
+        let status = match &error {
+            ClusterError::InvalidAddress { .. }
+            | ClusterError::AmbiguousAddress { .. }
+            | ClusterError::NoUsableAddress
+            | ClusterError::NoManagerGiven
+            | ClusterError::IncompleteCa
+            | ClusterError::Identity(IdentityError::Certificate { .. } | IdentityError::Key)
+            | ClusterError::Token(_) => StatusCode::BAD_REQUEST,
+            ClusterError::NotManager { .. }
+            | ClusterError::NotMember
+            | ClusterError::AlreadyMember { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            ClusterError::HasWorkloads { .. }
+            | ClusterError::NotEmpty { .. }
+            | ClusterError::Peer(_) => StatusCode::CONFLICT,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        let hint = error.hint();
+        Self::Hinted {
+            status,
+            message: ErrorChain(&error).to_string(),
+            hint,
+        }
+    }
+}

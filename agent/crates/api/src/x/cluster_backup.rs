@@ -1,0 +1,293 @@
+//! `/x/cluster/backup` and `restore`: the whole cluster as one archive, in the form of [`format`].
+//!
+//! | request | body → response |
+//! |---|---|
+//! | `GET /x/cluster/backup?volumes=` | → the archive |
+//! | `GET /x/cluster/backup/omitted` | → the [`Data`] that a backup with volumes does not contain |
+//! | `PUT /x/cluster/restore?listen=&advertise=` | the archive, compressed or not → [`Restored`]; the node restarts |
+//!
+//! The state is that of one moment; each volume follows as it is when its turn comes, with its containers quiet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use futures::future::ready;
+use futures::{StreamExt as _, stream};
+use scheduler::control_plane::restore::worker_with;
+use scheduler::model::data::Data;
+use scheduler::model::node::{Node, Role};
+use scheduler::reconcile::data::loss;
+use scheduler::reconcile::volume_copies;
+use scheduler::sha256::Sha256;
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::runtime::Handle;
+use tokio_util::io::{ReaderStream, SyncIoBridge};
+use tracing::warn;
+use wharfie_backup::format::{self, BackupError, Manifest};
+use wharfie_cluster::{ClusterBackup, InitRequest};
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::unpack::unpack_exactly;
+use wharfie_sys::body::CHUNK_BYTES;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+use wharfie_sys::time_format;
+use wharfie_volume::Volumes;
+
+use super::cluster::require_manager;
+use super::volumes::{self, Quiescence};
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+use crate::upload::Upload;
+
+/// Data that waits for a slow client.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The parts of a backup beside the state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BackupContents {
+    pub(crate) volumes: bool,
+}
+
+/// The response to a restore.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Restored {
+    pub stacks: Vec<String>,
+    /// Volumes with their data.
+    pub volumes: Vec<String>,
+    /// Data of the lost host that is neither in the backup nor on this host.
+    pub lost: Vec<Data>,
+    /// Volumes that stay on their workers, and the names of those.
+    pub worker_volumes: BTreeMap<String, String>,
+    /// The names of the workers in the backup, which the restored cluster trusts.
+    pub workers: Vec<String>,
+    /// True if the backup is from a cluster, which has new join tokens now.
+    pub has_new_join_tokens: bool,
+    /// The names of the API tokens in the backup, which are not restored.
+    pub revoked_tokens: Vec<String>,
+    /// The names of the other managers in the backup, which count as lost.
+    pub other_managers: Vec<String>,
+    /// Volumes of global services whose data on the lost host is not in the backup: they start empty on this one.
+    pub emptied: Vec<String>,
+}
+
+/// `GET /x/cluster/backup?volumes=`
+pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+    require_manager(&context)?;
+    let contents = BackupContents {
+        volumes: request.params.flag("volumes"),
+    };
+    let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
+    let writing = tasks::spawn(async move { write(&context, contents, writer).await });
+    // An archive that breaks off must not look complete.
+    let failure = async move {
+        let error = match writing.await {
+            Ok(Ok(())) => return None,
+            Ok(Err(error)) => io::Error::other(error),
+            Err(error) => io::Error::other(error),
+        };
+        warn!(%error, "cannot complete the backup of the cluster");
+        Some(Err(error))
+    };
+    let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
+        .chain(stream::once(failure).filter_map(ready));
+    Ok(response::archive(request, chunks))
+}
+
+/// `GET /x/cluster/backup/omitted`
+pub(super) fn omitted(context: &Context) -> ApiResult {
+    require_manager(context)?;
+    response::json(&omitted_data(&context.state()))
+}
+
+/// Describes the data that a backup with volumes does not contain.
+pub(crate) fn omitted_data(state: &State) -> BTreeSet<String> {
+    let included = volumes_with_data(state);
+    let describe = |node: &Node, data: Data| match &data {
+        Data::Volume { name } if included.contains(name) => {
+            let is_included = state.volumes.get(name)?.node.as_ref() == Some(&node.id);
+            (!is_included).then(|| format!("the data of {data} on node {}", node.name()))
+        }
+        Data::Volume { .. } | Data::HostPath { .. } | Data::AnonymousVolumes { .. } => {
+            Some(data.to_string())
+        }
+    };
+    let of_node = |node: &Arc<Node>| -> Vec<String> {
+        let data = loss::on_node(state, &node.id).into_iter();
+        data.filter_map(|data| describe(node, data)).collect()
+    };
+    let mut omitted: BTreeSet<String> = state.nodes.values().flat_map(of_node).collect();
+    omitted.extend(
+        loss::lost(state)
+            .iter()
+            .map(|data| format!("{data}, which is lost")),
+    );
+    omitted
+}
+
+/// Writes the archive of the whole cluster.
+pub(crate) async fn write(
+    context: &Arc<Context>,
+    contents: BackupContents,
+    output: impl AsyncWrite + Unpin,
+) -> Result<(), EngineError> {
+    let (state, now) = (context.state(), wall_time());
+    let volumes = if contents.volumes {
+        volumes_with_data(&state)
+    } else {
+        Vec::new()
+    };
+    check_reachable(&state, &volumes)?;
+    let manifest = Manifest {
+        version: format::VERSION,
+        created: time_format::rfc3339_seconds(now),
+        program: env!("CARGO_PKG_VERSION").to_owned(),
+        node: context.node.clone(),
+        cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
+        stacks: state.stacks.keys().cloned().collect(),
+        volumes: volumes.clone(),
+    };
+    let mut archive = DigestWriter {
+        output,
+        hash: Sha256::new(),
+    };
+    let manifest = to_json(&manifest)?;
+    let manifest = format::entry(format::MANIFEST, &manifest, now);
+    archive.write(&manifest).await?;
+    let state = format::entry(format::STATE, &to_json(&*state)?, now);
+    archive.write(&state).await?;
+    for name in &volumes {
+        let root = format::volume_root(name);
+        let mut chunks = volumes::open(context, name, &root, Quiescence::Hooks).await?;
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| EngineError::internal(&error))?;
+            archive.write(&chunk).await?;
+        }
+    }
+    let end = format::end(archive.hash.clone().finalize(), now);
+    archive.write(&end).await?;
+    let flushed = archive.output.shutdown().await;
+    flushed.map_err(|error| EngineError::internal(&error))
+}
+
+/// Fails before any container is stopped. A backup without these volumes would replace the older ones that have them.
+fn check_reachable(state: &State, volumes: &[String]) -> Result<(), EngineError> {
+    let mut volumes = volumes.iter().filter_map(|name| state.volumes.get(name));
+    let Some(volume) = volumes.find(|volume| volume_copies::is_unreachable(state, volume)) else {
+        return Ok(());
+    };
+    Err(EngineError::Unavailable(format!(
+        "the node with volume {} is down: back up the other volumes with `wharfie volume backup`, and the cluster without `--volumes`",
+        volume.spec.name
+    )))
+}
+
+fn to_json(value: &impl Serialize) -> Result<Vec<u8>, EngineError> {
+    serde_json::to_vec(value).map_err(|error| EngineError::internal(&error))
+}
+
+/// The volumes that a backup can have: those that were used, and whose data is on their node.
+fn volumes_with_data(state: &State) -> Vec<String> {
+    let volumes = state
+        .volumes
+        .values()
+        .filter(|volume| volume.node.is_some() && !volume.removing && volume.spec.is_plain());
+    volumes.map(|volume| volume.spec.name.clone()).collect()
+}
+
+struct DigestWriter<W> {
+    output: W,
+    hash: Sha256,
+}
+
+impl<W: AsyncWrite + Unpin> DigestWriter<W> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), EngineError> {
+        self.hash.update(bytes);
+        let written = self.output.write_all(bytes).await;
+        written.map_err(|error| EngineError::internal(&error))
+    }
+}
+
+/// `PUT /x/cluster/restore?listen=&advertise=`
+pub(super) async fn restore(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let addresses = InitRequest {
+        listen: request.params.get("listen").map(str::to_owned),
+        advertise: request.params.get("advertise").map(str::to_owned),
+    };
+    // Before the client sends the whole backup.
+    context.membership.ensure_empty(&context.state())?;
+    let input = SyncIoBridge::new(Upload::new(request.take_body()));
+    let (volumes, runtime) = (context.volumes.clone(), Handle::current());
+    let read = tasks::spawn_blocking(move || read(input, &volumes, &runtime));
+    let backup = read
+        .await
+        .map_err(|error| EngineError::internal(&error))?
+        .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
+    let mut restored = describe(&backup);
+    restored.lost = context
+        .membership
+        .restore(&context.manager, backup, &addresses)
+        .await?;
+    response::json(&restored)
+}
+
+fn describe(backup: &ClusterBackup) -> Restored {
+    let volumes: Vec<String> = (backup.volumes.iter())
+        .map(|(name, _)| name.clone())
+        .collect();
+    let state = &backup.state;
+    Restored {
+        stacks: state.stacks.keys().cloned().collect(),
+        lost: Vec::new(),
+        emptied: (state.volumes.values())
+            .filter(|volume| {
+                !volume.also_on.is_empty() && volume.nodes().any(|node| *node == backup.node)
+            })
+            .map(|volume| volume.spec.name.clone())
+            .filter(|name| !volumes.contains(name))
+            .collect(),
+        workers: (state.nodes.values())
+            .filter(|node| node.role == Role::Worker)
+            .map(|node| node.name().to_owned())
+            .collect(),
+        has_new_join_tokens: state.cluster.is_some(),
+        revoked_tokens: state.ui_access.tokens.keys().cloned().collect(),
+        other_managers: (state.nodes.values())
+            .filter(|node| node.role == Role::Manager && node.id != backup.node)
+            .map(|node| node.name().to_owned())
+            .collect(),
+        worker_volumes: (state.volumes.keys())
+            .filter_map(|name| Some((name.clone(), worker_with(state, name)?.name().to_owned())))
+            .collect(),
+        volumes,
+    }
+}
+
+/// Reads the whole archive. The volumes wait beside those of this host, and are deleted again if it is not complete.
+fn read(
+    input: impl io::Read + Send,
+    volumes: &Volumes,
+    runtime: &Handle,
+) -> Result<ClusterBackup, BackupError> {
+    let mut staged_volumes = Vec::new();
+    let (manifest, state) = format::read(input, |name, files| {
+        let staged = runtime.block_on(volumes.stage());
+        let staged = staged.map_err(io::Error::other)?;
+        let root = Root::of_host(&staged.data()).map_err(io::Error::from)?;
+        unpack_exactly(&root, files)?;
+        staged_volumes.push((name.to_owned(), staged));
+        Ok(())
+    })?;
+    staged_volumes.retain(|(name, _)| worker_with(&state, name).is_none());
+    Ok(ClusterBackup {
+        node: manifest.node,
+        state,
+        volumes: staged_volumes,
+    })
+}

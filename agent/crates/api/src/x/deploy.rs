@@ -1,0 +1,427 @@
+//! `PUT /x/stacks/{name}`: deploys a stack, after checks on this host. Services that Docker's clients create take the same
+//! path.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
+use scheduler::model::cluster::Secret;
+use scheduler::model::container::{NetworkMode, Protocol, PullPolicy};
+use scheduler::model::image::ImagePin;
+use scheduler::model::network::NetworkSpec;
+use scheduler::model::network_options::bind_ports;
+use scheduler::model::node::NodeState;
+use scheduler::model::service::ServiceSpec;
+use scheduler::model::stack::Stack;
+use scheduler::reconcile::data::awaited;
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use wharfie_sys::clock::wall_time;
+
+use super::image_resolution::{Baseline, ResolvedImages};
+use super::pull_override::FilePolicies;
+use super::{
+    Accepted, DeployRequest, deploy_check, exposed_port, host_paths, image_resolution, login,
+};
+use crate::Context;
+use crate::docker::lifecycle::wait_for_state;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::rootless;
+use crate::ui::USER_HEADER;
+
+/// A deployment that was checked on this host, with the user's logins.
+pub(super) struct Prepared {
+    pub(super) stack: Stack,
+    pub(super) options: DeployOptions,
+    pub(super) logins: BTreeMap<String, Secret>,
+    /// The images of a plan, which are not resolved again.
+    pins: BTreeMap<String, ImagePin>,
+    /// As in [`DeployRequest::unbuilt`].
+    pub(super) unbuilt: Vec<String>,
+    /// To be restored when the images are resolved.
+    pub(super) file_policies: FilePolicies,
+    /// About the request itself.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Prepared {
+    /// # Errors
+    ///
+    /// [`EngineError`] if the request is malformed, or if this host cannot run the stack.
+    pub(super) async fn read(
+        context: &Context,
+        request: &mut ApiRequest,
+        name: &str,
+    ) -> Result<Self, EngineError> {
+        let by = user_of(context, request);
+        let DeployRequest {
+            mut stack,
+            options,
+            pull,
+            built,
+            pins,
+            registry_auth,
+            unbuilt,
+        } = request.json_exact().await?;
+        check_name(&stack, name)?;
+        let logins = login::parse(registry_auth.as_deref())?;
+        let file_policies = FilePolicies::replace(&mut stack, pull, &built);
+        let options = DeployOptions { by, ..options };
+        let prepared = Self::new(context, stack, options, logins).await?;
+        Ok(Self {
+            pins,
+            unbuilt,
+            file_policies,
+            ..prepared
+        })
+    }
+
+    pub(super) async fn new(
+        context: &Context,
+        mut stack: Stack,
+        options: DeployOptions,
+        logins: BTreeMap<String, Secret>,
+    ) -> Result<Self, EngineError> {
+        wait_for_restored_workers(context).await?;
+        let state = context.state();
+        let selected = options.dependencies.select(&stack, &options.services);
+        let survey = host_paths::survey(context, &stack).await;
+        host_paths::check_available(&state, &stack, &selected, &survey)?;
+        let mut warnings = host_paths::warnings(&state, &stack, &selected, &survey);
+        host_paths::drop_needless_copies(&state, &mut stack, &survey);
+        warnings.extend(unowned_volumes(&state, &stack, &selected));
+        warnings.extend(deploy_check::misnamed_certificates(&stack, &selected));
+        warnings.extend(drop_unpublished_ports(&mut stack, &state));
+        bind_ports(&state, &mut stack);
+        deploy_check::check(context, &stack, &selected, &options.scale).await?;
+        Ok(Self {
+            options: DeployOptions {
+                logins: logins.clone(),
+                host_paths: Some(survey),
+                ..options
+            },
+            stack,
+            logins,
+            pins: BTreeMap::new(),
+            unbuilt: Vec::new(),
+            file_policies: FilePolicies::default(),
+            warnings,
+        })
+    }
+
+    /// Resolves the images of the selected services, unless a plan has done so.
+    pub(super) async fn resolve_images(
+        &self,
+        context: &Context,
+    ) -> Result<ResolvedImages, EngineError> {
+        if self.options.planned_base.is_some() {
+            return Ok(ResolvedImages {
+                pins: self.pins.clone(),
+                warnings: Vec::new(),
+            });
+        }
+        let options = &self.options;
+        let selected = options.dependencies.select(&self.stack, &options.services);
+        let is_edit = |expected| matches!(expected, &ExpectedService::ChangedAt(_));
+        let baseline = if options.expected.values().any(is_edit) {
+            if self.only_scales(&context.state()) {
+                return Ok(ResolvedImages::default());
+            }
+            Baseline::Service
+        } else {
+            Baseline::Stack
+        };
+        image_resolution::resolve_all(context, &self.stack, &selected, &self.logins, baseline).await
+    }
+
+    /// True for `docker service scale`, which keeps the images even if there are newer ones.
+    fn only_scales(&self, state: &State) -> bool {
+        let has_same_containers = |(name, wanted): (&String, &ServiceSpec)| {
+            let deployed = state.service_named(&self.stack.name, name);
+            deployed.is_some_and(|deployed| {
+                deployed.spec.force_update == wanted.force_update
+                    && deployed.spec.container.recreate_spec() == wanted.container.recreate_spec()
+            })
+        };
+        !self.options.scale.is_empty() && self.stack.services.iter().all(has_same_containers)
+    }
+
+    /// Asks the images for ports that the file leaves to them.
+    ///
+    /// # Errors
+    ///
+    /// As [`exposed_port::fill_in`].
+    pub(super) async fn fill_in_ports(
+        &mut self,
+        context: &Context,
+        pins: &BTreeMap<String, ImagePin>,
+    ) -> Result<(), EngineError> {
+        let options = &self.options;
+        let selected = options.dependencies.select(&self.stack, &options.services);
+        exposed_port::fill_in(context, &mut self.stack, &selected, pins, &self.logins).await
+    }
+
+    /// Replaces the policies that pull an image although one is there. Returns their services.
+    pub(super) fn replace_pull_policies(&mut self, policy: PullPolicy) -> Vec<String> {
+        let mut replaced = Vec::new();
+        for (name, service) in &mut self.stack.services {
+            let pulls = matches!(
+                service.container.pull_policy,
+                PullPolicy::Always | PullPolicy::Every(_)
+            );
+            if pulls {
+                Arc::make_mut(&mut service.container).pull_policy = policy;
+                replaced.push(name.clone());
+            }
+        }
+        replaced
+    }
+
+    pub(super) async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
+        let mut images = self.resolve_images(context).await?;
+        let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
+        self.file_policies
+            .pull(
+                context,
+                &self.stack,
+                &selected,
+                &self.logins,
+                &mut images.pins,
+            )
+            .await?;
+        self.fill_in_ports(context, &images.pins).await?;
+        self.file_policies.restore(&mut self.stack);
+        let Self {
+            stack,
+            mut options,
+            warnings: own_warnings,
+            ..
+        } = self;
+        options.pins = images.pins;
+        context.publish_routes().await;
+        let mut warnings = images.warnings;
+        warnings.extend(own_warnings);
+        warnings.extend(context.networks.warnings_with(proxied_ports(&stack)));
+        warnings.extend(other_directory_warning(&context.state(), &stack));
+        for (name, service) in &stack.services {
+            let of_service = rootless::warnings(&service.container).into_iter();
+            warnings.extend(of_service.map(|warning| format!("service `{name}`: {warning}")));
+        }
+        let keeps_orphans = options.orphans == Orphans::Keep;
+        let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
+        let name = stack.name.clone();
+        let answer = context.command(Command::Deploy { stack, options }).await?;
+        if has_routes {
+            warnings.extend(
+                super::ingress::certificate_warnings(context, &name, answer.revision).await?,
+            );
+        }
+        let mut notes = Vec::new();
+        if let Reply::Deployed {
+            orphans,
+            replaced_networks,
+            stop_first,
+            ..
+        } = answer.reply
+        {
+            notes.extend(stop_first.iter().map(stop_first_note));
+            warnings.extend(replaced_networks.iter().map(network_warning));
+            warnings.extend(orphans_warning(&orphans).filter(|_| keeps_orphans));
+        }
+        Ok(Accepted {
+            revision: answer.revision,
+            warnings,
+            notes,
+        })
+    }
+}
+
+/// Removes the published ports of services whose networks have none to publish them on. Returns warnings about them, and
+/// about host names that lead nowhere for the same reason.
+///
+/// Only external networks are left to check: for those of the file, the loader has done so.
+fn drop_unpublished_ports(stack: &mut Stack, state: &State) -> Vec<String> {
+    let Stack {
+        networks: declared,
+        services,
+        ..
+    } = stack;
+    let can_publish = |name: &str| {
+        let mut declared = declared.values();
+        let declared = declared.find(|spec| spec.name == name && !spec.external);
+        let known = declared.or_else(|| Some(&state.network_named(name)?.spec));
+        // A missing network is an error of the deployment.
+        known.is_none_or(NetworkSpec::can_publish)
+    };
+    let mut warnings = Vec::new();
+    for (name, service) in services {
+        let NetworkMode::Attached(networks) = &service.container.network else {
+            continue;
+        };
+        if networks.is_empty() || networks.iter().any(|other| can_publish(&other.network)) {
+            continue;
+        }
+        let reason = "the host reaches its containers on none of its networks";
+        if !service.container.ports.is_empty() {
+            warnings.push(format!(
+                "{name}: its ports are not published, because {reason}"
+            ));
+            Arc::make_mut(&mut service.container).ports.clear();
+        }
+        if !service.routes.is_empty() {
+            warnings.push(format!(
+                "{name}: its host names lead nowhere, because {reason}"
+            ));
+        }
+    }
+    warnings
+}
+
+/// The user at the other end of the socket, `ann@node1`; only the host if a manager has forwarded the request.
+pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
+    let state = context.state();
+    let node = state.nodes.get(&context.node);
+    let host = node.map_or_else(|| context.node.to_string(), |node| node.name().to_owned());
+    let of_web_view = request.header(USER_HEADER).map(str::to_owned);
+    let of_socket = || request.socket().and_then(|socket| socket.peer_name());
+    match of_web_view.or_else(of_socket) {
+        Some(user) => format!("{user}@{host}"),
+        None => host,
+    }
+}
+
+/// `PUT /x/stacks/{name}`
+pub(super) async fn deploy(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+    let prepared = Prepared::read(context, &mut request, name).await?;
+    response::json(&prepared.deploy(context).await?)
+}
+
+/// Checks a stack, resolves its images, and deploys it.
+///
+/// # Errors
+///
+/// Returns [`EngineError`] if this host cannot run it, an image is missing, or the control plane refuses it.
+pub(crate) async fn deploy_stack(
+    context: &Context,
+    stack: Stack,
+    options: DeployOptions,
+    logins: BTreeMap<String, Secret>,
+) -> Result<Accepted, EngineError> {
+    let prepared = Prepared::new(context, stack, options, logins).await?;
+    prepared.deploy(context).await
+}
+
+fn stop_first_note((service, reason): (&String, &String)) -> String {
+    format!("{service}: the old container stops before the new one starts, because {reason}")
+}
+
+fn network_warning((network, difference): (&String, &String)) -> String {
+    format!(
+        "network {network} is replaced, because its definition has changed ({difference}): its containers are restarted"
+    )
+}
+
+/// In the words of Docker Compose.
+fn orphans_warning(orphans: &[String]) -> Option<String> {
+    let names = orphans.join(", ");
+    (!orphans.is_empty()).then(|| {
+        format!(
+            "Found orphan containers ({names}) for this project. If you removed or renamed this service in your compose file, you can run this command with the --remove-orphans flag to clean it up."
+        )
+    })
+}
+
+/// The ports that IPv6 clients will reach through the userland proxy, as far as the file alone tells it.
+fn proxied_ports(stack: &Stack) -> Vec<(u16, Protocol)> {
+    if stack
+        .networks
+        .values()
+        .any(|network| network.external || network.enable_ipv6)
+    {
+        return Vec::new();
+    }
+    stack
+        .services
+        .values()
+        .flat_map(|service| &service.container.ports)
+        .filter(|port| port.host_ip.is_none())
+        .filter_map(|port| Some((port.published?.0, port.protocol)))
+        .collect()
+}
+
+/// Warns if the stack was deployed from another directory whose files still exist. Two projects with the
+/// same name by accident (`A/docker`, `B/docker`) would replace each other's containers.
+fn other_directory_warning(state: &State, stack: &Stack) -> Option<String> {
+    let deployed = state.stacks.get(&stack.name)?;
+    let is_moved =
+        deployed.working_dir != stack.working_dir && deployed.config_files != stack.config_files;
+    let still_exists = || {
+        deployed
+            .config_files
+            .iter()
+            .any(|file| Path::new(file).exists())
+    };
+    (is_moved && still_exists()).then(|| {
+        format!(
+            "project `{}` was deployed from {}, and is now replaced by the one in {}. If these are two projects, give one of them another name, with `name:` in its file or with -p.",
+            stack.name, deployed.working_dir, stack.working_dir
+        )
+    })
+}
+
+/// Checks that the path and the body name the same stack.
+pub(super) fn check_name(stack: &Stack, name: &str) -> Result<(), EngineError> {
+    if stack.name == name && !name.is_empty() {
+        return Ok(());
+    }
+    Err(bad_request(format!(
+        "the path of the request names stack `{name}`, but its body names `{}`",
+        stack.name
+    )))
+}
+
+/// Warns about existing volumes that become the project's.
+fn unowned_volumes(state: &State, stack: &Stack, selected: &BTreeSet<String>) -> Vec<String> {
+    let services = selected.iter().filter_map(|name| stack.services.get(name));
+    let mounted: BTreeSet<&str> = services
+        .flat_map(|service| slot::volumes(&service.container))
+        .collect();
+    let declared = stack.volumes.values().filter(|spec| !spec.external);
+    declared
+        .filter(|spec| mounted.contains(spec.name.as_str()))
+        .filter(|spec| (state.volumes.get(&spec.name)).is_some_and(|known| known.stack.is_none()))
+        .map(|spec| {
+            format!(
+                "volume {} already exists, and now belongs to this project: `down -v` removes it. Use `external: true` to keep an existing volume.",
+                spec.name
+            )
+        })
+        .collect()
+}
+
+/// Fails if a worker has not reported its data since `cluster restore`: new containers would start without that data.
+pub(super) async fn wait_for_restored_workers(context: &Context) -> Result<(), EngineError> {
+    // A worker has to be contacted, and to stop the containers that the backup does not have.
+    const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+    let is_decided = |state: &State| {
+        let is_recent =
+            (state.restored_at).is_some_and(|at| wall_time().since(at) < REPORT_TIMEOUT);
+        awaited::node(state).is_none_or(|node| !is_recent && node.state() != NodeState::Ready)
+    };
+    let decided = wait_for_state(context, |state| is_decided(state).then_some(()));
+    if let Ok(decided) = tokio::time::timeout(REPORT_TIMEOUT, decided).await {
+        decided?;
+    }
+    let state = context.state();
+    let Some(node) = awaited::node(&state).map(|node| node.name()) else {
+        return Ok(());
+    };
+    Err(EngineError::Conflict(format!(
+        "node {node} has not reported its data since the restore, and may have newer data than the backup: start that node, or remove it with `wharfie node rm --force {node}`"
+    )))
+}

@@ -1,0 +1,142 @@
+//! The former containers of a stack, and their logs. Each node keeps its own: a manager asks all nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use http::StatusCode;
+use scheduler::model::id::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use url::form_urlencoded::{Serializer, byte_serialize};
+
+use crate::docker::logs::former_logs;
+use crate::frame::Grouping;
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+use crate::{Context, EngineError, proxy};
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::tasks;
+
+/// A node that takes longer is left out.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A former container, and the node with its log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FormerLog {
+    pub node: NodeId,
+    pub node_name: String,
+    pub container: FormerContainer,
+}
+
+/// `GET /x/stacks/{name}/former`: the oldest first.
+pub(super) async fn list(context: &Context, stack: &str) -> ApiResult {
+    let state = context.state();
+    let nodes: Vec<_> = state.nodes.values().collect();
+    let answers = join_all(nodes.iter().map(|node| of_node(context, &node.id, stack))).await;
+    let mut logs = Vec::new();
+    for (node, containers) in nodes.iter().zip(answers) {
+        logs.extend(containers.into_iter().flatten().map(|container| FormerLog {
+            node: node.id.clone(),
+            node_name: node.name().to_owned(),
+            container,
+        }));
+    }
+    // A node may have missed the removal of a service with the same name.
+    logs.retain(|log| {
+        let service = state.service_named(stack, &log.container.service);
+        service.is_some_and(|service| service.created_at <= log.container.created_at)
+    });
+    logs.sort_by_key(|log| log.container.created_at);
+    response::json(&logs)
+}
+
+/// `GET /x/host/former/{stack}`
+pub(super) async fn host_list(context: &Context, stack: &str) -> ApiResult {
+    response::json(
+        &of_node(context, &context.node, stack)
+            .await
+            .unwrap_or_default(),
+    )
+}
+
+async fn of_node(context: &Context, node: &NodeId, stack: &str) -> Option<Vec<FormerContainer>> {
+    if *node == context.node {
+        let (logs, stack) = (context.containers.former_logs(), stack.to_owned());
+        return tasks::spawn_blocking(move || logs.list(&stack)).await.ok();
+    }
+    let target = proxy::node_target(context, &context.state(), node)?;
+    let path = host_path(stack);
+    timeout(NODE_TIMEOUT, proxy::get_json(context, &target, &path))
+        .await
+        .ok()?
+        .ok()
+}
+
+/// `GET /x/stacks/{name}/former/{node}/{id}/logs`, with the parameters of Docker's logs.
+pub(super) async fn logs(
+    context: &Arc<Context>,
+    request: ApiRequest,
+    stack: &str,
+    node: &str,
+    id: &str,
+) -> ApiResult {
+    let Some(target) = proxy::node_target(context, &context.state(), &NodeId::new(node)) else {
+        return host_logs(context, request, stack, id).await;
+    };
+    let path = format!("{}/{}/logs", host_path(stack), escape(id));
+    proxy::forward(context, request, target, &path).await
+}
+
+/// `GET /x/host/former/{stack}/{id}/logs`
+pub(super) async fn host_logs(
+    context: &Context,
+    request: ApiRequest,
+    stack: &str,
+    id: &str,
+) -> ApiResult {
+    let grouping = Grouping::for_client(request.header("user-agent"));
+    match context.containers.former_logs().log_path(stack, id) {
+        Some(path) => former_logs(&request.params, grouping, &path).await,
+        None => Err(EngineError::NoSuchContainer(id.to_owned())),
+    }
+}
+
+/// Deletes the logs of some services, or of all, without waiting for other nodes. They expire on a node that misses it.
+pub(super) async fn remove(context: &Arc<Context>, stack: &str, services: Vec<String>) {
+    let query = Serializer::new(String::new())
+        .extend_pairs(services.iter().map(|service| ("service", service)))
+        .finish();
+    let state = context.state();
+    for node in state.nodes.keys() {
+        if let Some(target) = proxy::node_target(context, &state, node) {
+            let (context, path) = (
+                context.clone(),
+                format!("{}/remove?{query}", host_path(stack)),
+            );
+            tasks::spawn(async move { proxy::post(&context, &target, &path).await });
+        }
+    }
+    remove_here(context, stack, services).await;
+}
+
+/// `POST /x/host/former/{stack}/remove?service=`
+pub(super) async fn host_remove(context: &Context, request: &ApiRequest, stack: &str) -> ApiResult {
+    let services = request.params.all("service").map(str::to_owned).collect();
+    remove_here(context, stack, services).await;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+async fn remove_here(context: &Context, stack: &str, services: Vec<String>) {
+    let (logs, stack) = (context.containers.former_logs(), stack.to_owned());
+    // This fails only while the node shuts down.
+    let _ = tasks::spawn_blocking(move || logs.remove(&stack, &services)).await;
+}
+
+fn host_path(stack: &str) -> String {
+    format!("/x/host/former/{}", escape(stack))
+}
+
+fn escape(text: &str) -> String {
+    byte_serialize(text.as_bytes()).collect()
+}

@@ -1,0 +1,416 @@
+//! Resolves the images of a stack to ids, once for all containers of a deployment.
+//!
+//! | pull policy | single host | cluster |
+//! |---|---|---|
+//! | `always` | pulled now if the service has containers, else by its first container | the registry's image |
+//! | `missing` | the local image | the local image, if it is newer than the stack's; the stack's image; another manager's; the registry's; a worker's |
+//! | `never` | the local image | the same without the registry |
+//!
+//! If several nodes have an image with the name, the latest one counts. A worker's image comes last, and
+//! the user gets a warning: otherwise a compromised worker could replace an image unnoticed.
+//!
+//! The nodes themselves are the registry of images that were pushed to them: the latest push counts, whichever manager has
+//! taken it, and the policies `always` and `every_…` mean `missing`.
+//!
+//! A deployment without changes makes no requests, unless the policy says so. The name may have an old
+//! meaning on another manager. So the stack remembers its image for each name (`StackRecord::images`), which takes precedence until the
+//! manager has a newer one. (This compares the clocks of the managers, to the second.) Rollbacks and scaling do not change it.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use scheduler::model::cluster::Secret;
+use scheduler::model::container::{ContainerSpec, PullPolicy};
+use scheduler::model::image::{ImagePin, ResolvedImage, mount_pin_key, registry_of};
+use scheduler::model::service::Service;
+use scheduler::model::stack::Stack;
+use scheduler::model::time::Timestamp;
+use scheduler::state::State;
+use tokio::time::timeout;
+use wharfie_distribution::puller;
+use wharfie_distribution::puller::ImageRequest;
+use wharfie_distribution::{LocalImage, pin_of};
+use wharfie_image::{Credentials, ImageError, Platform, Reference, RemoteImage};
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::login;
+use crate::Context;
+use crate::error::EngineError;
+
+/// Time for a registry to answer. After it, each node resolves the image itself.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Default)]
+pub(super) struct ResolvedImages {
+    /// By service, and by [`mount_pin_key`]. Missing if the image is unchanged or unknown.
+    pub(super) pins: BTreeMap<String, ImagePin>,
+    /// For the user.
+    pub(super) warnings: Vec<String>,
+}
+
+/// The image that a name stands for unless a node has a newer one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Baseline {
+    /// The stack's image: a file is deployed, which also takes back a rollback.
+    Stack,
+    /// The service's image: `docker service update` edits the current definition.
+    Service,
+}
+
+/// A service whose image is resolved.
+pub(super) struct Resolution<'a> {
+    pub(super) spec: &'a ContainerSpec,
+    /// True if the service exists.
+    pub(super) is_deployed: bool,
+    /// The image that the name has stood for so far.
+    pub(super) known: Option<ResolvedImage>,
+    /// Credentials of the user who deploys, by registry.
+    pub(super) logins: &'a BTreeMap<String, Secret>,
+}
+
+/// Services with the same image, platform, kind of policy and known image share one resolution.
+type ResolutionKey = (String, PolicyKind, Option<String>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PolicyKind {
+    AlwaysForNewService,
+    Always,
+    Missing,
+    Never,
+    /// With several intervals, the first one counts for all.
+    Every,
+}
+
+/// Resolves the images of the selected services.
+///
+/// # Errors
+///
+/// Returns [`EngineError`] if no node has an image that must not be pulled, or if an image that must be
+/// pulled cannot be.
+pub(super) async fn resolve_all(
+    context: &Context,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    logins: &BTreeMap<String, Secret>,
+    baseline: Baseline,
+) -> Result<ResolvedImages, EngineError> {
+    let state = context.state();
+    let mut images = ResolvedImages::default();
+    let mut resolved: BTreeMap<ResolutionKey, Option<ImagePin>> = BTreeMap::new();
+    for (name, service) in &stack.services {
+        if !selected.contains(name) {
+            continue;
+        }
+        let deployed = state.service_named(&stack.name, name);
+        let own = (name.clone(), ContainerSpec::clone(&service.container));
+        let mounted = service.container.mounted_images().map(|image| {
+            (
+                mount_pin_key(name, image),
+                service.container.of_mounted_image(image),
+            )
+        });
+        for (pin_key, spec) in [own].into_iter().chain(mounted) {
+            let is_mounted = pin_key != *name;
+            let of_service =
+                deployed.and_then(|deployed| image_of_service(deployed, &spec, is_mounted));
+            let known = match baseline {
+                Baseline::Stack => image_of_stack(&state, &stack.name, &spec).or(of_service),
+                Baseline::Service => of_service,
+            };
+            let resolution = Resolution {
+                spec: &spec,
+                is_deployed: deployed.is_some(),
+                known,
+                logins,
+            };
+            let mut pin = match resolved.entry(resolution.key()) {
+                Entry::Occupied(entry) => entry.get().clone(),
+                Entry::Vacant(entry) => {
+                    let pin = resolve(context, &resolution, &mut images.warnings).await?;
+                    entry.insert(pin).clone()
+                }
+            };
+            // Containers report only their own image, so the next deployment needs a pin to compare with. If the registry
+            // fails, the container reports the error when it pulls.
+            if is_mounted && pin.is_none() && resolution.known.is_none() && state.nodes.len() <= 1 {
+                pin = ask_registry(context, &resolution)
+                    .await
+                    .ok()
+                    .map(remote_pin);
+            }
+            // The stack must not take the image of a rolled-back service for the name's.
+            let is_kept =
+                |pin: &ImagePin| baseline == Baseline::Service && resolution.is_known(pin);
+            (images.pins).extend(pin.filter(|pin| !is_kept(pin)).map(|pin| (pin_key, pin)));
+        }
+    }
+    Ok(images)
+}
+
+/// The image that the deployments of a stack have resolved the name to.
+pub(super) fn image_of_stack(
+    state: &State,
+    stack: &str,
+    spec: &ContainerSpec,
+) -> Option<ResolvedImage> {
+    state
+        .stacks
+        .get(stack)?
+        .images
+        .get(&spec.image_key())
+        .cloned()
+}
+
+/// The image that a deployed service runs, or mounts, under the same name.
+fn image_of_service(
+    service: &Service,
+    spec: &ContainerSpec,
+    is_mounted: bool,
+) -> Option<ResolvedImage> {
+    let container = &service.spec.container;
+    let pin = if is_mounted {
+        container.mount_pins.get(&spec.image)
+    } else {
+        container
+            .pin
+            .as_ref()
+            .filter(|_| container.image_key() == spec.image_key())
+    };
+    Some(ResolvedImage {
+        pin: pin?.clone(),
+        since: service.updated_at,
+    })
+}
+
+/// Asks the registries for the images of these services, and pulls nothing. The errors are for the user.
+pub(super) async fn resolve_remotely(
+    context: &Context,
+    stack: &Stack,
+    services: &[String],
+    logins: &BTreeMap<String, Secret>,
+) -> BTreeMap<String, Result<ImagePin, String>> {
+    let mut answers = BTreeMap::new();
+    for (name, service) in services
+        .iter()
+        .filter_map(|name| stack.services.get_key_value(name))
+    {
+        let resolution = Resolution::new(&service.container, logins);
+        let answer = ask_registry(context, &resolution).await;
+        answers.insert(name.clone(), answer.map(remote_pin));
+    }
+    answers
+}
+
+/// Asks the registry for an image, and pulls nothing. The error is for the user.
+pub(super) async fn ask_registry(
+    context: &Context,
+    resolution: &Resolution<'_>,
+) -> Result<RemoteImage, String> {
+    let platform = resolution.spec.platform.as_deref();
+    let platform: Option<Platform> = platform.and_then(|platform| platform.parse().ok());
+    let login = resolution.login();
+    let request = resolution.image_request(platform.as_ref(), login.as_ref());
+    match timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(request)).await {
+        Ok(Ok(image)) => Ok(image),
+        Ok(Err(error)) => Err(ErrorChain(&error).to_string()),
+        Err(_) => Err("the registry did not answer in time".to_owned()),
+    }
+}
+
+/// Resolves one image; `None` if it is unknown.
+pub(super) async fn resolve(
+    context: &Context,
+    resolution: &Resolution<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<ImagePin>, EngineError> {
+    let (spec, login) = (resolution.spec, resolution.login());
+    // The node that runs the container reports an invalid platform.
+    let platform: Option<Platform> = spec
+        .platform
+        .as_deref()
+        .and_then(|platform| platform.parse().ok());
+    let mut request = resolution.image_request(platform.as_ref(), login.as_ref());
+    let peer_images = context.puller.peer_images();
+    if peer_images.hosts(&spec.image) && request.policy != PullPolicy::Never {
+        request.policy = PullPolicy::Missing;
+    }
+    if context.images.resolve(&spec.image).is_err() {
+        let _: Reference = spec.image.parse().map_err(ImageError::from)?;
+    }
+    if context.state().nodes.len() <= 1 {
+        return resolve_on_single_host(context, request, resolution.is_deployed).await;
+    }
+    let must_ask_registry = match request.policy {
+        PullPolicy::Always => true,
+        PullPolicy::Every(interval) => context
+            .images
+            .resolve(&spec.image)
+            .is_ok_and(|image| puller::is_older(&image, interval)),
+        PullPolicy::Missing | PullPolicy::Never => false,
+    };
+    if must_ask_registry {
+        return Ok(Some(remote_pin(
+            context.puller.resolve_remote(request).await?,
+        )));
+    }
+    let local = peer_images.resolve_locally(&spec.image);
+    if let Some(known) = &resolution.known {
+        let since = seconds(known.since);
+        let pushed = peer_images.pushed_since(&spec.image, since).await;
+        let pushed = pushed.filter(|pushed| !is_built_since(local.as_ref(), pushed, known));
+        let newer = pushed.or(local.filter(|local| local.updated >= since));
+        return Ok(Some(
+            newer.map_or_else(|| known.pin.clone(), |image| image.pin),
+        ));
+    }
+    if let Some(local) = local {
+        return Ok(Some(local.pin));
+    }
+    if let Some(image) = peer_images.resolve_on_managers(&spec.image).await {
+        return Ok(Some(image.pin));
+    }
+    let from_registry = async {
+        if spec.pull_policy == PullPolicy::Never {
+            return Err(String::new());
+        }
+        match timeout(REGISTRY_TIMEOUT, context.puller.resolve_remote(request)).await {
+            Ok(Ok(image)) => Ok(remote_pin(image)),
+            // Without the causes: each node reports the whole error when its own pull fails.
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("the registry did not answer in time".to_owned()),
+        }
+    };
+    let from_workers = peer_images.resolve_on_workers(&spec.image);
+    match tokio::join!(from_registry, from_workers) {
+        (Ok(pin), _) => Ok(Some(pin)),
+        (Err(_), Some((image, worker))) => {
+            let state = context.state();
+            let worker = state
+                .nodes
+                .get(&worker)
+                .map_or("a worker", |node| node.name());
+            warnings.push(format!(
+                "using the image {} of {worker}: no manager has it, and it could not be checked with a registry",
+                spec.image
+            ));
+            Ok(Some(image.pin))
+        }
+        (Err(_), None) if spec.pull_policy == PullPolicy::Never => {
+            let peer_error = format!("no node has {}", spec.image);
+            Err(ImageError::NeverPulled { peer_error }.into())
+        }
+        (Err(reason), None) => {
+            warnings.push(format!(
+                "no node has {}, and its registry cannot resolve it: {reason}",
+                spec.image
+            ));
+            Ok(None)
+        }
+    }
+}
+
+/// Pulls an image to this node if its policy says so: the pinned one, or the one that its name stands for.
+pub(super) async fn pull(
+    context: &Context,
+    resolution: &Resolution<'_>,
+    pin: Option<&ImagePin>,
+) -> Result<ImagePin, EngineError> {
+    let platform = resolution.spec.platform.as_deref();
+    let platform: Option<Platform> = platform.and_then(|platform| platform.parse().ok());
+    let login = resolution.login();
+    let request = ImageRequest {
+        pin,
+        ..resolution.image_request(platform.as_ref(), login.as_ref())
+    };
+    let image = context.puller.ensure(request).await?;
+    Ok(pin_of(&image, &resolution.spec.image))
+}
+
+/// Resolves an image as Docker Compose does.
+async fn resolve_on_single_host(
+    context: &Context,
+    request: ImageRequest<'_>,
+    is_deployed: bool,
+) -> Result<Option<ImagePin>, EngineError> {
+    let name = request.image;
+    let local = context.images.resolve(name);
+    let image = match request.policy {
+        // Pulled now, because the new image decides whether the containers are out of date.
+        PullPolicy::Always if is_deployed => Some(context.puller.ensure(request).await?),
+        // The first container pulls it.
+        PullPolicy::Always => None,
+        // Pulled only if the interval is over.
+        PullPolicy::Every(_) if local.is_ok() => Some(context.puller.ensure(request).await?),
+        PullPolicy::Every(_) => None,
+        PullPolicy::Never => Some(local?),
+        PullPolicy::Missing => local.ok(),
+    };
+    Ok(image.map(|image| pin_of(&image, name)))
+}
+
+impl<'a> Resolution<'a> {
+    /// For an image that has not been deployed.
+    pub(super) fn new(spec: &'a ContainerSpec, logins: &'a BTreeMap<String, Secret>) -> Self {
+        Self {
+            spec,
+            is_deployed: false,
+            known: None,
+            logins,
+        }
+    }
+
+    fn key(&self) -> ResolutionKey {
+        let policy = match self.spec.pull_policy {
+            PullPolicy::Always if !self.is_deployed => PolicyKind::AlwaysForNewService,
+            PullPolicy::Always => PolicyKind::Always,
+            PullPolicy::Missing => PolicyKind::Missing,
+            PullPolicy::Never => PolicyKind::Never,
+            PullPolicy::Every(_) => PolicyKind::Every,
+        };
+        let known = self.known.as_ref().map(|known| known.pin.id.clone());
+        (self.spec.image_key(), policy, known)
+    }
+
+    fn login(&self) -> Option<Credentials> {
+        let login = self.logins.get(registry_of(&self.spec.image))?;
+        login::credentials(login)
+    }
+
+    /// A request for the image that the name means now, without the pin of the last deployment.
+    fn image_request<'r>(
+        &'r self,
+        platform: Option<&'r Platform>,
+        login: Option<&'r Credentials>,
+    ) -> ImageRequest<'r> {
+        ImageRequest {
+            pin: None,
+            login,
+            ..ImageRequest::of(self.spec, platform)
+        }
+    }
+
+    fn is_known(&self, pin: &ImagePin) -> bool {
+        (self.known.as_ref()).is_some_and(|known| known.pin.is_same(pin))
+    }
+}
+
+fn remote_pin(image: RemoteImage) -> ImagePin {
+    ImagePin {
+        id: image.id.to_string(),
+        digest: Some(image.digest.to_string()),
+    }
+}
+
+/// True if this node has got another image under the name after the push, such as by a build. Its copy of the deployed one
+/// does not count.
+fn is_built_since(local: Option<&LocalImage>, pushed: &LocalImage, known: &ResolvedImage) -> bool {
+    local.is_some_and(|local| {
+        let is_copy = known.pin.is_same(&local.pin);
+        local.pushed.is_none() && Some(local.updated) > pushed.pushed && !is_copy
+    })
+}
+
+fn seconds(time: Timestamp) -> u64 {
+    time.as_nanos() / 1_000_000_000
+}

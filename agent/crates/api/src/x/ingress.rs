@@ -1,0 +1,227 @@
+//! `GET /x/ingress`: the host names of all services, with their containers and certificates.
+//!
+//! `up` and `rollback` get their warnings about certificates from the same status.
+
+use std::collections::BTreeSet;
+
+use scheduler::assignment::build::{ServedRoute, given_certificate, served_routes};
+use scheduler::model::http_route::{HttpRoute, RouteTls};
+use scheduler::model::id::ContainerId;
+use scheduler::model::time::Timestamp;
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use wharfie_ingress::{check_certificate, preference};
+use wharfie_sys::certificate::validity;
+use wharfie_sys::clock::wall_time;
+
+use super::cluster;
+use crate::Context;
+use crate::docker::container_details::{self, Sizes};
+use crate::docker::lifecycle::wait_for_state;
+use crate::docker::lookup;
+use crate::docker::phase::FreezerState;
+use crate::error::EngineError;
+use crate::response::{self, ApiResult};
+
+/// The host names of all stacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IngressStatus {
+    pub routes: Vec<RouteStatus>,
+    /// Reasons why this node cannot answer for them, as sentences.
+    pub problems: Vec<String>,
+}
+
+/// A host name and its service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteStatus {
+    pub host: String,
+    pub path: String,
+    /// `stack_service`
+    pub service: String,
+    /// `None` if a plan was applied before the image could be asked.
+    pub port: Option<u16>,
+    /// The containers that get requests, on a network on which the host reaches them.
+    pub serving: usize,
+    /// Further containers that get requests, but are paused: their requests wait.
+    #[serde(default)]
+    pub paused: usize,
+    pub certificate: CertificateStatus,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub enum CertificateStatus {
+    /// Plain HTTP.
+    Off,
+    /// From secrets of the stack.
+    Given {
+        not_after: Timestamp,
+    },
+    /// The same, but it cannot be used, for this reason.
+    Unusable(String),
+    /// The ingress serves another certificate for the name: the one in the secrets of this service (`stack_service`).
+    Superseded {
+        by: String,
+    },
+    Pending,
+    Valid {
+        not_after: Timestamp,
+    },
+    Failed {
+        reason: String,
+        retry_at: Timestamp,
+    },
+}
+
+pub(super) async fn status(context: &Context) -> ApiResult {
+    cluster::require_manager(context)?;
+    let state = context.state();
+    let paused = paused(context, &state).await;
+    let mut routes = Vec::new();
+    for service in state.services.values() {
+        for ServedRoute { route, containers } in served_routes(&state, service) {
+            let tasks = containers.iter().map(|(backend, _)| backend.task);
+            let paused = tasks
+                .filter(|task| paused.contains(&task.container))
+                .count();
+            routes.push(RouteStatus {
+                host: route.host.clone(),
+                path: route.path.clone(),
+                service: service.full_name(),
+                port: containers.first().map_or(route.port, |(_, own)| own.port),
+                serving: containers.len() - paused,
+                paused,
+                certificate: certificate(&state, route, wall_time()),
+            });
+        }
+    }
+    routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
+    response::json(&IngressStatus {
+        routes,
+        problems: context.http_ingress.problems().await,
+    })
+}
+
+/// The paused containers of services with host names: only their hosts know it.
+async fn paused(context: &Context, state: &State) -> BTreeSet<ContainerId> {
+    let mut containers = lookup::containers(state);
+    containers
+        .retain(|container| container.service.has_routes() && slot::is_serving(&container.task));
+    let details = container_details::of_all(context, state, &containers, Sizes::Skipped).await;
+    let paused = details.into_iter();
+    paused
+        .filter(|(_, details)| details.freezer == FreezerState::Frozen)
+        .map(|(id, _)| id)
+        .collect()
+}
+
+/// Warnings about the certificates of a stack that clients will not get, or not accept, once `revision` is applied.
+pub(super) async fn certificate_warnings(
+    context: &Context,
+    stack: &str,
+    revision: u64,
+) -> Result<Vec<String>, EngineError> {
+    wait_for_state(context, |state| {
+        (state.version >= revision).then(|| warnings(state, stack, wall_time()))
+    })
+    .await
+}
+
+fn warnings(state: &State, stack: &str, now: Timestamp) -> Vec<String> {
+    let services = state.stack_services(stack);
+    let mut warnings = Vec::new();
+    for service in services.filter(|service| service.removal.is_none()) {
+        for route in &service.spec.routes {
+            let (name, host) = (&service.spec.name, &route.host);
+            match certificate(state, route, now) {
+                CertificateStatus::Unusable(reason) => {
+                    warnings.push(format!("{name}: the certificate of {host} is unusable: {reason}"));
+                }
+                CertificateStatus::Superseded { by } if route.tls != RouteTls::Acme => warnings.push(format!(
+                    "{name}: the certificate of {host} is not served: service {by} has another one for this name, which takes precedence"
+                )),
+                _ => {}
+            }
+        }
+    }
+    warnings.dedup();
+    warnings
+}
+
+/// The chain from secrets that the ingress serves for a host name, with its service.
+fn served(state: &State, host: &str) -> Option<(String, String)> {
+    let mut given = Vec::new();
+    for service in state.services.values() {
+        let routes = served_routes(state, service)
+            .into_iter()
+            .map(|served| served.route);
+        let routes = routes.filter(|route| route.host == host);
+        for each in routes.filter_map(|route| given_certificate(state, route)) {
+            if check_certificate(&each.chain, each.key.reveal()).is_ok() {
+                given.push((each.chain, service.full_name()));
+            }
+        }
+    }
+    (given.into_iter())
+        .max_by(|(one, _), (other, _)| preference(one, host).cmp(&preference(other, host)))
+}
+
+fn certificate(state: &State, route: &HttpRoute, now: Timestamp) -> CertificateStatus {
+    match &route.tls {
+        RouteTls::Off => CertificateStatus::Off,
+        RouteTls::Secrets { certificate, key } => {
+            given(state, &route.host, [certificate, key], now)
+        }
+        RouteTls::Acme => match served(state, &route.host) {
+            Some((_, by)) => CertificateStatus::Superseded { by },
+            None => issued(state, &route.host),
+        },
+    }
+}
+
+/// The status of the certificate in two secrets: the chain and its key.
+fn given(state: &State, host: &str, secrets: [&String; 2], now: Timestamp) -> CertificateStatus {
+    let text = |name: &String| {
+        let content = state.secrets.get(name)?.spec.content.as_ref()?;
+        std::str::from_utf8(content).ok()
+    };
+    let unusable = |reason: &str| CertificateStatus::Unusable(reason.to_owned());
+    let (chain, key) = match secrets.map(|name| text(name).ok_or(name)) {
+        [Ok(chain), Ok(key)] => (chain, key),
+        [Err(name), _] | [_, Err(name)] => {
+            return unusable(&format!("secret `{name}` is missing, or is not text"));
+        }
+    };
+    if let Err(reason) = check_certificate(chain, key) {
+        return CertificateStatus::Unusable(reason);
+    }
+    if let Some((_, by)) = served(state, host).filter(|(other, _)| other != chain) {
+        return CertificateStatus::Superseded { by };
+    }
+    match validity(chain) {
+        None => unusable("its dates cannot be read"),
+        Some((not_before, _)) if now < not_before => unusable("it is not valid yet"),
+        Some((_, not_after)) if not_after < now => unusable("it has expired"),
+        Some((_, not_after)) => CertificateStatus::Given { not_after },
+    }
+}
+
+/// A certificate stays valid while its renewal fails.
+fn issued(state: &State, host: &str) -> CertificateStatus {
+    let Some(known) = state.certificates.get(host) else {
+        return CertificateStatus::Pending;
+    };
+    match &known.failure {
+        _ if !known.chain.is_empty() && known.not_after > state.at => CertificateStatus::Valid {
+            not_after: known.not_after,
+        },
+        Some(failure) => CertificateStatus::Failed {
+            reason: failure.reason.clone(),
+            retry_at: failure.retry_at,
+        },
+        None => CertificateStatus::Pending,
+    }
+}

@@ -1,0 +1,62 @@
+//! Services with a schedule: their runs, and one more of them.
+
+use scheduler::control_plane::command::{Command, Reply};
+use scheduler::model::schedule::JobState;
+use scheduler::model::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::cluster;
+use crate::Context;
+use crate::error::EngineError;
+use crate::response::{self, ApiResult};
+
+/// A row of `job ls`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobSummary {
+    pub stack: String,
+    pub service: String,
+    pub job: JobState,
+}
+
+/// A run that begins, or waits for the one before it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JobRequested {
+    /// The first revision of the state that contains it.
+    pub revision: u64,
+    /// Identifies the run.
+    pub due_at: Timestamp,
+}
+
+/// `GET /x/jobs`
+pub(super) fn list(context: &Context) -> ApiResult {
+    cluster::require_manager(context)?;
+    let state = context.state();
+    let mut jobs: Vec<JobSummary> = (state.services.values())
+        .filter(|service| service.is_scheduled() && service.removal.is_none())
+        .filter_map(|service| {
+            Some(JobSummary {
+                stack: service.stack.clone()?,
+                service: service.spec.name.clone(),
+                job: JobState::clone(service.job.as_ref()?),
+            })
+        })
+        .collect();
+    jobs.sort_by(|one, other| (&one.stack, &one.service).cmp(&(&other.stack, &other.service)));
+    response::json(&jobs)
+}
+
+/// `POST /x/stacks/{name}/jobs/{service}`
+pub(super) async fn run(context: &Context, stack: &str, service: &str) -> ApiResult {
+    let command = Command::RunJob {
+        stack: stack.to_owned(),
+        service: service.to_owned(),
+    };
+    let answer = context.command(command).await?;
+    let Reply::JobRequested { due_at } = answer.reply else {
+        return Err(EngineError::Internal("the run has no time".into()));
+    };
+    response::json(&JobRequested {
+        revision: answer.revision,
+        due_at,
+    })
+}

@@ -1,0 +1,289 @@
+//! `GET /x/overview/watch?after=`: all nodes and services, now and after each change, for views of the whole cluster.
+//!
+//!     {"revision": 5821, "is_complete": true, "cluster": …, "nodes": [ … ], "services": [ … ]}
+//!     {"revision": 5823, "services": [{"stack": "shop", "name": "web", …}]}       only what differs
+//!     {"revision": 5823}                                                          a sign of life, each second
+//!
+//! All managers count revisions alike. A client that loses its manager gives another one the last revision as `after`, and
+//! never sees an older picture: that manager answers when it has caught up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use scheduler::control_plane::RaftStatus;
+use scheduler::model::id::NodeId;
+use scheduler::model::service::ServiceMode;
+use scheduler::state::State;
+use scheduler::status::{self, ServiceStatus};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use wharfie_cluster::info::{self, NodeView};
+use wharfie_sys::tasks;
+
+use super::cluster;
+use crate::Context;
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+
+/// Changes within this time become one line.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
+/// A client without a line for a few of these knows that it is cut off.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for this manager to have the client's revision. After `cluster recover` it may never have it.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A line of the stream.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OverviewChange {
+    pub revision: u64,
+    /// It replaces everything that the client has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_complete: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterSummary>,
+    /// All of them, if one has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<Vec<NodeView>>,
+    /// The services that are new or have changed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<ServiceView>,
+    /// Stack and name of the services that are gone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<(String, String)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterSummary {
+    /// Hostname of the manager that answers.
+    pub manager: String,
+    /// `None` without a quorum: the picture may be old.
+    pub leader: Option<String>,
+    /// A problem of the whole cluster, as a sentence.
+    pub warning: Option<String>,
+}
+
+/// A service, or a single container.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ServiceView {
+    /// Empty for a container outside of any stack.
+    pub stack: String,
+    /// A user may change its number of containers.
+    pub is_scalable: bool,
+    #[serde(flatten)]
+    pub status: ServiceStatus,
+}
+
+/// Everything that a client of the stream knows.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Overview {
+    revision: u64,
+    cluster: ClusterSummary,
+    nodes: Vec<NodeView>,
+    /// By stack and name.
+    services: BTreeMap<(String, String), ServiceView>,
+}
+
+impl Overview {
+    fn of(state: &State, raft_status: &RaftStatus, own: &NodeId) -> Self {
+        let nodes = info::nodes(state, raft_status, own);
+        let is_leader = |node: &&NodeView| node.manager == Some(info::ManagerStatus::Leader);
+        let view = |(stack, name): (String, String), status: ServiceStatus| {
+            let service = state.service_named(&stack, &name);
+            let mode = service.map(|service| service.spec.mode);
+            let view = ServiceView {
+                stack: stack.clone(),
+                is_scalable: matches!(mode, Some(ServiceMode::Replicated { .. })),
+                status,
+            };
+            ((stack, name), view)
+        };
+        let services = status::all(state).into_iter();
+        Self {
+            revision: state.version,
+            cluster: ClusterSummary {
+                manager: (state.nodes.get(own))
+                    .map_or_else(|| own.to_string(), |node| node.name().to_owned()),
+                leader: nodes
+                    .iter()
+                    .find(is_leader)
+                    .map(|node| node.hostname.clone()),
+                warning: info::warning(state, raft_status),
+            },
+            nodes,
+            services: services.map(|(key, status)| view(key, status)).collect(),
+        }
+    }
+
+    /// The difference to what the client knows; `None` if nothing but the revision differs.
+    fn change_since(&self, known: Option<&Self>) -> Option<OverviewChange> {
+        let Some(known) = known else {
+            return Some(OverviewChange {
+                revision: self.revision,
+                is_complete: true,
+                cluster: Some(self.cluster.clone()),
+                nodes: Some(self.nodes.clone()),
+                services: self.services.values().cloned().collect(),
+                removed: Vec::new(),
+            });
+        };
+        let services = (self.services.iter())
+            .filter(|(key, view)| known.services.get(*key) != Some(view))
+            .map(|(_, view)| view.clone());
+        let removed = (known.services.keys()).filter(|key| !self.services.contains_key(*key));
+        let change = OverviewChange {
+            revision: self.revision,
+            is_complete: false,
+            cluster: Some(&self.cluster)
+                .filter(|cluster| **cluster != known.cluster)
+                .cloned(),
+            nodes: Some(&self.nodes)
+                .filter(|nodes| **nodes != known.nodes)
+                .cloned(),
+            services: services.collect(),
+            removed: removed.cloned().collect(),
+        };
+        let only_revision = OverviewChange {
+            revision: self.revision,
+            ..OverviewChange::default()
+        };
+        (change != only_revision).then_some(change)
+    }
+}
+
+/// `GET /x/overview/watch`
+pub(super) fn watch(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+    cluster::require_manager(&context)?;
+    let after = request.params.number("after")?.unwrap_or_default();
+    let after = u64::try_from(after).unwrap_or_default();
+    let (body_tx, response) = response::stream("application/x-ndjson");
+    tasks::spawn(send_changes(context, after, body_tx));
+    Ok(response)
+}
+
+async fn send_changes(context: Arc<Context>, after: u64, body_tx: mpsc::Sender<Bytes>) {
+    let mut states = context.watch();
+    let mut raft_status = context.manager.raft_status();
+    let _ = timeout(
+        CATCH_UP_TIMEOUT,
+        states.wait_for(|state| state.version >= after),
+    )
+    .await;
+    let mut known: Option<Overview> = None;
+    loop {
+        let state = states.borrow_and_update().clone();
+        let status = raft_status.borrow_and_update().clone();
+        let overview = Overview::of(&state, &status, &context.node);
+        drop(state);
+        if let Some(change) = overview.change_since(known.as_ref())
+            && body_tx.send(response::json_line(&change)).await.is_err()
+        {
+            return;
+        }
+        let revision = overview.revision;
+        known = Some(overview);
+        if !wait_for_change(&mut states, &mut raft_status, revision, &body_tx).await {
+            return;
+        }
+        sleep(COALESCE_INTERVAL).await;
+    }
+}
+
+/// Sends heartbeats until something changes. Returns false if the client is gone, or the node shuts down.
+async fn wait_for_change(
+    states: &mut watch::Receiver<Arc<State>>,
+    raft_status: &mut watch::Receiver<Arc<RaftStatus>>,
+    revision: u64,
+    body_tx: &mpsc::Sender<Bytes>,
+) -> bool {
+    let heartbeat = response::json_line(&OverviewChange {
+        revision,
+        ..OverviewChange::default()
+    });
+    loop {
+        tokio::select! {
+            changed = states.changed() => return changed.is_ok(),
+            Ok(()) = raft_status.changed() => return true,
+            () = body_tx.closed() => return false,
+            () = sleep(HEARTBEAT_INTERVAL) => {
+                if body_tx.send(heartbeat.clone()).await.is_err() {
+                    return false;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// `web:3 db:1`: services with a number of containers, and `x` for one that is down.
+    fn overview(revision: u64, leader: &str, services: &str) -> Overview {
+        let services = services.split_whitespace().map(|word| {
+            let (name, wanted) = word.split_once(':').unwrap();
+            let view = json!({
+                "stack": "shop", "is_scalable": true, "name": name, "image": "i",
+                "wanted": wanted.parse::<u32>().unwrap(), "phase": "settled", "reason": "",
+                "depends_on": [], "has_healthcheck": false, "attach": true, "containers": [],
+            });
+            let key = ("shop".to_owned(), name.to_owned());
+            (key, serde_json::from_value(view).unwrap())
+        });
+        Overview {
+            revision,
+            cluster: ClusterSummary {
+                leader: Some(leader.to_owned()),
+                ..ClusterSummary::default()
+            },
+            nodes: Vec::new(),
+            services: services.collect(),
+        }
+    }
+
+    /// Compares a change as text: `complete`, the leader, `name:wanted`, `-name`.
+    #[track_caller]
+    fn check(before: Option<Overview>, now: &Overview, expected: Option<&str>) {
+        let change = now.change_since(before.as_ref());
+        let text = change.map(|change| {
+            let mut words = Vec::new();
+            words.extend(change.is_complete.then(|| "complete".to_owned()));
+            words.extend(change.cluster.and_then(|cluster| cluster.leader));
+            let services = change.services.iter().map(|view| &view.status);
+            words.extend(services.map(|status| format!("{}:{}", status.name, status.wanted)));
+            words.extend(change.removed.iter().map(|(_, name)| format!("-{name}")));
+            words.join(" ")
+        });
+        assert_eq!(text.as_deref(), expected);
+    }
+
+    #[test]
+    fn a_line_has_only_what_differs() {
+        let first = overview(7, "a", "db:1 web:2");
+        check(None, &first, Some("complete a db:1 web:2"));
+        let before = || Some(first.clone());
+        check(before(), &overview(8, "a", "db:1 web:3"), Some("web:3"));
+        check(before(), &overview(8, "b", "db:1 web:2"), Some("b"));
+        check(
+            before(),
+            &overview(8, "a", "new:1 web:2"),
+            Some("new:1 -db"),
+        );
+        check(before(), &overview(8, "a", "db:1 web:2"), None);
+    }
+
+    #[test]
+    fn a_sign_of_life_has_only_the_revision() {
+        let heartbeat = OverviewChange {
+            revision: 9,
+            ..OverviewChange::default()
+        };
+        assert_eq!(json!(heartbeat), json!({"revision": 9}));
+    }
+}

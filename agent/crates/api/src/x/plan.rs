@@ -1,0 +1,128 @@
+//! Plans of a deployment or of the loss of a node, and the history of deployments.
+
+use std::collections::BTreeMap;
+
+use scheduler::control_plane::history;
+use scheduler::model::container::PullPolicy;
+use scheduler::model::deployment::{Deployment, DeploymentCause, DeploymentOutcome};
+use scheduler::model::image::ImagePin;
+use scheduler::model::time::Timestamp;
+use scheduler::plan;
+use serde::{Deserialize, Serialize};
+
+use super::deploy::Prepared;
+use super::{cluster, image_resolution};
+use crate::Context;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// The answer to a planned deployment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlanAnswer {
+    pub plan: plan::Plan,
+    /// The images that the plan was made with, by service.
+    pub pins: BTreeMap<String, ImagePin>,
+    pub warnings: Vec<String>,
+}
+
+/// A row of `rollout history`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeploymentSummary {
+    pub number: u64,
+    pub at: Timestamp,
+    pub by: String,
+    pub cause: DeploymentCause,
+    pub changed: Vec<String>,
+    pub outcome: DeploymentOutcome,
+}
+
+/// `POST /x/stacks/{name}/plan`: pulls nothing and changes nothing.
+pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+    cluster::require_manager(context)?;
+    let mut prepared = Prepared::read(context, &mut request, name).await?;
+    // A new image is looked up in the registry instead of being pulled.
+    let policies = prepared.replace_pull_policies(PullPolicy::Missing);
+    let mut images = prepared.resolve_images(context).await?;
+    let asked: Vec<String> = (policies.into_iter())
+        .chain(missing_images(context, &prepared, &images.pins))
+        .collect();
+    let answers =
+        image_resolution::resolve_remotely(context, &prepared.stack, &asked, &prepared.logins);
+    for (name, answer) in answers.await {
+        match answer {
+            Ok(pin) => {
+                images.pins.insert(name, pin);
+            }
+            Err(reason) => images.warnings.push(format!(
+                "{name}: its image cannot be pulled at present: {reason}"
+            )),
+        }
+    }
+    if let Err(error) = prepared.fill_in_ports(context, &images.pins).await {
+        images.warnings.push(error.to_string());
+    }
+    images.warnings.append(&mut prepared.warnings);
+    prepared.file_policies.restore(&mut prepared.stack);
+    prepared.options.pins = images.pins.clone();
+    let state = context.state();
+    let plan = plan::deployment(&state, prepared.stack, prepared.options, state.at)
+        .map_err(EngineError::from)?;
+    response::json(&PlanAnswer {
+        plan,
+        pins: images.pins,
+        warnings: images.warnings,
+    })
+}
+
+/// The services whose images this host neither has nor builds. In a cluster, the other nodes were asked already.
+fn missing_images(
+    context: &Context,
+    prepared: &Prepared,
+    known: &BTreeMap<String, ImagePin>,
+) -> Vec<String> {
+    if context.state().nodes.len() > 1 {
+        return Vec::new();
+    }
+    let options = &prepared.options;
+    let selected = (options.dependencies).select(&prepared.stack, &options.services);
+    let is_missing = |name: &String| {
+        let service = prepared.stack.services.get(name);
+        !known.contains_key(name)
+            && !prepared.unbuilt.contains(name)
+            && service.is_some_and(|service| {
+                let image = &service.container.image;
+                context.images.resolve(image).is_err()
+            })
+    };
+    selected.into_iter().filter(is_missing).collect()
+}
+
+/// `GET /x/stacks/{name}/without/{node}`
+pub(super) fn without_node(context: &Context, name: &str, node: &str) -> ApiResult {
+    cluster::require_manager(context)?;
+    let state = context.state();
+    let plan = plan::without_node(&state, name, node, state.at).map_err(EngineError::from)?;
+    response::json(&PlanAnswer {
+        plan,
+        ..PlanAnswer::default()
+    })
+}
+
+/// `GET /x/stacks/{name}/deployments`: the oldest first.
+pub(super) fn deployments(context: &Context, name: &str) -> ApiResult {
+    cluster::require_manager(context)?;
+    let state = context.state();
+    let summary = |row: &std::sync::Arc<Deployment>| DeploymentSummary {
+        number: row.number,
+        at: row.at,
+        by: row.by.clone(),
+        cause: row.cause,
+        changed: [row.changed.as_slice(), &row.adjusted].concat(),
+        outcome: history::outcome(&state, row),
+    };
+    let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();
+    response::json(&rows)
+}

@@ -1,0 +1,227 @@
+//! `POST /x/stacks/{name}/run`: creates a one-off container for a service of a stack.
+//!
+//! Deploys the service's dependencies first, as `up` does, then creates the container: on this node, or on the one with
+//! the service's data. The client attaches to it and starts it through the Docker API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::StatusCode;
+use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Reply};
+use scheduler::model::cluster::Secret;
+use scheduler::model::container::NetworkMode;
+use scheduler::model::data::Location;
+use scheduler::model::id::NodeId;
+use scheduler::model::network_options::bind_ports;
+use scheduler::model::service::ServiceSpec;
+use scheduler::model::stack::Stack;
+use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
+use scheduler::reconcile::data::survey::{Survey, paths_of};
+use scheduler::reconcile::data::{devices, one_off_node};
+
+use super::deploy::{Prepared, check_name, user_of, wait_for_restored_workers};
+use super::image_resolution::Resolution;
+use super::pull_override::FilePolicies;
+use super::{Accepted, RunCreated, RunRequest, host_paths, image_resolution, login};
+use crate::Context;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+
+/// `POST /x/stacks/{name}/run`
+pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+    let by = user_of(context, &request);
+    let mut body: RunRequest = request.json_exact().await?;
+    check_name(&body.stack, name)?;
+    wait_for_restored_workers(context).await?;
+    let logins = login::parse(body.registry_auth.as_deref())?;
+    for (registry, login) in &logins {
+        if let Some(credentials) = login::credentials(login) {
+            context.puller.login(registry, credentials);
+        }
+    }
+    let resolution = Resolution {
+        known: image_resolution::image_of_stack(&context.state(), name, &body.spec.container),
+        ..Resolution::new(&body.spec.container, &logins)
+    };
+    let pin = image_resolution::resolve(context, &resolution, &mut Vec::new()).await?;
+    Arc::make_mut(&mut body.spec.container).pin = pin;
+    set_aliases(&mut body);
+    if body.no_deps {
+        body.spec.depends_on.clear();
+    }
+    let stack = body.stack.clone();
+    bind_ports(&context.state(), &mut body.stack);
+    let survey = survey(context, &mut body).await?;
+    // A refusal leaves nothing behind. The choice is made again, as dependencies may give new data its node.
+    choose_node(context, &body, &survey)?;
+    let accepted = deploy_dependencies(context, &body, stack, logins, by).await?;
+    ensure_resources(context, &body).await?;
+    let node = choose_node(context, &body, &survey)?;
+    drop_copies_of_own_files(context, &mut body, &survey, &node);
+    let container_name = body
+        .name
+        .take()
+        .unwrap_or_else(|| default_name(name, &body.spec));
+    let command = Command::CreateContainer {
+        name: Some(container_name),
+        stack: Some(name.to_owned()),
+        anonymous_volumes: [].into(),
+        spec: body.spec,
+        node: Some(node),
+    };
+    let answer = context.command(command).await?;
+    let Reply::ContainerCreated { id, name } = answer.reply else {
+        return Err(EngineError::Internal(
+            "the container was created without an id".into(),
+        ));
+    };
+    response::json(&RunCreated {
+        id: id.to_string(),
+        name,
+        revision: answer.revision,
+        warnings: accepted.warnings,
+    })
+}
+
+/// Asks the nodes about the host paths of the container and of the stack, and keeps only the copies that a node may need.
+async fn survey(context: &Context, body: &mut RunRequest) -> Result<Survey, EngineError> {
+    let (state, service) = (context.state(), body.spec.name.clone());
+    let mut paths = paths_of(&state, &body.stack);
+    let mounts = replica_mounts(&body.stack.name, &body.spec, 1);
+    paths.extend(mounts.into_iter().map(|mount| mount.path));
+    let survey = host_paths::survey_of(context, paths).await;
+    let mut selected = Dependencies::Include.select(&body.stack, &dependencies(body));
+    selected.retain(|_| !body.spec.depends_on.is_empty());
+    selected.insert(service.clone());
+    host_paths::check_available(&state, &body.stack, &selected, &survey)?;
+    host_paths::drop_needless_copies(&state, &mut body.stack, &survey);
+    let needed = (body.stack.services.get(&service)).map(|spec| &spec.container.bind_copies);
+    let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
+    copies.retain(|path, _| needed.is_some_and(|needed| needed.contains_key(path)));
+    Ok(survey)
+}
+
+/// The node with the data of the service, if it also has the files that the container would see on this host.
+fn choose_node(
+    context: &Context,
+    body: &RunRequest,
+    survey: &Survey,
+) -> Result<NodeId, EngineError> {
+    let (state, stack) = (context.state(), &body.stack.name);
+    let node = one_off_node(&state, stack, &body.spec, &context.node);
+    let node = devices::one_off_node(&state, &body.stack, &body.spec, survey, node);
+    let is_only_here = |mount: &BindMount| {
+        let is_data = location(&state, stack, &mount.path) == Some(&Location::Node(node.clone()));
+        let is_here = survey.has_files(&context.node, &mount.path);
+        !is_data && is_here && !mount.has_copy && !survey.has_files(&node, &mount.path)
+    };
+    // Results that a container writes to a new directory would end up on a host where nobody looks for them.
+    let is_new_output = |mount: &BindMount| {
+        node != context.node
+            && mount.is_writable
+            && location(&state, stack, &mount.path).is_none()
+            && !survey.has_files(&node, &mount.path)
+    };
+    let mut mounts = replica_mounts(stack, &body.spec, 1).into_iter();
+    let Some(mount) = mounts.find(|mount| is_only_here(mount) || is_new_output(mount)) else {
+        return Ok(node);
+    };
+    let name = state
+        .nodes
+        .get(&node)
+        .map_or(node.as_str(), |row| row.name());
+    Err(EngineError::Hinted {
+        status: StatusCode::CONFLICT,
+        message: format!(
+            "service {} runs on node {name}, which has no files at {}",
+            body.spec.name, mount.path
+        ),
+        hint: Some(format!(
+            "Run this command on {name}, or copy the files there."
+        )),
+    })
+}
+
+/// The node's files are the right ones if it is the user's host, or has their data. Other files must match the copies.
+fn drop_copies_of_own_files(
+    context: &Context,
+    body: &mut RunRequest,
+    survey: &Survey,
+    node: &NodeId,
+) {
+    let (state, here) = (context.state(), Location::Node(node.clone()));
+    let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
+    copies.retain(|path, _| {
+        let is_own =
+            *node == context.node || location(&state, &body.stack.name, path) == Some(&here);
+        !(is_own && survey.has_files(node, path))
+    });
+}
+
+fn dependencies(body: &RunRequest) -> Vec<String> {
+    body.spec.depends_on.keys().cloned().collect()
+}
+
+/// Removes the service's aliases from the container, or with `--use-aliases` adds the service's name.
+fn set_aliases(body: &mut RunRequest) {
+    let container = Arc::make_mut(&mut body.spec.container);
+    let NetworkMode::Attached(attachments) = &mut container.network else {
+        return;
+    };
+    for attachment in attachments {
+        if body.use_aliases {
+            attachment.aliases.push(body.spec.name.clone());
+        } else {
+            attachment.aliases.clear();
+        }
+    }
+}
+
+/// As `up -d` with their names: those that have changed are replaced.
+async fn deploy_dependencies(
+    context: &Context,
+    body: &RunRequest,
+    mut stack: Stack,
+    logins: BTreeMap<String, Secret>,
+    by: String,
+) -> Result<Accepted, EngineError> {
+    let services = dependencies(body);
+    if services.is_empty() {
+        return Ok(Accepted::default());
+    }
+    // The request has only a part of the project: the other services are no orphans.
+    let disabled = (context.state().services.values())
+        .filter(|service| service.stack.as_ref() == Some(&stack.name))
+        .map(|service| service.spec.name.clone())
+        .filter(|name| !stack.services.contains_key(name))
+        .collect();
+    let options = DeployOptions {
+        services,
+        disabled,
+        by,
+        ..DeployOptions::default()
+    };
+    let file_policies = FilePolicies::replace(&mut stack, body.pull, &body.built);
+    let mut prepared = Prepared::new(context, stack, options, logins).await?;
+    prepared.file_policies = file_policies;
+    prepared.deploy(context).await
+}
+
+/// Creates missing networks, volumes, secrets and configs: users run migrations before the first `up`.
+async fn ensure_resources(context: &Context, body: &RunRequest) -> Result<(), EngineError> {
+    let mut stack = body.stack.clone();
+    let service = body.spec.name.clone();
+    // Includes the resources that only the command line names.
+    stack.services.insert(service.clone(), body.spec.clone());
+    let command = Command::EnsureResources { stack, service };
+    context.command(command).await?;
+    Ok(())
+}
+
+/// `shop-web-run-1f2e3d4c5b6a`, as in Docker Compose.
+fn default_name(stack: &str, spec: &ServiceSpec) -> String {
+    let suffix = hex::encode(rand::random::<[u8; 6]>());
+    format!("{stack}-{}-run-{suffix}", spec.name)
+}

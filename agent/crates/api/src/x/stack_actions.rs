@@ -1,0 +1,283 @@
+//! `POST /x/stacks/{name}/{down,start,stop,restart,scale,kill,rm,rollback,pause_rollout,resume_rollout,promote_rollout,abort_rollout}`,
+//! and `POST /x/stacks/{name}/plan/{action}`, which foretells what they change.
+
+use std::sync::Arc;
+
+use scheduler::control_plane::CommandError;
+use scheduler::control_plane::command::{Command, Dependents, Reply, RunningContainers, Volumes};
+use scheduler::model::container::BindCopy;
+use scheduler::model::task::{Task, TaskState};
+use scheduler::plan;
+use scheduler::state::State;
+use wharfie_runtime::spec::parse_signal;
+
+use super::cluster::require_manager;
+use super::deploy::user_of;
+use super::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
+use crate::docker::lookup;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response;
+use crate::response::ApiResult;
+use crate::{Context, proxy};
+
+/// `POST /x/stacks/{name}/down`
+pub(super) async fn down(context: &Arc<Context>, mut request: ApiRequest, name: &str) -> ApiResult {
+    let body: DownRequest = request.json().await?;
+    let volumes = if body.volumes && body.keep_named_volumes {
+        Volumes::DeleteAnonymous
+    } else {
+        volumes(body.volumes)
+    };
+    let command = Command::RemoveStack {
+        stack: name.to_owned(),
+        services: body.services.clone(),
+        volumes,
+        grace_seconds: body.timeout,
+    };
+    let response = execute(context, command, Vec::new()).await?;
+    super::former::remove(context, name, body.services).await;
+    Ok(response)
+}
+
+fn volumes(delete: bool) -> Volumes {
+    if delete {
+        Volumes::Delete
+    } else {
+        Volumes::Keep
+    }
+}
+
+/// `POST /x/stacks/{name}/{action}`
+pub(super) async fn run_action(
+    context: &Context,
+    mut request: ApiRequest,
+    name: &str,
+    action: &str,
+) -> ApiResult {
+    let by = user_of(context, &request);
+    let body: ServicesRequest = request.json().await?;
+    let base = body.planned_base.as_ref();
+    if base.is_some_and(|base| *base != plan::base(&context.state(), name)) {
+        let stack = name.to_owned();
+        return Err(CommandError::PlanOutdated { stack }.into());
+    }
+    match action {
+        "kill" => kill(context, name, body).await,
+        _ => {
+            let warnings = outdated_copies(&context.state(), name, &body);
+            execute(context, command(name, action, body, by)?, warnings).await
+        }
+    }
+}
+
+/// Warns about mounted files that have changed since the deployment copied them.
+fn outdated_copies(state: &State, stack: &str, request: &ServicesRequest) -> Vec<String> {
+    let is_chosen = |name| request.services.is_empty() || request.services.contains(name);
+    let services = (state.stack_services(stack)).filter(|service| is_chosen(&service.spec.name));
+    let copies = services.flat_map(|service| {
+        let copies = service.spec.container.bind_copies.iter();
+        copies.map(move |(path, copy)| (&service.spec.name, path, copy))
+    });
+    let outdated = copies.filter(|(_, path, copy)| {
+        let current = request.path_digests.get(*path);
+        matches!(copy, BindCopy::Content { digest, .. } if current.is_some_and(|current| current != digest))
+    });
+    outdated
+        .map(|(service, path, _)| {
+            format!("{service}: {path} has changed, but other nodes still have the earlier copy. Run `wharfie up -d {service}` to update it.")
+        })
+        .collect()
+}
+
+/// `POST /x/stacks/{name}/plan/{action}`: changes nothing.
+pub(super) async fn plan_action(
+    context: &Context,
+    mut request: ApiRequest,
+    name: &str,
+    action: &str,
+) -> ApiResult {
+    require_manager(context)?;
+    let by = user_of(context, &request);
+    let command = command(name, action, request.json().await?, by)?;
+    let state = context.state();
+    let plan = plan::command(&state, name, command, state.at)?;
+    response::json(&PlanAnswer {
+        plan,
+        ..PlanAnswer::default()
+    })
+}
+
+fn command(
+    stack: &str,
+    action: &str,
+    body: ServicesRequest,
+    by: String,
+) -> Result<Command, EngineError> {
+    let stack = stack.to_owned();
+    Ok(match action {
+        "start" => Command::StartServices {
+            stack,
+            services: body.services,
+        },
+        "stop" => Command::StopServices {
+            stack,
+            services: body.services,
+            grace_seconds: body.timeout,
+        },
+        "restart" => Command::RestartServices {
+            stack,
+            services: body.services,
+            grace_seconds: body.timeout,
+            dependents: if body.no_deps {
+                Dependents::Leave
+            } else {
+                Dependents::Restart
+            },
+        },
+        "scale" => match body.replicas {
+            Some(replicas) if !body.services.is_empty() => Command::ScaleServices {
+                stack,
+                services: body.services,
+                replicas,
+                by,
+            },
+            Some(_) | None => {
+                return Err(bad_request("a scale needs `services` and `replicas`"));
+            }
+        },
+        "rm" => Command::RemoveStopped {
+            stack,
+            services: body.services,
+            running: if body.stop {
+                RunningContainers::Stop
+            } else {
+                RunningContainers::Skip
+            },
+            volumes: volumes(body.volumes),
+        },
+        "rollback" => Command::RollBack {
+            stack,
+            services: body.services,
+            to: body.to,
+            by,
+        },
+        "pause_rollout" => Command::PauseRollout {
+            stack,
+            services: body.services,
+        },
+        "resume_rollout" => Command::ResumeRollout {
+            stack,
+            services: body.services,
+        },
+        "promote_rollout" => Command::PromoteRollout {
+            stack,
+            services: body.services,
+        },
+        "abort_rollout" => Command::AbortRollout {
+            stack,
+            services: body.services,
+            by,
+        },
+        _ => return Err(EngineError::NoRoute),
+    })
+}
+
+/// Responds when the command is committed; the client watches the stack for its effects.
+async fn execute(context: &Context, command: Command, mut warnings: Vec<String>) -> ApiResult {
+    let rolled_back = match &command {
+        Command::RollBack { stack, .. } => Some(stack.clone()),
+        _ => None,
+    };
+    let answer = context.command(command).await?;
+    if let Some(stack) = rolled_back {
+        warnings
+            .extend(super::ingress::certificate_warnings(context, &stack, answer.revision).await?);
+    }
+    response::json(&Accepted {
+        revision: answer.revision,
+        warnings,
+        notes: rollback_note(&answer.reply).into_iter().collect(),
+    })
+}
+
+fn rollback_note(reply: &Reply) -> Option<String> {
+    let Reply::RolledBack {
+        deployment,
+        has_changed,
+    } = reply
+    else {
+        return None;
+    };
+    Some(if *has_changed {
+        format!("Rolling back to deployment {deployment}.")
+    } else {
+        format!(
+            "The services already have the definitions of deployment {deployment}. To go back further, choose a deployment from `wharfie rollout history` and pass it to `--to`."
+        )
+    })
+}
+
+/// A signal that ends containers changes their desired state; any other one is sent to the processes.
+async fn kill(context: &Context, stack: &str, body: ServicesRequest) -> ApiResult {
+    let signal = body.signal.unwrap_or_else(|| "SIGKILL".to_owned());
+    let number =
+        parse_signal(&signal).map_err(|_| bad_request(format!("Invalid signal: {signal}")))?;
+    let command = Command::KillServices {
+        stack: stack.to_owned(),
+        services: body.services.clone(),
+        signal,
+    };
+    match execute(context, command, Vec::new()).await {
+        Err(EngineError::Refused(CommandError::NotATerminatingSignal { .. })) => {
+            signal_services(context, stack, &body.services, number).await
+        }
+        other => other,
+    }
+}
+
+/// Signals every running container of the services, and returns the first error.
+async fn signal_services(
+    context: &Context,
+    stack: &str,
+    services: &[String],
+    signal: i32,
+) -> ApiResult {
+    let state = context.state();
+    let mut first_error = None;
+    for service in state.stack_services(stack) {
+        if !services.is_empty() && !services.contains(&service.spec.name) {
+            continue;
+        }
+        for task in state.service_tasks(&service.id) {
+            if task.status.state == TaskState::Running {
+                let result = signal_container(context, &state, task, signal).await;
+                first_error = first_error.or(result.err());
+            }
+        }
+    }
+    if let Some(error) = first_error {
+        return Err(error);
+    }
+    response::json(&Accepted {
+        revision: state.version,
+        warnings: Vec::new(),
+        notes: Vec::new(),
+    })
+}
+
+async fn signal_container(
+    context: &Context,
+    state: &State,
+    task: &Task,
+    signal: i32,
+) -> Result<(), EngineError> {
+    let container = lookup::container(state, task.container.as_str())?;
+    match proxy::target_of(context, state, &container)? {
+        None => Ok(context.containers.signal(&container.id, signal).await?),
+        Some(target) => {
+            let path = format!("/containers/{}/kill?signal={signal}", container.id);
+            proxy::post(context, &target, &path).await
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! `/x/ui/tokens`: the tokens that users log in to the web view with, and that programs read the API with.
+
+use http::StatusCode;
+use scheduler::control_plane::command::Command;
+use scheduler::model::time::Timestamp;
+use scheduler::sha256::Sha256;
+use serde::{Deserialize, Serialize};
+use wharfie_cluster::identity::new_secret;
+
+use super::cluster;
+use crate::Context;
+use crate::error::{EngineError, bad_request};
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+
+const MAX_NAME_BYTES: usize = 64;
+
+/// `POST /x/ui/tokens`
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NewUiToken {
+    /// Of the user.
+    pub name: String,
+    #[serde(default)]
+    pub is_read_only: bool,
+}
+
+/// The answer: the only one that ever has the token.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CreatedUiToken {
+    pub token: String,
+}
+
+/// A row of `token ls`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UiTokenView {
+    pub name: String,
+    pub is_read_only: bool,
+    pub created_at: Timestamp,
+}
+
+pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+    cluster::require_manager(context)?;
+    let NewUiToken { name, is_read_only } = request.json().await?;
+    check_name(&name)?;
+    let token = new_secret().reveal().to_owned();
+    let command = Command::CreateUiToken {
+        name,
+        digest: digest_of(&token),
+        is_read_only,
+        session_key: new_secret(),
+    };
+    context.command(command).await?;
+    response::json_with_status(StatusCode::CREATED, &CreatedUiToken { token })
+}
+
+pub(super) fn list(context: &Context) -> ApiResult {
+    cluster::require_manager(context)?;
+    let access = context.state().ui_access.clone();
+    let rows = access.tokens.iter().map(|(name, token)| UiTokenView {
+        name: name.clone(),
+        is_read_only: token.is_read_only,
+        created_at: token.created_at,
+    });
+    response::json(&rows.collect::<Vec<_>>())
+}
+
+pub(super) async fn remove(context: &Context, name: &str) -> ApiResult {
+    let name = name.to_owned();
+    context.command(Command::RemoveUiToken { name }).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// The form in which the cluster keeps a token.
+pub(crate) fn digest_of(token: &str) -> String {
+    let digest: [u8; 32] = Sha256::digest(token.as_bytes());
+    hex::encode(digest)
+}
+
+/// The name becomes a part of cookies.
+fn check_name(name: &str) -> Result<(), EngineError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"@._-".contains(&byte);
+    if !name.is_empty() && name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(bad_request(format!(
+        "`{name}` cannot be the name of a token: use up to {MAX_NAME_BYTES} letters, digits, `@`, `.`, `_` and `-`"
+    )))
+}

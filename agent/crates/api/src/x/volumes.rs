@@ -1,0 +1,431 @@
+//! `/x/volumes…`: copies the data of volumes, for backups, restores and moves.
+//!
+//! | request | body → response |
+//! |---|---|
+//! | `GET /x/volumes/{name}/archive?pause=` | → the data as a tar archive |
+//! | `PUT /x/volumes/{name}/archive` | a tar archive, compressed or not → nothing; replaces the data |
+//! | `POST /x/volumes/move` | [`MoveRequest`] → nothing |
+//! | `POST /x/volumes/adopt`, `discard` | [`AdoptRequest`], [`DiscardRequest`] → nothing |
+//! | `POST /x/host/volumes/{name}/{read,write}` | the part of the volume's own node, for managers: see [`host`] |
+//!
+//! The manager that gets the request coordinates the copy:
+//!
+//!     [`CopyLease`] stops the containers ─► node with the data ══ archive ══► client, or the new node ─► they start
+//!
+//! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
+
+mod host;
+mod lease;
+mod users;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::StatusCode;
+use scheduler::control_plane::{Command, find_node};
+use scheduler::model::data::Data;
+use scheduler::model::id::NodeId;
+use scheduler::model::node::NodeStatus;
+use scheduler::model::task::TaskState;
+use scheduler::model::volume::Volume;
+use scheduler::reconcile::data::survey::Contents;
+use scheduler::reconcile::volume_copies;
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use wharfie_sys::body::Body;
+use wharfie_sys::error_chain::ErrorChain;
+
+use self::host::{ContainerHooks, ReadRequest};
+use self::lease::CopyLease;
+use self::users::VolumeUsers;
+use super::cluster::require_manager;
+use super::host_paths;
+use crate::docker::lifecycle::wait_for_state;
+use crate::docker::volumes;
+use crate::error::EngineError;
+use crate::request::ApiRequest;
+use crate::response::{self, ApiResult};
+use crate::{Context, proxy};
+
+pub(crate) use self::host::resume_paused;
+pub(crate) use self::lease::abort_leftovers;
+
+/// A node deletes an old copy as soon as it gets the assignment.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Two blocks of zeros end an archive.
+const ARCHIVE_END: &[u8] = &[0; 1024];
+
+/// The data of a volume on its way.
+type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
+
+/// `POST /x/volumes/move`
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveRequest {
+    pub volumes: Vec<String>,
+    /// Host name, id, or the beginning of one.
+    pub node: String,
+    /// Replace a copy that the node already has.
+    pub overwrite: bool,
+}
+
+/// `POST /x/volumes/adopt`
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AdoptRequest {
+    /// The name of a volume or of a container with anonymous volumes, or an absolute host path.
+    pub name: String,
+    /// As in [`MoveRequest::node`].
+    pub node: String,
+}
+
+/// `POST /x/volumes/discard`
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DiscardRequest {
+    /// As in [`Data::name`].
+    pub name: String,
+}
+
+/// The way in which files stay consistent during a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Quiescence {
+    /// Containers with `backup` in `x-wharfie` run its commands; without any such container, all are stopped.
+    Hooks,
+    Paused,
+}
+
+pub(super) async fn route(
+    context: Arc<Context>,
+    request: ApiRequest,
+    method: &str,
+    path: &[&str],
+) -> ApiResult {
+    require_manager(&context)?;
+    match (method, path) {
+        ("GET", ["volumes", name, "archive"]) => {
+            let quiescence = if request.params.flag("pause") {
+                Quiescence::Paused
+            } else {
+                Quiescence::Hooks
+            };
+            check_single_copy(&context.state(), name)?;
+            let chunks = open(&context, name, ".", quiescence).await?;
+            Ok(response::archive(&request, with_end(chunks)))
+        }
+        ("PUT", ["volumes", name, "archive"]) => restore(&context, request, name).await,
+        ("POST", ["volumes", "move"]) => relocate(&context, request).await,
+        ("POST", ["volumes", "adopt"]) => adopt(&context, request).await,
+        ("POST", ["volumes", "discard"]) => discard(&context, request).await,
+        _ => Err(EngineError::NoRoute),
+    }
+}
+
+/// `POST /x/host/volumes/{name}/{read,write}`
+pub(super) async fn route_on_host(
+    context: Arc<Context>,
+    mut request: ApiRequest,
+    name: &str,
+    action: &str,
+) -> ApiResult {
+    match action {
+        "read" => {
+            let body: ReadRequest = request.json().await?;
+            let chunks = host::read(&context, name, body).await?;
+            Ok(response::archive(&request, chunks))
+        }
+        "write" => {
+            host::write(&context, name, request.take_body()).await?;
+            response::empty(StatusCode::NO_CONTENT)
+        }
+        _ => Err(EngineError::NoRoute),
+    }
+}
+
+/// Completes an archive.
+fn with_end(chunks: Chunks) -> Chunks {
+    let end = stream::iter([Ok(Bytes::from_static(ARCHIVE_END))]);
+    chunks.chain(end).boxed()
+}
+
+/// Opens the data of a volume for a backup: entries of a tar archive below `root`, without its end. Containers are as
+/// before when the stream has ended.
+pub(super) async fn open(
+    context: &Arc<Context>,
+    name: &str,
+    root: &str,
+    quiescence: Quiescence,
+) -> Result<Chunks, EngineError> {
+    let state = context.state();
+    let Some(volume) = state.volumes.get(name) else {
+        return Err(EngineError::NoSuchVolume(name.to_owned()));
+    };
+    let Some(node) = &volume.node else {
+        return Err(no_data(volume));
+    };
+    let users = VolumeUsers::of(context, &[name.to_owned()]).await;
+    let tasks = volume_copies::users(&state, name);
+    let running = tasks
+        .iter()
+        .filter(|task| task.status.state == TaskState::Running && task.node.as_ref() == Some(node));
+    let mut request = ReadRequest {
+        root: root.to_owned(),
+        ..ReadRequest::default()
+    };
+    match quiescence {
+        Quiescence::Paused => request.pause = running.map(|task| task.container.clone()).collect(),
+        Quiescence::Hooks => {
+            // No command runs in a paused container.
+            let awake = running.filter(|task| !users.is_paused(&task.container));
+            let hooks = awake.filter_map(|task| {
+                let service = state.service_of(task)?;
+                Some(ContainerHooks {
+                    service: service.to_string(),
+                    container: task.container.clone(),
+                    hooks: service.spec.policy.backup.clone()?,
+                })
+            });
+            request.hooks = hooks.collect();
+        }
+    }
+    if quiescence == Quiescence::Paused || !request.hooks.is_empty() || users.are_paused() {
+        return read_from(context, node, name, request).await;
+    }
+    users.check_restartable(&state, name, node)?;
+    let lease = CopyLease::begin(context, name, None).await?;
+    let state = context.state();
+    let tasks = volume_copies::users(&state, name).into_iter();
+    let unstopped = tasks.filter(|task| {
+        volume_copies::must_finish(&state, task) && task.node.as_ref() == Some(node)
+    });
+    request.pause = unstopped.map(|task| task.container.clone()).collect();
+    let chunks = read_from(context, node, name, request).await?;
+    Ok(lease.until_end_of(chunks, users))
+}
+
+/// `PUT /x/volumes/{name}/archive`
+async fn restore(context: &Arc<Context>, mut request: ApiRequest, name: &str) -> ApiResult {
+    volumes::check_name(name)?;
+    super::deploy::wait_for_restored_workers(context).await?;
+    let state = context.state();
+    let home = state
+        .volumes
+        .get(name)
+        .and_then(|volume| volume.node.as_ref());
+    let node = &(home.cloned())
+        .unwrap_or_else(|| volume_copies::restore_target(&state, name, &context.node));
+    wait_for_cleanup(context, name, node).await;
+    let users = VolumeUsers::of(context, &[name.to_owned()]).await;
+    users.check_restartable(&state, name, node)?;
+    let lease = CopyLease::begin(context, name, Some(node.clone())).await?;
+    let chunks = request.take_body().into_data_stream().boxed();
+    let restored = match write_to(context, node, name, lease.watch(chunks)).await {
+        Ok(()) => lease.finish().await,
+        Err(error) => {
+            lease.abort().await;
+            // A volume that was made for the data is gone then.
+            wait_for_cleanup(context, name, node).await;
+            Err(error)
+        }
+    };
+    users.resume(context).await;
+    restored?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// `POST /x/volumes/move`
+async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult {
+    let MoveRequest {
+        volumes,
+        node: wanted,
+        overwrite,
+    } = request.json().await?;
+    let (state, node) = (context.state(), node_id(context, &wanted)?);
+    for name in &volumes {
+        let Some(volume) = state.volumes.get(name) else {
+            return Err(EngineError::NoSuchVolume(name.clone()));
+        };
+        check_single_copy(&state, name)?;
+        let stranded = volume_copies::stranded(&state, name, &node);
+        if let Some(task) = stranded.filter(|_| volume.node.as_ref() != Some(&node)) {
+            let container = &task.name;
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!(
+                    "container {container} uses volume {name}, and cannot move: only the containers of `wharfie up` can"
+                ),
+                hint: Some(format!(
+                    "Remove the container, move the volume, and create the container again on {wanted}."
+                )),
+            });
+        }
+        if volume.found_on.contains(&node) && !overwrite {
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!("node {wanted} already has other data in a volume named {name}"),
+                hint: Some(format!(
+                    "Use that data with `wharfie volume adopt {name} {wanted}`, or replace it with `--overwrite`."
+                )),
+            });
+        }
+    }
+    if let Some((container, stays)) = volume_copies::left_behind(&state, &volumes, &node) {
+        let hint = match &stays {
+            Data::Volume { name } => format!("Move `{name}` with the same command."),
+            Data::HostPath { path, .. } => format!(
+                "Run `wharfie down`, copy the files to the node, and run `wharfie volume adopt {path} {wanted}` first."
+            ),
+            Data::AnonymousVolumes { .. } => {
+                "Anonymous volumes cannot be moved. Put their data in a named volume, and give them up with `up --force-recreate --renew-anon-volumes`.".to_owned()
+            }
+        };
+        return Err(EngineError::Hinted {
+            status: StatusCode::CONFLICT,
+            message: format!("container {container} also uses {stays}, which would stay behind"),
+            hint: Some(hint),
+        });
+    }
+    let users = VolumeUsers::of(context, &volumes).await;
+    for volume in &volumes {
+        move_volume(context, volume, &node).await?;
+    }
+    users.resume(context).await;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<(), EngineError> {
+    let state = context.state();
+    let Some(volume) = state.volumes.get(name) else {
+        return Err(EngineError::NoSuchVolume(name.to_owned()));
+    };
+    let from = match &volume.node {
+        Some(node) if node == to => return Ok(()),
+        Some(node) => node,
+        None => return Err(no_data(volume)),
+    };
+    super::deploy::wait_for_restored_workers(context).await?;
+    wait_for_cleanup(context, name, to).await;
+    let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
+    let request = ReadRequest {
+        root: ".".to_owned(),
+        ..ReadRequest::default()
+    };
+    let chunks = read_from(context, from, name, request).await?;
+    // A source that breaks off also fails the request to the destination, which is not to blame.
+    let read_error = Arc::new(OnceLock::new());
+    let noted = read_error.clone();
+    let chunks = chunks.inspect_err(move |error| drop(noted.set(ErrorChain(error).to_string())));
+    let written = write_to(context, to, name, lease.watch(with_end(chunks.boxed()))).await;
+    if let Some(error) = read_error.get() {
+        let from = (state.nodes.get(from)).map_or(from.as_str(), |node| node.name());
+        let text = format!("cannot read volume {name} on node {from}, where it stays: {error}");
+        return Err(EngineError::Unavailable(text));
+    }
+    written?;
+    lease.finish().await
+}
+
+/// `POST /x/volumes/adopt`
+async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let AdoptRequest { name, node: wanted } = request.json().await?;
+    let node = node_id(context, &wanted)?;
+    let state = context.state();
+    let device = (state.volumes.get(&name)).and_then(|volume| volume.spec.host_device());
+    if let Some(path) = device.or(name.starts_with('/').then_some(&name)) {
+        let paths = BTreeSet::from([path.to_owned()]);
+        let found = host_paths::ask(context, &node, &paths).await?;
+        if found.get(path) != Some(&Contents::Files) {
+            let text = format!("node {wanted} has no files at {path}: copy them there first");
+            return Err(EngineError::Conflict(text));
+        }
+    }
+    context.command(Command::AdoptData { name, node }).await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+/// `POST /x/volumes/discard`
+async fn discard(context: &Context, mut request: ApiRequest) -> ApiResult {
+    let DiscardRequest { name } = request.json().await?;
+    let volume = context.state().volumes.get(&name).cloned();
+    let survey = match volume.as_ref().and_then(|volume| volume.spec.host_device()) {
+        Some(device) => Some(host_paths::survey_of(context, [device.to_owned()].into()).await),
+        None => None,
+    };
+    context
+        .command(Command::DiscardData { name, survey })
+        .await?;
+    response::empty(StatusCode::NO_CONTENT)
+}
+
+fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {
+    Ok(match name {
+        "self" => context.node.clone(),
+        name => find_node(&context.state(), name)?.id.clone(),
+    })
+}
+
+/// Refuses the volume of a global service: one node's data would pass for the whole.
+fn check_single_copy(state: &State, name: &str) -> Result<(), EngineError> {
+    if (state.volumes.get(name)).is_none_or(|volume| volume.also_on.is_empty()) {
+        return Ok(());
+    }
+    Err(EngineError::Hinted {
+        status: StatusCode::CONFLICT,
+        message: format!("several nodes have data of their own in volume {name}"),
+        hint: Some("Copy the files of each node with `wharfie cp --index N`.".to_owned()),
+    })
+}
+
+fn no_data(volume: &Volume) -> EngineError {
+    let name = &volume.spec.name;
+    EngineError::Conflict(match &volume.lost_on {
+        Some(node) => format!("the data of volume {name} was lost on node {node}"),
+        None => format!("volume {name} has no data yet: no container has used it"),
+    })
+}
+
+/// Waits until a node has deleted an old copy of the volume. If it is down or takes too long, the next step says so.
+async fn wait_for_cleanup(context: &Context, name: &str, node: &NodeId) {
+    let is_clean = wait_for_state(context, |state| {
+        let volume = state.volumes.get(name);
+        let is_clean = volume.is_none_or(|volume| !volume.obsolete_on.contains(node));
+        let responds = (state.nodes.get(node)).is_some_and(|node| node.status == NodeStatus::Ready);
+        (is_clean || !responds).then_some(())
+    });
+    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, is_clean).await;
+}
+
+/// Reads a volume on the node that has it.
+async fn read_from(
+    context: &Arc<Context>,
+    node: &NodeId,
+    name: &str,
+    request: ReadRequest,
+) -> Result<Chunks, EngineError> {
+    let Some(target) = proxy::volume_target(context, &context.state(), node, name)? else {
+        return host::read(context, name, request).await;
+    };
+    let body = serde_json::to_vec(&request).map_err(|error| EngineError::internal(&error))?;
+    let path = format!("/x/host/volumes/{name}/read");
+    let body = proxy::post_stream(context, target, &path, Body::from(body)).await?;
+    Ok(body.into_data_stream().boxed())
+}
+
+/// Replaces the data of a volume on a node, and returns when all of it is on the disk there.
+async fn write_to(
+    context: &Arc<Context>,
+    node: &NodeId,
+    name: &str,
+    chunks: Chunks,
+) -> Result<(), EngineError> {
+    let body = Body::from_stream(chunks);
+    let Some(target) = proxy::volume_target(context, &context.state(), node, name)? else {
+        return host::write(context, name, body).await;
+    };
+    let path = format!("/x/host/volumes/{name}/write");
+    proxy::post_stream(context, target, &path, body)
+        .await
+        .map(drop)
+}

@@ -1,0 +1,274 @@
+//! Reads and replaces the data of volumes on this host, and keeps containers quiet meanwhile.
+//!
+//!     backup.before, pause ─► directory ─► archive ─► resume, backup.after
+//!
+//! A file for each paused container, and for each `after` command that is due, says so on disk: if this process dies, the
+//! next one does the rest ([`resume_paused`]).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use scheduler::model::container::Hook;
+use scheduler::model::id::ContainerId;
+use scheduler::model::service::BackupHooks;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::SyncIoBridge;
+use tracing::warn;
+use wharfie_backup::format;
+use wharfie_host::run_hook;
+use wharfie_node::host::OpError;
+use wharfie_runtime::files::pack::{pack_exactly, pack_while_in_use};
+use wharfie_runtime::files::with_host_directory;
+use wharfie_runtime::{ContainerError, Containers};
+use wharfie_sys::body::Body;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks;
+
+use super::Chunks;
+use crate::Context;
+use crate::docker::archive::ChannelWriter;
+use crate::error::{EngineError, bad_request};
+use crate::upload::Upload;
+
+/// Directories in the data root, with a file for each container.
+const PAUSED: &str = "paused-for-copy";
+const DUE_HOOKS: &str = "due-after-copy";
+/// Chunks that wait for a slow client.
+const CHUNK_QUEUE_LEN: usize = 16;
+/// A command after the backup that needs longer goes on without the client.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The body of `POST /x/host/volumes/{name}/read`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ReadRequest {
+    /// The name of the volume's root in the archive.
+    pub(super) root: String,
+    /// Containers that are paused while the data is read.
+    pub(super) pause: Vec<ContainerId>,
+    pub(super) hooks: Vec<ContainerHooks>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ContainerHooks {
+    /// As errors name it.
+    pub(super) service: String,
+    pub(super) container: ContainerId,
+    pub(super) hooks: BackupHooks,
+}
+
+/// Reads a volume as entries of a tar archive, without its end.
+pub(super) async fn read(
+    context: &Arc<Context>,
+    name: &str,
+    request: ReadRequest,
+) -> Result<Chunks, EngineError> {
+    let directory = context.volumes.attach(name, None).await?;
+    let root = request.root.clone();
+    let is_in_use = !request.hooks.is_empty();
+    // In a task of its own: if the client disconnects, `after` must still wait for the end of `before`.
+    let quiet = tasks::spawn(Quiet::begin(context.clone(), request)).await;
+    let mut quiet = quiet.map_err(|error| EngineError::internal(&error))??;
+    let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
+    let name = name.to_owned();
+    tasks::spawn(async move {
+        let output = ChannelWriter(chunk_tx.clone());
+        let packed = with_host_directory(directory, move |files| {
+            if is_in_use {
+                pack_while_in_use(files, &root, output)
+            } else {
+                pack_exactly(files, &root, output)
+            }
+        });
+        let mut error = match packed.await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some(error),
+            Err(error) => Some(io::Error::other(error)),
+        };
+        if let Some(resumed) = quiet.end()
+            && let Ok(Ok(Some(reason))) = timeout(RESUME_TIMEOUT, resumed).await
+        {
+            error.get_or_insert(io::Error::other(reason));
+        }
+        if let Some(error) = error {
+            warn!(%error, volume = name, "cannot complete the archive of a volume");
+            // Fails when the client has disconnected.
+            let _ = chunk_tx.send(Err(error)).await;
+        }
+    });
+    Ok(ReceiverStream::new(chunk_rx).boxed())
+}
+
+/// Replaces the data of a volume. Until the whole archive is on the disk, the volume has its former data.
+pub(super) async fn write(context: &Context, name: &str, data: Body) -> Result<(), EngineError> {
+    let unused = context.volumes.unused(name).await?;
+    let staged = context.volumes.stage().await?;
+    let input = SyncIoBridge::new(Upload::new(data));
+    // The directory goes to the thread and back: if the client disconnects, it is deleted after the last write.
+    let volume = name.to_owned();
+    let unpacked = with_host_directory(staged.data(), move |root| {
+        format::unpack_volume(root, &volume, input).map(|()| staged)
+    });
+    let staged = unpacked
+        .await?
+        .map_err(|error| bad_request(ErrorChain(&error).to_string()))?;
+    staged.replace(unused, wall_time()).await?;
+    Ok(())
+}
+
+/// Containers that are quiet for a copy. They go on when this is dropped.
+struct Quiet {
+    context: Arc<Context>,
+    paused: Vec<ContainerId>,
+    hooks: Vec<ContainerHooks>,
+}
+
+impl Quiet {
+    async fn begin(context: Arc<Context>, request: ReadRequest) -> Result<Self, EngineError> {
+        let mut quiet = Self {
+            context: context.clone(),
+            paused: Vec::new(),
+            hooks: Vec::new(),
+        };
+        for hooks in request.hooks {
+            let (service, container) = (hooks.service.clone(), hooks.container.clone());
+            let before = hooks.hooks.before.clone();
+            let due = serde_json::to_vec(&hooks).map_err(|error| EngineError::internal(&error))?;
+            remember(&hooks_file(&context, &container), &due)?;
+            quiet.hooks.push(hooks);
+            run(&context.containers, &container, "backup.before", before)
+                .await
+                .map_err(|error| EngineError::Conflict(format!("{service}: {}", error.reason)))?;
+        }
+        for container in request.pause {
+            // One that its user has paused stays so.
+            if context.containers.is_paused(&container)? {
+                continue;
+            }
+            remember(&paused_file(&context, &container), b"")?;
+            quiet.paused.push(container.clone());
+            match context.containers.pause(&container).await {
+                // It has ended meanwhile.
+                Err(ContainerError::NotRunning { .. }) => {}
+                paused => paused?,
+            }
+        }
+        Ok(quiet)
+    }
+
+    /// Lets the containers go on, in a task that outlives the client. Returns `None` if none has to. The task returns
+    /// the first failure of a command.
+    fn end(&mut self) -> Option<JoinHandle<Option<String>>> {
+        let (paused, hooks) = (
+            std::mem::take(&mut self.paused),
+            std::mem::take(&mut self.hooks),
+        );
+        if paused.is_empty() && hooks.is_empty() || Handle::try_current().is_err() {
+            return None;
+        }
+        let context = self.context.clone();
+        Some(tasks::spawn(async move {
+            for container in paused {
+                resume(&context, &container).await;
+            }
+            let mut failure = None;
+            for hooks in hooks {
+                failure = failure.or(run_after(&context, hooks).await.err());
+            }
+            failure
+        }))
+    }
+}
+
+impl Drop for Quiet {
+    fn drop(&mut self) {
+        drop(self.end());
+    }
+}
+
+async fn run(
+    containers: &Containers,
+    id: &ContainerId,
+    kind: &str,
+    command: Vec<String>,
+) -> Result<(), OpError> {
+    let hook = Hook {
+        command,
+        ..Hook::default()
+    };
+    run_hook(containers, id, kind, &hook, None).await
+}
+
+async fn run_after(context: &Context, due: ContainerHooks) -> Result<(), String> {
+    let ContainerHooks {
+        service,
+        container,
+        hooks,
+    } = due;
+    let result = if hooks.after.is_empty() {
+        Ok(())
+    } else {
+        run(&context.containers, &container, "backup.after", hooks.after).await
+    };
+    // If the file stays, the next start runs the command once more.
+    let _ = std::fs::remove_file(hooks_file(context, &container));
+    result.map_err(|error| {
+        warn!(%container, %error, "a command after the backup of a volume failed");
+        format!("{service}: {}", error.reason)
+    })
+}
+
+fn remember(file: &Path, content: &[u8]) -> Result<(), EngineError> {
+    let written = std::fs::create_dir_all(file.parent().unwrap_or(file))
+        .and_then(|()| durable::replace(file, content));
+    written.map_err(|error| EngineError::internal(&error))
+}
+
+async fn resume(context: &Context, container: &ContainerId) {
+    if let Err(error) = context.containers.unpause(container).await {
+        tracing::debug!(%container, %error, "a container that was paused for a copy has ended");
+    }
+    // If the file stays, the next start resumes a container that runs.
+    let _ = std::fs::remove_file(paused_file(context, container));
+}
+
+fn paused_file(context: &Context, container: &ContainerId) -> PathBuf {
+    context.data_root.join(PAUSED).join(container.as_str())
+}
+
+fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
+    context.data_root.join(DUE_HOOKS).join(container.as_str())
+}
+
+/// Resumes the containers that were quiet for a copy when the last process died.
+pub(crate) async fn resume_paused(context: &Context) {
+    let files = |directory: &str| {
+        let entries = std::fs::read_dir(context.data_root.join(directory));
+        entries.into_iter().flatten().flatten().collect::<Vec<_>>()
+    };
+    for file in files(PAUSED) {
+        let id = ContainerId::new(&*file.file_name().to_string_lossy());
+        resume(context, &id).await;
+    }
+    for file in files(DUE_HOOKS) {
+        let due = std::fs::read(file.path()).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        match due {
+            // A failure is logged.
+            Ok(due) => drop(timeout(RESUME_TIMEOUT, run_after(context, due)).await),
+            Err(error) => {
+                warn!(%error, "cannot read the command to run after an interrupted backup")
+            }
+        }
+    }
+}

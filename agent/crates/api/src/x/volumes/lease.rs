@@ -1,0 +1,269 @@
+//! The right to copy the data of a volume, whose containers are stopped meanwhile.
+//!
+//!     begin ─► renewed every 10 s ─► finish: the volume is where the data is now
+//!                   └─ dropped, no manager answers, or no data moves ─► the volume is as before
+//!
+//! If this process dies, the next one on this node ends the copy ([`abort_leftovers`]), or the leader does after
+//! [`COPY_LEASE`].
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use scheduler::control_plane::command::CopyStep;
+use scheduler::control_plane::{Command, CommandError};
+use scheduler::model::id::NodeId;
+use scheduler::model::volume::VolumeCopy;
+use scheduler::reconcile::slot;
+use scheduler::reconcile::volume_copies::{self, COPY_LEASE};
+use scheduler::state::State;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use wharfie_cluster::manager::ManagerHandle;
+use wharfie_sys::tasks;
+
+use super::Chunks;
+use super::users::VolumeUsers;
+use crate::Context;
+use crate::docker::lifecycle::wait_for_state;
+use crate::error::EngineError;
+
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Databases may need minutes to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+/// A client that takes no data for so long must not keep containers stopped.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The id of a copy is `NODE/PROCESS/RANDOM`.
+static PROCESS: LazyLock<String> = LazyLock::new(random_id);
+
+pub(super) struct CopyLease {
+    context: Arc<Context>,
+    volume: String,
+    copy: String,
+    renewal: AbortHandle,
+    /// Cancelled when the copy has failed.
+    lost: CancellationToken,
+    /// The last time that data moved; `None` while there is none to move.
+    progress_tx: watch::Sender<Option<Instant>>,
+    is_finished: bool,
+}
+
+impl CopyLease {
+    /// Begins a copy, and waits until the containers have stopped. `to` is the node that gets the data, if there is one.
+    pub(super) async fn begin(
+        context: &Arc<Context>,
+        volume: &str,
+        to: Option<NodeId>,
+    ) -> Result<Self, EngineError> {
+        let copy = format!("{}/{}/{}", context.node, *PROCESS, random_id());
+        let command = |step| Command::CopyVolume {
+            volume: volume.to_owned(),
+            copy: copy.clone(),
+            step,
+        };
+        let manager = &context.manager;
+        // A command would wait long for a leader.
+        manager.read_index().await?;
+        let lost = CancellationToken::new();
+        let (progress_tx, progress_rx) = watch::channel(None);
+        let renewal = tasks::spawn(keep(
+            manager.clone(),
+            [command(CopyStep::Renew), command(CopyStep::Abort)],
+            progress_rx,
+            lost.clone(),
+        ));
+        let lease = Self {
+            context: context.clone(),
+            volume: volume.to_owned(),
+            copy,
+            renewal: renewal.abort_handle(),
+            lost,
+            progress_tx,
+            is_finished: false,
+        };
+        // The request may be cancelled while the command is under way. The lease must outlive the command, so that its
+        // abort comes afterwards.
+        let beginning = tasks::spawn(async move {
+            let begin = lease.command(CopyStep::Begin { to });
+            let answer = lease.context.manager.command(begin).await;
+            answer.map(|_| lease)
+        });
+        let lease = beginning
+            .await
+            .map_err(|error| EngineError::internal(&error))??;
+        let has_stopped = wait_for_state(context, |state| {
+            let users = volume_copies::users(state, volume);
+            let is_used = users
+                .iter()
+                .any(|task| slot::is_live(task) && !volume_copies::must_finish(state, task));
+            let row = state.volumes.get(volume);
+            let is_unreachable = row.is_some_and(|row| volume_copies::is_unreachable(state, row));
+            (!is_used || is_unreachable).then_some(!is_used)
+        });
+        match timeout(STOP_TIMEOUT, has_stopped).await {
+            Ok(stopped) => {
+                if !stopped? {
+                    let text = format!("the node with volume {volume} does not respond");
+                    return Err(EngineError::Unavailable(text));
+                }
+            }
+            Err(_) => {
+                let text = format!(
+                    "the containers with volume {volume} have not stopped within {} minutes",
+                    STOP_TIMEOUT.as_secs() / 60
+                );
+                return Err(EngineError::Conflict(text));
+            }
+        }
+        Ok(lease)
+    }
+
+    /// Passes data on, and breaks it off when the copy has failed.
+    pub(super) fn watch(&self, chunks: Chunks) -> Chunks {
+        let state = (chunks, self.lost.clone(), self.progress_tx.clone());
+        let next = |(mut chunks, lost, progress_tx): (
+            Chunks,
+            CancellationToken,
+            watch::Sender<_>,
+        )| async move {
+            progress_tx.send_replace(Some(Instant::now()));
+            let chunk = tokio::select! {
+                chunk = chunks.next() => chunk,
+                () = lost.cancelled() => {
+                    let reason = "the copy has ended: no manager answered, or no data moved";
+                    Some(Err(io::Error::other(reason)))
+                }
+            };
+            // Writing the last data to the disk may take long.
+            if chunk.is_none() {
+                progress_tx.send_replace(None);
+            }
+            Some((chunk?, (chunks, lost, progress_tx)))
+        };
+        futures::stream::unfold(state, next).boxed()
+    }
+
+    /// Passes data on as [`Self::watch`]. The stream ends when the containers run again; they also start when it is dropped.
+    pub(super) fn until_end_of(self, chunks: Chunks, users: VolumeUsers) -> Chunks {
+        let state = (self.watch(chunks), self, users);
+        let next = |(mut chunks, lease, users): (Chunks, Self, VolumeUsers)| async move {
+            if let Some(chunk) = chunks.next().await {
+                return Some((chunk, (chunks, lease, users)));
+            }
+            let context = lease.context.clone();
+            lease.abort().await;
+            users.resume(&context).await;
+            None
+        };
+        futures::stream::unfold(state, next).boxed()
+    }
+
+    /// Ends a copy that has failed, or a backup, and waits until this manager knows it.
+    pub(super) async fn abort(mut self) {
+        let command = self.command(CopyStep::Abort);
+        // Without an answer, the leader ends it when the lease is over.
+        if let Ok(answer) = self.context.manager.command(command).await {
+            self.is_finished = true;
+            let is_known = |state: &State| (state.version >= answer.revision).then_some(());
+            // Fails when this node shuts down.
+            let _ = wait_for_state(&self.context, is_known).await;
+        }
+    }
+
+    /// Ends a copy whose data is complete on its node.
+    pub(super) async fn finish(mut self) -> Result<(), EngineError> {
+        let finish = self.command(CopyStep::Finish);
+        self.context.manager.command(finish).await?;
+        self.is_finished = true;
+        Ok(())
+    }
+
+    fn command(&self, step: CopyStep) -> Command {
+        Command::CopyVolume {
+            volume: self.volume.clone(),
+            copy: self.copy.clone(),
+            step,
+        }
+    }
+}
+
+impl Drop for CopyLease {
+    fn drop(&mut self) {
+        self.renewal.abort();
+        if self.is_finished || Handle::try_current().is_err() {
+            return;
+        }
+        let (manager, abort) = (self.context.manager.clone(), self.command(CopyStep::Abort));
+        tasks::spawn(async move {
+            // Without an answer, the leader ends it when the lease is over.
+            let _ = manager.command(abort).await;
+        });
+    }
+}
+
+fn random_id() -> String {
+    hex::encode(rand::random::<[u8; 16]>())
+}
+
+/// Ends the copies that an earlier process on this node has begun, so that their containers start again.
+pub(crate) async fn abort_leftovers(context: Arc<Context>) {
+    let manager = &context.manager;
+    let is_current = async {
+        while manager.read_index().await.is_err() {
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    if timeout(COPY_LEASE, is_current).await.is_err() {
+        return;
+    }
+    let is_leftover = |copy: &&VolumeCopy| {
+        let mut parts = copy.id.split('/');
+        parts.next() == Some(context.node.as_str()) && parts.next() != Some(PROCESS.as_str())
+    };
+    for (name, volume) in &context.state().volumes {
+        let Some(copy) = volume.copy.as_ref().filter(is_leftover) else {
+            continue;
+        };
+        let abort = Command::CopyVolume {
+            volume: name.clone(),
+            copy: copy.id.clone(),
+            step: CopyStep::Abort,
+        };
+        if let Err(error) = manager.command(abort).await {
+            warn!(%error, volume = name, "cannot end an interrupted copy before its lease expires");
+        }
+    }
+}
+
+/// Renews the lease until it is lost.
+async fn keep(
+    manager: ManagerHandle,
+    [renew, abort]: [Command; 2],
+    progress_rx: watch::Receiver<Option<Instant>>,
+    lost: CancellationToken,
+) {
+    let mut renewed_at = Instant::now();
+    loop {
+        sleep(RENEW_INTERVAL).await;
+        let progress = *progress_rx.borrow();
+        if progress.is_some_and(|at| at.elapsed() > STALL_TIMEOUT) {
+            break;
+        }
+        match manager.command(renew.clone()).await {
+            Ok(_) => renewed_at = Instant::now(),
+            Err(CommandError::CopyExpired { .. } | CommandError::UnknownVolume { .. }) => break,
+            // The copy must end here before the leader gives it up.
+            Err(_) if renewed_at.elapsed() > COPY_LEASE / 2 => break,
+            Err(_) => {}
+        }
+    }
+    lost.cancel();
+    let _ = manager.command(abort).await;
+}

@@ -1,0 +1,150 @@
+//! The containers that run with a volume. A copy may stop them; afterwards each is as before, also a paused one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use scheduler::model::id::{ContainerId, NodeId, TaskId};
+use scheduler::model::task::{DesiredState, Task, TaskState};
+use scheduler::reconcile::{slot, volume_copies};
+use scheduler::state::State;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::Context;
+use crate::docker::container_details::phase;
+use crate::docker::lifecycle::{self, wait_for_state};
+use crate::docker::lookup;
+use crate::docker::phase::Phase;
+use crate::error::EngineError;
+
+/// A container that needs longer, or has no place, starts in the background.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct VolumeUsers {
+    volumes: Vec<String>,
+    users: BTreeMap<ContainerId, User>,
+}
+
+struct User {
+    run: TaskId,
+    is_paused: bool,
+}
+
+impl VolumeUsers {
+    /// Finds the running containers, and asks their nodes which ones are paused.
+    pub(super) async fn of(context: &Context, volumes: &[String]) -> Self {
+        let state = context.state();
+        let tasks: Vec<Arc<Task>> = volumes
+            .iter()
+            .flat_map(|name| volume_copies::users(&state, name))
+            .collect();
+        let mut users = BTreeMap::new();
+        for task in tasks {
+            if !slot::is_live(&task) || task.desired != DesiredState::Running {
+                continue;
+            }
+            let is_paused = match lookup::container(&state, task.container.as_str()) {
+                Ok(container) => phase(context, &state, &container).await == Phase::Paused,
+                Err(_) => false,
+            };
+            let run = task.id.clone();
+            users.insert(task.container.clone(), User { run, is_paused });
+        }
+        Self {
+            volumes: volumes.to_vec(),
+            users,
+        }
+    }
+
+    pub(super) fn is_paused(&self, container: &ContainerId) -> bool {
+        self.users.get(container).is_some_and(|user| user.is_paused)
+    }
+
+    /// True if there are containers, and none can change the data.
+    pub(super) fn are_paused(&self) -> bool {
+        !self.users.is_empty() && self.users.values().all(|user| user.is_paused)
+    }
+
+    /// Refuses to stop containers on a node where they may not start again.
+    pub(super) fn check_restartable(
+        &self,
+        state: &State,
+        volume: &str,
+        node: &NodeId,
+    ) -> Result<(), EngineError> {
+        let node = state.nodes.get(node).filter(|_| !self.users.is_empty());
+        let Some(node) = node.filter(|node| node.health.host.disk.is_some()) else {
+            return Ok(());
+        };
+        Err(EngineError::Hinted {
+            status: StatusCode::CONFLICT,
+            message: format!(
+                "node {} has disk pressure: the containers with volume {volume} might not start again after the copy",
+                node.name()
+            ),
+            hint: Some(
+                "Free disk space on that node, or stop the containers yourself. `wharfie volume backup --pause` does not stop them.".to_owned(),
+            ),
+        })
+    }
+
+    /// Waits until the containers run again that a copy has stopped, and pauses those that were paused.
+    pub(super) async fn resume(self, context: &Context) {
+        let have_started = wait_for_state(context, |state| {
+            let mut volumes = self
+                .volumes
+                .iter()
+                .filter_map(|name| state.volumes.get(name));
+            let is_settled = |id| has_started(state, id) || stays_stopped(state, id);
+            (self.users.keys().all(is_settled)
+                || volumes.any(|volume| volume_copies::is_unreachable(state, volume)))
+            .then_some(())
+        });
+        // A container that does not start is no failure of the copy: the client warns about it.
+        let _ = timeout(RESTART_TIMEOUT, have_started).await;
+        let state = context.state();
+        for (id, user) in &self.users {
+            if !user.is_paused {
+                continue;
+            }
+            let Ok(container) = lookup::container(&state, id.as_str()) else {
+                continue;
+            };
+            if container.task.id == user.run {
+                continue;
+            }
+            if let Err(error) = lifecycle::freeze(context, &state, &container).await {
+                warn!(container = %id, %error, "cannot pause a container again after a copy of its volume");
+            }
+        }
+    }
+}
+
+/// True if a user has stopped the container meanwhile.
+fn stays_stopped(state: &State, container: &ContainerId) -> bool {
+    state.container(container).is_some_and(|task| {
+        let service = state.service_of(task);
+        service.is_none_or(|service| service.stopped_slots.contains(&task.slot))
+    })
+}
+
+/// True if the last run of a container has begun, or failed. One that was only stopped is about to start again.
+fn has_started(state: &State, container: &ContainerId) -> bool {
+    state
+        .container(container)
+        .is_none_or(|task| match task.status.state {
+            TaskState::Running | TaskState::Complete | TaskState::Failed | TaskState::Rejected => {
+                true
+            }
+            TaskState::New
+            | TaskState::Pending
+            | TaskState::Assigned
+            | TaskState::Preparing
+            | TaskState::Ready
+            | TaskState::Starting
+            | TaskState::Shutdown
+            | TaskState::Orphaned => false,
+        })
+}

@@ -1,0 +1,111 @@
+//! `GET /x/stacks/{name}/watch`: the status of a stack, now and after each change.
+//!
+//! Each line is a complete status. So changes that happen together become one line, and a client that
+//! reads slowly gets fewer lines instead of old ones.
+
+mod node_activity;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Response;
+use scheduler::state::State;
+use scheduler::status::{self, StackStatus};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
+
+use crate::Context;
+use crate::response;
+
+pub(super) use self::node_activity::host_activity;
+use self::node_activity::{NodeActivity, RemoteActivity};
+
+/// Changes within this time become one line.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// In a large cluster the state changes all the time, mostly for other stacks, and a status takes longer.
+const COALESCE_INTERVAL_PER_NODE: Duration = Duration::from_micros(100);
+
+/// Between two checks of the progress of pulls, while there are any.
+const PULL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Delay of a line in which only the revision differs.
+const REVISION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// `GET /x/stacks/{name}/watch`
+pub(super) fn watch(context: Arc<Context>, name: &str) -> Response<Body> {
+    let (body_tx, response) = response::stream("application/x-ndjson");
+    tasks::spawn(send_changes(context, name.to_owned(), body_tx));
+    response
+}
+
+/// The committed status of a stack, and the current activity of this node for it.
+pub(super) async fn stack_status(context: &Context, state: &State, name: &str) -> StackStatus {
+    let mut status = status::of(state, name);
+    NodeActivity::of_this_node(context, state, name)
+        .await
+        .add_to(&mut status);
+    status
+}
+
+async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender<Bytes>) {
+    let mut states = context.watch();
+    let mut operation_errors = context.operation_errors.clone();
+    let mut raft_status = context.manager.raft_status();
+    let mut remote_activity = RemoteActivity::subscribe(&context, &name);
+    let mut sent: Option<(StackStatus, Instant)> = None;
+    loop {
+        let state = states.borrow_and_update().clone();
+        let mut status = stack_status(&context, &state, &name).await;
+        remote_activity.add_to(&state, &mut status);
+        let suspects = raft_status.borrow_and_update().suspects.clone();
+        remote_activity.add_unresponsive_nodes(&state, &suspects, &mut status);
+        status.has_down_nodes |= !suspects.is_empty();
+        let coalesce = COALESCE_INTERVAL.max(COALESCE_INTERVAL_PER_NODE * state.nodes.len() as u32);
+        drop(state);
+        let now = Instant::now();
+        if must_send(sent.as_ref(), &status, now) {
+            if body_tx.send(response::json_line(&status)).await.is_err() {
+                return;
+            }
+            sent = Some((status.clone(), now));
+        }
+        let next_check = match &sent {
+            _ if !status.removing_networks.is_empty() => Some(now + COALESCE_INTERVAL),
+            _ if !status.operation_errors.is_empty() => Some(now + REVISION_INTERVAL),
+            _ if !status.pulls.is_empty() => Some(now + PULL_INTERVAL),
+            Some((last, at)) if last.revision < status.revision => Some(*at + REVISION_INTERVAL),
+            _ => None,
+        };
+        tokio::select! {
+            Ok(()) = operation_errors.changed() => {}
+            () = remote_activity.changed() => {}
+            Ok(()) = raft_status.changed() => {}
+            changed = states.changed() => match changed {
+                Ok(()) => tokio::time::sleep(coalesce).await,
+                Err(_) => return,
+            },
+            () = sleep_until(next_check.unwrap_or(now)), if next_check.is_some() => {}
+            () = body_tx.closed() => return,
+        }
+    }
+}
+
+/// True if the status differs from the last one that was sent. If only the revision differs, the status
+/// waits for [`REVISION_INTERVAL`].
+fn must_send(sent: Option<&(StackStatus, Instant)>, status: &StackStatus, now: Instant) -> bool {
+    let Some((last, sent_at)) = sent else {
+        return true;
+    };
+    let is_same = last.removing_networks == status.removing_networks
+        && last.operation_errors == status.operation_errors
+        && last.has_down_nodes == status.has_down_nodes
+        && last.services == status.services
+        && last.networks == status.networks
+        && last.volumes == status.volumes
+        && last.pulls == status.pulls;
+    !is_same || (last.revision < status.revision && now - *sent_at >= REVISION_INTERVAL)
+}

@@ -1,0 +1,437 @@
+//! The archive with a whole cluster.
+//!
+//! | entry | content |
+//! |---|---|
+//! | `backup.json` | the [`Manifest`] |
+//! | `state.json` | the replicated state: stacks, secrets, configs, the certificate authority, settings |
+//! | `volumes/NAME/…` | the files of a volume |
+//! | `sha256` | the digest of all bytes before this entry, in hex. An archive without it is incomplete |
+
+use std::error::Error;
+use std::io::{self, Read};
+
+use scheduler::model::id::NodeId;
+use scheduler::model::time::Timestamp;
+use scheduler::sha256::Sha256;
+use scheduler::state::State;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tar::Header;
+use thiserror::Error;
+use wharfie_image::decompress::decompress;
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::unpack::{Archive, UnpackError, unpack_exactly};
+use wharfie_sys::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_sys::time_format;
+
+pub const MANIFEST: &str = "backup.json";
+pub const STATE: &str = "state.json";
+const DIGEST: &str = "sha256";
+const VOLUMES: &str = "volumes/";
+/// Increased by a change that older programs cannot read.
+pub const VERSION: u32 = 1;
+const BLOCK: usize = 512;
+/// A state with a million containers has less.
+const MAX_FILE_BYTES: u64 = 4 << 30;
+/// Room for the names of many thousand volumes.
+const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+
+/// The first entry of a backup: what it is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    pub version: u32,
+    /// RFC 3339.
+    pub created: String,
+    /// The version of the program that made it.
+    pub program: String,
+    /// The manager that made it: the restored host takes its place.
+    pub node: NodeId,
+    /// `None` for a host without a cluster.
+    pub cluster: Option<String>,
+    pub stacks: Vec<String>,
+    /// Those whose data is in the backup.
+    pub volumes: Vec<String>,
+}
+
+/// A backup that cannot be read.
+#[derive(Debug, Error)]
+pub enum BackupError {
+    #[error("the backup has version {version}, and this program reads versions up to {VERSION}")]
+    Version { version: u32 },
+    #[error("this is not the backup of a cluster: the entry `{name}` is missing")]
+    Missing { name: &'static str },
+    #[error("the backup has an invalid entry `{name}`")]
+    Invalid {
+        name: &'static str,
+        source: serde_json::Error,
+    },
+    #[error("the backup has an unknown entry `{name}`")]
+    Unknown { name: String },
+    #[error("the backup of the cluster has no data of volume `{volume}`: it has {known}")]
+    NoVolume { volume: String, known: String },
+    #[error("the backup is empty")]
+    Empty,
+    #[error("the backup is incomplete: its end is missing")]
+    Incomplete,
+    #[error("the backup is damaged: its content does not have the digest that it names")]
+    Digest,
+    #[error("cannot read the backup")]
+    Read(#[source] Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Unpack(Box<dyn Error + Send + Sync>),
+}
+
+impl From<TarError> for BackupError {
+    fn from(error: TarError) -> Self {
+        Self::Read(error.into())
+    }
+}
+
+impl From<UnpackError> for BackupError {
+    fn from(error: UnpackError) -> Self {
+        Self::Unpack(error.into())
+    }
+}
+
+impl From<io::Error> for BackupError {
+    fn from(error: io::Error) -> Self {
+        Self::Read(error.into())
+    }
+}
+
+/// A whole entry with a small name.
+pub fn entry(name: &str, content: &[u8], now: Timestamp) -> Vec<u8> {
+    let mut header = Header::new_gnu();
+    let field = &mut header.as_old_mut().name;
+    let length = name.len().min(field.len());
+    field[..length].copy_from_slice(&name.as_bytes()[..length]);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(time_format::unix_seconds(now));
+    header.set_size(content.len() as u64);
+    header.set_cksum();
+    let mut bytes = [header.as_bytes(), content].concat();
+    bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
+    bytes
+}
+
+/// The end of an archive whose bytes so far have this digest.
+pub fn end(digest: [u8; 32], now: Timestamp) -> Vec<u8> {
+    let text = format!("{}\n", hex::encode(digest));
+    let mut bytes = entry(DIGEST, text.as_bytes(), now);
+    bytes.resize(bytes.len() + 2 * BLOCK, 0);
+    bytes
+}
+
+/// The name of a volume's root in the archive.
+pub fn volume_root(name: &str) -> String {
+    format!("{VOLUMES}{name}")
+}
+
+/// Reads a whole backup, also a compressed one, and checks that it is complete and undamaged.
+///
+/// # Errors
+///
+/// Returns [`BackupError`] with what is wrong.
+pub fn verify(input: impl Read + Send) -> Result<Manifest, BackupError> {
+    let (manifest, _) = read(input, |_, _| Ok(()))?;
+    Ok(manifest)
+}
+
+/// Unpacks the data of a volume into an empty root: from any complete tar archive, or from the backup of a cluster.
+///
+/// # Errors
+///
+/// Returns [`BackupError`]; the root may then have a part of the data.
+pub fn unpack_volume(root: &Root, name: &str, input: impl Read + Send) -> Result<(), BackupError> {
+    let mut input = decompress(input)?;
+    let mut start = Vec::new();
+    (&mut input)
+        .take(MAX_MANIFEST_BYTES)
+        .read_to_end(&mut start)?;
+    let manifest: Result<Manifest, _> = json(&mut Tarball::new(start.as_slice()), MANIFEST);
+    let input = io::Cursor::new(start).chain(input);
+    if let Ok(manifest) = manifest {
+        return unpack_from_cluster(root, name, &manifest, input);
+    }
+    let mut archive = Tarball::new(input);
+    unpack_exactly(root, &mut archive)?;
+    if !archive.has_begun() {
+        return Err(BackupError::Empty);
+    }
+    // A damaged compressed file shows at its end. In a plain one, a block that was overwritten with zeros looks like the end.
+    if !archive.has_end() || archive.has_trailing_data()? {
+        return Err(BackupError::Incomplete);
+    }
+    Ok(())
+}
+
+fn unpack_from_cluster(
+    root: &Root,
+    name: &str,
+    manifest: &Manifest,
+    input: impl Read + Send,
+) -> Result<(), BackupError> {
+    if !manifest.volumes.iter().any(|known| known == name) {
+        let known = match manifest.volumes.as_slice() {
+            [] => "none".to_owned(),
+            names => names.join(", "),
+        };
+        let volume = name.to_owned();
+        return Err(BackupError::NoVolume { volume, known });
+    }
+    read(input, |volume, files| {
+        if volume == name {
+            unpack_exactly(root, files)?;
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// Reads a backup. `take_volume` gets the name and the files of each volume, and may leave files unread. Nothing of it may
+/// be used before this returns: only then the digest was checked.
+pub fn read<'a>(
+    input: impl Read + Send + 'a,
+    mut take_volume: impl FnMut(&str, &mut VolumeFiles<'_, 'a>) -> Result<(), BackupError>,
+) -> Result<(Manifest, State), BackupError> {
+    let mut archive = Tarball::new(DigestReader::new(decompress(input)?));
+    let manifest: Manifest = json(&mut archive, MANIFEST)?;
+    if manifest.version > VERSION {
+        let version = manifest.version;
+        return Err(BackupError::Version { version });
+    }
+    let state = json(&mut archive, STATE)?;
+    let mut next = archive.next()?;
+    while let Some(entry) = next.take() {
+        if entry.name == DIGEST.as_bytes() {
+            check_digest(archive)?;
+            return Ok((manifest, state));
+        }
+        let Some(name) = volume_of(&entry.name) else {
+            let name = String::from_utf8_lossy(&entry.name).into_owned();
+            return Err(BackupError::Unknown { name });
+        };
+        let mut files = VolumeFiles {
+            archive: &mut archive,
+            prefix: format!("{VOLUMES}{name}/").into_bytes(),
+            next: Some(entry),
+            is_over: false,
+        };
+        take_volume(&name, &mut files)?;
+        while Archive::next(&mut files)?.is_some() {}
+        next = files.next;
+    }
+    Err(BackupError::Incomplete)
+}
+
+/// `shop_data` for `volumes/shop_data/file`.
+fn volume_of(entry: &[u8]) -> Option<String> {
+    let path = std::str::from_utf8(entry.strip_prefix(VOLUMES.as_bytes())?);
+    let name = match path {
+        Ok(path) => path.split_once('/')?.0,
+        // The name of a file may have any bytes, that of a volume not.
+        Err(error) => {
+            let valid = entry.get(VOLUMES.len()..VOLUMES.len() + error.valid_up_to())?;
+            std::str::from_utf8(valid).ok()?.split_once('/')?.0
+        }
+    };
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+type Content<'a> = DigestReader<Box<dyn Read + Send + 'a>>;
+
+fn json<T: DeserializeOwned>(
+    archive: &mut Tarball<impl Read>,
+    name: &'static str,
+) -> Result<T, BackupError> {
+    let entry = archive.next()?;
+    if entry.is_none_or(|entry| entry.name != name.as_bytes()) {
+        return Err(BackupError::Missing { name });
+    }
+    let mut bytes = Vec::new();
+    archive.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    serde_json::from_slice(&bytes).map_err(|source| BackupError::Invalid { name, source })
+}
+
+/// Compares the digest with that of the bytes before its entry, and reads the rest.
+fn check_digest(mut archive: Tarball<Content<'_>>) -> Result<(), BackupError> {
+    let found = hex::encode(archive.get_ref().digest());
+    let mut named = String::new();
+    (&mut archive)
+        .take(BLOCK as u64)
+        .read_to_string(&mut named)?;
+    if named.trim() != found {
+        return Err(BackupError::Digest);
+    }
+    // A damaged compressed file shows at its end.
+    archive.drain()?;
+    Ok(())
+}
+
+/// The entries of one volume, with names relative to its root.
+pub struct VolumeFiles<'a, 'b> {
+    archive: &'a mut Tarball<Content<'b>>,
+    prefix: Vec<u8>,
+    /// An entry that was read ahead: the first of the volume, in the end that after the last.
+    next: Option<TarEntry>,
+    is_over: bool,
+}
+
+impl Archive for VolumeFiles<'_, '_> {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        if self.is_over {
+            return Ok(None);
+        }
+        let entry = match self.next.take() {
+            Some(entry) => Some(entry),
+            None => self.archive.next()?,
+        };
+        let Some(mut entry) = entry else {
+            self.is_over = true;
+            return Ok(None);
+        };
+        let Some(name) = entry.name.strip_prefix(self.prefix.as_slice()) else {
+            self.is_over = true;
+            self.next = Some(entry);
+            return Ok(None);
+        };
+        entry.name = name.to_vec();
+        if let TarKind::HardLink { target } = &mut entry.kind
+            && let Some(relative) = target.strip_prefix(self.prefix.as_slice())
+        {
+            *target = relative.to_vec();
+        }
+        Ok(Some(entry))
+    }
+
+    fn copy_content(&mut self, file: &mut std::fs::File) -> io::Result<u64> {
+        self.archive.copy_content(file)
+    }
+}
+
+/// Hashes what is read, except for the last block: the header of the entry that has just been found.
+struct DigestReader<R> {
+    reader: R,
+    hash: Sha256,
+    last: Vec<u8>,
+}
+
+impl<R: Read> DigestReader<R> {
+    fn new(reader: R) -> Self {
+        Self {
+            reader,
+            hash: Sha256::new(),
+            last: Vec::new(),
+        }
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        self.hash.clone().finalize()
+    }
+}
+
+impl<R: Read> Read for DigestReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.reader.read(buffer)?;
+        self.last.extend_from_slice(&buffer[..read]);
+        let done = self.last.len().saturating_sub(BLOCK);
+        self.hash.update(&self.last[..done]);
+        self.last.drain(..done);
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wharfie_sys::error_chain::ErrorChain;
+
+    const NOW: Timestamp = Timestamp::from_nanos(7_000_000_000);
+
+    fn archive(version: u32) -> Vec<u8> {
+        let manifest = Manifest {
+            version,
+            created: String::new(),
+            program: String::new(),
+            node: NodeId::new("n1"),
+            cluster: None,
+            stacks: Vec::new(),
+            volumes: vec!["a".to_owned(), "b".to_owned()],
+        };
+        let manifest = serde_json::to_vec(&manifest).unwrap();
+        let state = serde_json::to_vec(&State::default()).unwrap();
+        let mut bytes = [
+            entry(MANIFEST, &manifest, NOW),
+            entry(STATE, &state, NOW),
+            entry("volumes/a/one", b"1", NOW),
+            entry("volumes/a/two", &[2; 700], NOW),
+            entry("volumes/b/one", b"3", NOW),
+        ]
+        .concat();
+        bytes.extend(end(Sha256::digest(&bytes), NOW));
+        bytes
+    }
+
+    #[test]
+    fn returns_the_files_of_each_volume() {
+        let archive = archive(VERSION);
+        let mut found = Vec::new();
+        let (manifest, state) = read(archive.as_slice(), |volume, files| {
+            while let Some(entry) = Archive::next(files)? {
+                let length = files.copy_content(&mut tempfile::tempfile()?)?;
+                let name = String::from_utf8(entry.name).unwrap();
+                found.push(format!("{volume} {name} {length}"));
+            }
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(found, ["a one 1", "a two 700", "b one 1"]);
+        assert_eq!(manifest.node.as_str(), "n1");
+        assert_eq!(state, State::default());
+    }
+
+    /// The files that a volume gets, or the error.
+    fn unpacked(name: &str, archive: &[u8]) -> String {
+        let target = tempfile::tempdir().unwrap();
+        let root = Root::of_host(target.path()).unwrap();
+        if let Err(error) = unpack_volume(&root, name, archive) {
+            return ErrorChain(&error).to_string();
+        }
+        let files = std::fs::read_dir(target.path()).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        let mut names: Vec<String> = names.collect();
+        names.sort();
+        names.join(" ")
+    }
+
+    #[test]
+    fn a_volume_comes_from_a_complete_archive_or_from_the_backup_of_a_cluster() {
+        let files = [entry("one", b"1", NOW), entry("backup.json", b"{}", NOW)].concat();
+        let complete = [files.clone(), vec![0; 2 * BLOCK]].concat();
+        assert_eq!(unpacked("a", &complete), "backup.json one");
+        assert!(unpacked("a", &files).contains("incomplete"));
+        assert!(unpacked("a", b"").contains("empty"));
+        assert_eq!(unpacked("a", b"garbage"), "this is not a tar archive");
+        let cluster = archive(VERSION);
+        assert_eq!(unpacked("a", &cluster), "one two");
+        assert!(unpacked("c", &cluster).ends_with("it has a, b"));
+    }
+
+    #[test]
+    fn refuses_a_cut_changed_or_newer_backup() {
+        let whole = archive(VERSION);
+        verify(whole.as_slice()).unwrap();
+        let text_of = |bytes: &[u8]| verify(bytes).unwrap_err().to_string();
+        // Exactly between two entries.
+        let end = whole.len() - 4 * BLOCK;
+        assert!(text_of(&whole[..end]).contains("incomplete"));
+        let mut changed = whole.clone();
+        let at = end - BLOCK;
+        changed[at] ^= 1;
+        assert!(text_of(&changed).contains("damaged"), "byte {at}");
+        assert!(text_of(&archive(VERSION + 1)).contains("version 2"));
+        assert!(text_of(&entry("other", b"", NOW)).contains("not the backup"));
+    }
+}

@@ -1,0 +1,130 @@
+//! Files with backups: archives that `tar` can read, compressed, and encrypted if there is a passphrase.
+//!
+//!     tar archive ─► gzip ─► [`encryption`] ─► file
+//!
+//! | module | content |
+//! |---|---|
+//! | [`encryption`] | the encrypted form of a file |
+//! | [`format`] | the archive with a whole cluster |
+//!
+//! This crate only reads and writes the files. The API makes the archives, and schedules regular backups.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub(crate) mod encryption;
+pub mod format;
+
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::pack::pack_exactly;
+use wharfie_sys::durable::{self, Durability};
+
+use self::encryption::{Decrypter, Encrypter, MAGIC};
+pub use self::format::{BackupError, Manifest, verify};
+
+/// Writes an archive in the form of a backup.
+///
+/// # Errors
+///
+/// Returns the first error of reading or writing; the output is then incomplete.
+pub fn store(input: impl Read, output: impl Write, passphrase: Option<&str>) -> io::Result<()> {
+    let mut output = match passphrase {
+        None => return compress(input, output)?.flush(),
+        Some(passphrase) => compress(input, Encrypter::new(output, passphrase)?)?.finish()?,
+    };
+    output.flush()
+}
+
+/// The same into a file, which is there when it is complete, and not before.
+///
+/// # Errors
+///
+/// As [`store`], or if another backup is being written to this file. The file is then as before.
+pub fn store_file(input: impl Read, path: &Path, passphrase: Option<&str>) -> io::Result<()> {
+    let _lock = durable::lock_replacement(path)?;
+    durable::replace_with(path, Durability::Synced, |file| {
+        store(input, file, passphrase)
+    })
+}
+
+fn compress<W: Write>(mut input: impl Read, output: W) -> io::Result<W> {
+    let mut encoder = GzEncoder::new(output, Compression::fast());
+    io::copy(&mut input, &mut encoder)?;
+    encoder.finish()
+}
+
+/// Opens a backup, or any other archive. What is read may still be compressed. `passphrase` is asked for an encrypted one.
+///
+/// # Errors
+///
+/// Returns an error of reading, or of `passphrase`.
+pub fn open<'a>(
+    mut input: impl Read + Send + 'a,
+    passphrase: impl FnOnce() -> io::Result<String>,
+) -> io::Result<Box<dyn Read + Send + 'a>> {
+    let mut magic = Vec::new();
+    (&mut input)
+        .take(MAGIC.len() as u64)
+        .read_to_end(&mut magic)?;
+    let is_encrypted = magic == MAGIC;
+    let input = io::Cursor::new(magic).chain(input);
+    if is_encrypted {
+        Ok(Box::new(Decrypter::new(input, &passphrase()?)?))
+    } else {
+        Ok(Box::new(input))
+    }
+}
+
+/// Packs a directory as the archive of a volume, with owners, attributes and holes.
+///
+/// # Errors
+///
+/// Returns the first error of reading or writing.
+pub fn pack_directory(directory: &Path, mut output: impl Write) -> io::Result<()> {
+    let root = Root::of_host(directory)?;
+    pack_exactly(&root, ".", &mut output)?;
+    output.write_all(&[0; 1024])
+}
+
+/// Reads the passphrase for backups: the first line of a file.
+///
+/// # Errors
+///
+/// Names the file if it cannot be read, or is empty.
+pub fn read_passphrase(path: &Path) -> io::Result<String> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+    match text.lines().next() {
+        Some(line) if !line.is_empty() => Ok(line.to_owned()),
+        _ => Err(io::Error::other(format!("{} is empty", path.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Begins a second backup to the same file at its first read.
+    struct Overlapping<'a>(&'a Path);
+
+    impl Read for Overlapping<'_> {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            let refused = store_file(&b"second"[..], self.0, None).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::ResourceBusy);
+            Ok(0)
+        }
+    }
+
+    #[test]
+    fn a_second_backup_to_the_same_file_is_refused_and_does_not_damage_the_first() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        let input = b"fi".chain(Overlapping(&path)).chain(&b"rst"[..]);
+        store_file(input, &path, None).unwrap();
+        let stored = flate2::read::GzDecoder::new(std::fs::File::open(&path).unwrap());
+        assert_eq!(io::read_to_string(stored).unwrap(), "first");
+    }
+}

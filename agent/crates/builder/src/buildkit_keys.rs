@@ -1,0 +1,207 @@
+//! The cache keys that BuildKit has for the steps of a plan, so that each of us finds results in the other's caches.
+//!
+//!     step ─► its operations in BuildKit ([`op`]) ─► a record for each ─► links: to earlier records, or to a [`checksum`]
+//!
+//! These keys are used only with imported and exported caches. Any difference from BuildKit's gives a miss, never a wrong hit.
+//! So a step that cannot be described in full has no key, and neither have those that build on it: `ADD` from the network, and
+//! `COPY` with `--parents` or `--exclude`.
+//!
+//! Source: BuildKit 0.32, `solver/llbsolver/ops`, `cache/contenthash`, `frontend/dockerfile/dockerfile2llb`.
+
+mod checksum;
+mod go_json;
+mod op;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use petgraph::Direction;
+use petgraph::visit::EdgeRef as _;
+use scheduler::dockerfile::plan::{BuildGraph, Operation, StepId, Use};
+use wharfie_image::{CachedStep, Digest, Link, Records};
+
+use self::op::{Dependency, Input, Op};
+use super::UsedLayers;
+use super::copy::Source;
+use super::file_digests::FileDigests;
+use super::key::is_independent;
+
+/// The files of the build that keys depend on.
+pub(super) struct Sources<'a> {
+    pub(super) bases: &'a UsedLayers,
+    /// The main context, or a named one.
+    pub(super) context: &'a (dyn Fn(Option<&str>) -> Option<Source> + Sync),
+    pub(super) digests: &'a Arc<FileDigests>,
+}
+
+#[derive(Default)]
+pub(super) struct BuildKitKeys {
+    records: Records,
+    steps: HashMap<StepId, StepKey>,
+    /// For the record of an image's layers, that of its manifest. BuildKit asks for the second one first.
+    manifests: HashMap<usize, usize>,
+    /// True if a base image was built, loaded or imported, so that its digest in a registry is unknown.
+    lacks_manifest: bool,
+}
+
+#[derive(Clone, Copy)]
+struct StepKey {
+    /// The record of the step's files.
+    whole: usize,
+    /// The same, or for `COPY --link` that of its layer alone.
+    own: usize,
+    /// The number of layers in each.
+    whole_layers: usize,
+    own_layers: usize,
+}
+
+impl BuildKitKeys {
+    /// Reads the files that steps take from a context.
+    pub(super) async fn of(graph: &BuildGraph, sources: &Sources<'_>) -> Self {
+        let mut keys = Self::default();
+        // A step was added to the graph after all that it uses.
+        for id in graph.node_indices() {
+            if let Some(key) = keys.add_step(graph, id, sources).await {
+                keys.steps.insert(id, key);
+            }
+        }
+        keys
+    }
+
+    /// The results that a cache has, in the form of this node's cache.
+    ///
+    /// A result that wharfie exported is found by its own key or not at all. That key covers more than BuildKit's, and
+    /// changes when earlier versions cannot be trusted.
+    pub(super) fn results_in(&self, cache: &Records) -> HashMap<StepId, CachedStep> {
+        let results = self.records.results_in(cache);
+        // The history of an image counts one layer for each step.
+        let with = |record: usize, layers| {
+            results[record].filter(|step| step.diff_ids.len() == layers && !cache.has_own_key(step))
+        };
+        let result = |key: &StepKey| {
+            let found =
+                with(key.own, key.own_layers).or_else(|| with(key.whole, key.whole_layers))?;
+            Some(CachedStep {
+                diff_ids: found.diff_ids[found.diff_ids.len() - key.own_layers..].to_vec(),
+                created: found.created.clone(),
+            })
+        };
+        (self.steps.iter())
+            .filter_map(|(id, key)| Some((*id, result(key)?)))
+            .collect()
+    }
+
+    /// The records for an exported cache. There are none if the manifest of a base image is unknown: BuildKit has failed
+    /// builds with a cache that knows an image by its layers alone.
+    pub(super) fn with_results(&self, results: &HashMap<StepId, CachedStep>) -> Records {
+        if self.lacks_manifest {
+            return Records::default();
+        }
+        let mut records = self.records.clone();
+        for (id, result) in results {
+            if let Some(key) = self.steps.get(id) {
+                records.0[key.own].result = Some(result.clone());
+            }
+        }
+        records
+    }
+
+    async fn add_step(
+        &mut self,
+        graph: &BuildGraph,
+        id: StepId,
+        sources: &Sources<'_>,
+    ) -> Option<StepKey> {
+        let used = |purpose: Use| {
+            let mut edges = graph.edges_directed(id, Direction::Incoming);
+            Some(edges.find(|edge| *edge.weight() == purpose)?.source())
+        };
+        let root = match used(Use::Root) {
+            Some(root) => Some(*self.steps.get(&root)?),
+            None => None,
+        };
+        let step = &graph[id];
+        let below = root.filter(|_| !is_independent(&step.operation));
+        let below_input = below.map(|key| Input::Record(key.whole));
+        let mut own_layers = below.map_or(0, |key| key.whole_layers) + 1;
+        let source = |number| {
+            let source = used(Use::Source(number))?;
+            match &graph[source].operation {
+                Operation::Context { name } => Some(Input::Context(name.clone())),
+                _ => Some(Input::Record(self.steps.get(&source)?.whole)),
+            }
+        };
+        let op = match &step.operation {
+            Operation::Image { id } => {
+                let layers = sources.bases.of_image(id);
+                own_layers = layers.len();
+                self.lacks_manifest |= !sources.bases.manifests.contains_key(id);
+                op::image(&layers)?
+            }
+            Operation::Run(run) => op::run(run, &step.platform, below_input, &source)?,
+            Operation::Copy(copy) => op::copy(copy, below_input, &source)?,
+            Operation::Workdir { path, user } => op::workdir(path, user, below_input),
+            Operation::Context { .. } | Operation::Fetch { .. } | Operation::Git(_) => return None,
+        };
+        let own = self.add_op(op, sources).await?;
+        if let Operation::Image { id } = &step.operation
+            && let Some(manifest) = sources.bases.manifests.get(id)
+        {
+            let manifest = self
+                .add_op(op::manifest(manifest, &step.platform), sources)
+                .await?;
+            self.manifests.insert(own, manifest);
+        }
+        let (whole, whole_layers) = match root.filter(|_| below.is_none()) {
+            Some(root) => (
+                self.add_op(op::merge(root.whole, own), sources).await?,
+                root.whole_layers + 1,
+            ),
+            None => (own, own_layers),
+        };
+        Some(StepKey {
+            whole,
+            own,
+            whole_layers,
+            own_layers,
+        })
+    }
+
+    async fn add_op(&mut self, op: Op, sources: &Sources<'_>) -> Option<usize> {
+        let mut inputs = Vec::new();
+        for Dependency {
+            input,
+            selector,
+            paths,
+        } in op.dependencies
+        {
+            let (selector, record) = match input {
+                Input::Record(record) => (selector, record),
+                Input::Made(digest) => (selector, self.records.add(output(&digest, 0), Vec::new())),
+                // BuildKit knows a context by its content alone.
+                Input::Context(name) => {
+                    let files = (sources.context)(name.as_deref())?;
+                    let checksum = checksum::of(&files, paths?, sources.digests).await?;
+                    (
+                        String::new(),
+                        self.records.add(output(&checksum, -1), Vec::new()),
+                    )
+                }
+            };
+            let records = [record]
+                .into_iter()
+                .chain(self.manifests.get(&record).copied());
+            let link = |record| Link {
+                selector: selector.clone(),
+                record,
+            };
+            inputs.push(records.map(link).collect());
+        }
+        Some(self.records.add(output(&op.digest, 0), inputs))
+    }
+}
+
+/// The digest in a record: that of an operation, and the number of its output. A checksum has -1.
+fn output(digest: &Digest, number: i32) -> String {
+    Digest::of(format!("{digest}@{number}").as_bytes()).to_string()
+}

@@ -1,0 +1,217 @@
+//! Contexts that are no directory of the host: repositories, and archives or Dockerfiles from a URL or a stream.
+//!
+//!     https://example.com/app.git#v2:web ─► git ─────────────┐
+//!     https://example.com/app.tar.gz, standard input ─► tar? ─┼─► a temporary directory with a Dockerfile
+//!                                                       text ─┘
+//!
+//! Source: Docker's command line reference, `docker buildx build`, "Build context".
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use scheduler::dockerfile::SourceUrl;
+use scheduler::dockerfile::plan::{RemoteSource, parse_remote};
+use tempfile::TempDir;
+use wharfie_image::decompress::decompress;
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::path::ContainerPath;
+use wharfie_runtime::files::unpack::{UnpackOptions, unpack_with};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{Tarball, starts_with_header};
+use wharfie_sys::tasks;
+
+use super::{BuildError, SourceCredentials, fetch};
+
+/// The files of such a context. They are removed with this value.
+#[derive(Debug)]
+pub struct TemporaryContext {
+    files: PathBuf,
+    _temporary: TempDir,
+}
+
+/// Options for fetching a context.
+#[derive(Clone, Debug, Default)]
+pub struct ContextOptions {
+    pub credentials: SourceCredentials,
+    pub keep_git_dir: bool,
+}
+
+impl ContextOptions {
+    /// True if the build arguments ask for the `.git` directory of the main context.
+    pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
+        let value = args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
+        value.is_some_and(|value| matches!(value.to_lowercase().as_str(), "1" | "t" | "true"))
+    }
+}
+
+impl TemporaryContext {
+    /// The directory to build.
+    pub fn files(&self) -> &Path {
+        &self.files
+    }
+
+    /// The URL of a context. `github.com/OWNER/REPOSITORY` is Docker's short form of a Git URL.
+    pub fn url(text: &str) -> SourceUrl {
+        let Some(path) = text.strip_prefix("github.com/") else {
+            return SourceUrl::new(text);
+        };
+        let (repository, rest) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
+        let repository = repository.trim_end_matches(".git");
+        SourceUrl::new(&format!("https://github.com/{repository}.git{rest}"))
+    }
+
+    /// Fetches what a URL means, into an empty directory.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError`] if it is no URL of a context, or cannot be fetched.
+    pub async fn fetch(
+        url: &SourceUrl,
+        options: &ContextOptions,
+        directory: TempDir,
+    ) -> Result<Self, BuildError> {
+        let remote = parse_remote(url.reveal());
+        match remote.map_err(|error| BuildError::Other(error.to_string()))? {
+            Some(RemoteSource::Git(mut source)) => {
+                source.keep_git_dir |= options.keep_git_dir;
+                let files = fetch::clone(&source, &options.credentials, directory.path()).await?;
+                Ok(Self {
+                    files,
+                    _temporary: directory,
+                })
+            }
+            Some(RemoteSource::File(url)) => {
+                let received = directory.path().join("received");
+                std::fs::create_dir(&received).map_err(|error| failed(&error))?;
+                let file = received.join("context");
+                fetch::download(&url, None, &options.credentials, &file).await?;
+                let content = File::open(file).map_err(|error| failed(&error))?;
+                let context = Self::receive(content, directory).await;
+                let _ = std::fs::remove_dir_all(received);
+                context
+            }
+            None => Err(BuildError::Other(format!(
+                "{url} is neither a git repository nor an http or https address"
+            ))),
+        }
+    }
+
+    /// Unpacks an archive, compressed or not, into an empty directory. Anything else is a Dockerfile.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError`] if the archive is damaged.
+    pub async fn receive(
+        content: impl Read + Send + 'static,
+        directory: TempDir,
+    ) -> Result<Self, BuildError> {
+        let received = tasks::spawn_blocking(move || {
+            let files = directory.path().join("files");
+            std::fs::create_dir(&files).map_err(|error| failed(&error))?;
+            unpack(content, &files)?;
+            Ok(Self {
+                files,
+                _temporary: directory,
+            })
+        });
+        received
+            .await
+            .map_err(|error| BuildError::Other(error.to_string()))?
+    }
+}
+
+fn unpack(content: impl Read + Send, files: &Path) -> Result<(), BuildError> {
+    let mut content = decompress(content).map_err(|error| failed(&error))?;
+    let mut start = Vec::new();
+    let read = content.by_ref().take(512).read_to_end(&mut start);
+    read.map_err(|error| failed(&error))?;
+    let is_archive = starts_with_header(&start)
+        || start.get(257..262) == Some(b"ustar")
+        || start.first() == Some(&0);
+    let mut content = io::Cursor::new(start).chain(content);
+    if !is_archive {
+        let path = files.join("Dockerfile");
+        let written = File::create(path).and_then(|mut file| io::copy(&mut content, &mut file));
+        return written.map(drop).map_err(|error| failed(&error));
+    }
+    unpack_files(content, files)
+}
+
+/// Unpacks a tar archive into a directory.
+///
+/// # Errors
+///
+/// [`BuildError`] if the archive is damaged.
+pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), BuildError> {
+    let root = Root::of_host(directory).map_err(|errno| failed(&errno))?;
+    // A user may only make files of their own, and owners do not count here.
+    let user = (nix::unistd::geteuid(), nix::unistd::getegid());
+    let options = UnpackOptions {
+        owner: Some((user.0.as_raw(), user.1.as_raw())),
+        changes_directories: false,
+        sets_own_time: true,
+        ..UnpackOptions::default()
+    };
+    let unpacked = unpack_with(
+        &root,
+        &ContainerPath::new("/"),
+        Tarball::new(content),
+        options,
+    );
+    unpacked.map_err(|error| failed(&error))
+}
+
+fn failed(error: &dyn std::error::Error) -> BuildError {
+    BuildError::Other(format!("cannot read the files: {}", ErrorChain(error)))
+}
+
+/// Returns the texts of a Dockerfile and of its `.dockerignore`. A link in the context does not lead out of it.
+pub fn read_dockerfile(context: &Path, name: &str) -> Option<(String, String)> {
+    let root = Root::of_host(context).ok()?;
+    let read = |path: &str| {
+        let content = root.read(Path::new(path)).ok()?;
+        Some(String::from_utf8_lossy(&content).into_owned())
+    };
+    let text = read(name)?;
+    let ignore = read(&format!("{name}.dockerignore")).or_else(|| read(".dockerignore"));
+    Some((text, ignore.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn receive(content: Vec<u8>) -> Result<Option<(String, String)>, BuildError> {
+        let directory = tempfile::tempdir().unwrap();
+        let context = TemporaryContext::receive(io::Cursor::new(content), directory).await?;
+        Ok(read_dockerfile(context.files(), "Dockerfile"))
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_an_archive_or_a_dockerfile() {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (name, text) in [("Dockerfile", "FROM a"), (".dockerignore", "x")] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(text.len() as u64);
+            header.set_mode(0o644);
+            archive
+                .append_data(&mut header, name, text.as_bytes())
+                .unwrap();
+        }
+        let archive = archive.into_inner().unwrap();
+        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        io::Write::write_all(&mut gzip, &archive).unwrap();
+        let both = Some(("FROM a".to_owned(), "x".to_owned()));
+        assert_eq!(receive(gzip.finish().unwrap()).await.unwrap(), both);
+        assert_eq!(receive(archive.clone()).await.unwrap(), both);
+        let text = Some(("FROM b\n".to_owned(), String::new()));
+        assert_eq!(receive(b"FROM b\n".to_vec()).await.unwrap(), text);
+        let damaged = receive(archive[..515].to_vec()).await.unwrap_err();
+        assert!(
+            damaged.to_string().contains("cannot read the files"),
+            "{damaged}"
+        );
+    }
+}

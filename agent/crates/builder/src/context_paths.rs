@@ -1,0 +1,84 @@
+//! Finds the paths of its context that a build reads, so that a client sends no others.
+
+use std::collections::BTreeSet;
+
+use petgraph::visit::EdgeRef as _;
+use scheduler::dockerfile::Dockerfile;
+use scheduler::dockerfile::plan::{BuildGraph, Operation, Use};
+
+use super::key::reads;
+use super::request::options;
+use super::{BuildError, BuildRequest, Builder};
+
+impl Builder {
+    /// Returns relative paths, which may have wildcards; an empty one is the whole context.
+    ///
+    /// Base images bring variables and `ONBUILD` instructions, so they are pulled now, and not again by the build.
+    pub async fn context_paths(
+        &self,
+        request: &mut BuildRequest,
+    ) -> Result<Vec<String>, BuildError> {
+        let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
+        let mut paths = BTreeSet::new();
+        for request in request.by_platform() {
+            let (plan, _) = self.plan(&file, &options(&request)?, &request).await?;
+            paths.extend(read_paths(&plan.graph));
+        }
+        request.pull = false;
+        Ok(paths.into_iter().collect())
+    }
+}
+
+fn read_paths(graph: &BuildGraph) -> Vec<String> {
+    let mut paths = Vec::new();
+    for edge in graph.edge_references() {
+        if !matches!(
+            graph[edge.source()].operation,
+            Operation::Context { name: None }
+        ) {
+            continue;
+        }
+        let mut reads = reads(&graph[edge.target()].operation);
+        reads.retain(|read| *edge.weight() == Use::Source(read.source));
+        if reads.is_empty() {
+            // The step uses the context in another way.
+            paths.push(String::new());
+        }
+        paths.extend(reads.iter().map(|read| covering_path(read.path)));
+    }
+    paths
+}
+
+/// A path without `.` and `..`. It ends before a name that a client could match differently than a step does.
+fn covering_path(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => _ = names.pop(),
+            name => names.push(name),
+        }
+    }
+    let is_plain = |name: &&str| {
+        !name.contains(['[', '\\', '!']) && !name.contains("**") && name.trim() == *name
+    };
+    Vec::from_iter(names.into_iter().take_while(is_plain)).join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_covers_at_least_what_the_step_reads() {
+        for (written, sent) in [
+            (".", ""),
+            ("/src/./a/", "src/a"),
+            ("../a/../*.json", "*.json"),
+            ("src/**/x", "src"),
+            ("!a", ""),
+        ] {
+            assert_eq!(covering_path(written), sent);
+        }
+    }
+}

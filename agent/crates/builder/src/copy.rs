@@ -1,0 +1,568 @@
+//! Executes `COPY`, `ADD` and `WORKDIR` on the files of a sandbox.
+//!
+//!     source's root ─► open files (`transfer`) ─► root of the sandbox
+//!
+//! Source and target are mounted by different threads, which see only their own one. Files that replace nothing bypass the
+//! overlay ([`vacant`]), and the large ones among them get their contents while the layer is hashed ([`DeferredContents`]).
+
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, readlinkat};
+use nix::sys::stat::{Mode, SFlag, fchmod, fstat, futimens};
+use nix::sys::time::TimeSpec;
+use nix::unistd::{Gid, Uid, fchown};
+use scheduler::dockerfile::ignore::Patterns;
+use scheduler::dockerfile::plan::{CopyItem, CopyStep};
+use tar::{Builder, EntryType, Header};
+use wharfie_image::DeferredContents;
+use wharfie_image::decompress::decompress;
+use wharfie_runtime::ContainerError;
+use wharfie_runtime::files::path::{ContainerPath, file_type};
+use wharfie_runtime::files::unpack::{self, Archive, UnpackError, UnpackOptions};
+use wharfie_runtime::files::{Root, with_host_directory, with_layers};
+use wharfie_runtime::user::{self, UserFiles};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tarball::{Tarball, starts_with_header};
+use wharfie_sys::tasks;
+
+use super::BuildError;
+use super::chmod::changed_mode;
+use super::file_digests::FileDigests;
+use super::sandbox::Sandbox;
+use super::selection::{Selected, Selection};
+use super::transfer::{self, Attributes};
+use super::{key, vacant};
+
+/// The source of the files of a step.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    /// A directory of the host, without the ignored files.
+    Directory {
+        path: PathBuf,
+        ignored: Arc<Patterns>,
+        digests: Arc<FileDigests>,
+        /// Removes the directory with the last copy of this.
+        temporary: Option<Arc<tempfile::TempDir>>,
+    },
+    /// The files of a stage or image: its layers, the uppermost first.
+    Layers(Vec<PathBuf>),
+}
+
+impl Source {
+    /// Runs `work` on the source's files, in another thread.
+    pub(super) async fn with_root<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Root, &Patterns) -> T + Send + 'static,
+    ) -> Result<T, BuildError> {
+        match self {
+            Self::Directory {
+                path,
+                ignored,
+                temporary,
+                ..
+            } => {
+                let (path, ignored) = (path.clone(), ignored.clone());
+                let kept = temporary.clone();
+                let done = tasks::spawn_blocking(move || {
+                    let _kept = kept;
+                    let root = Root::of_host(&path).map_err(|errno| {
+                        BuildError::Other(format!(
+                            "cannot open the context {}: {}",
+                            path.display(),
+                            errno.desc()
+                        ))
+                    })?;
+                    Ok(work(&root, &ignored))
+                });
+                done.await
+                    .map_err(|error| BuildError::Other(error.to_string()))?
+            }
+            Self::Layers(layers) => {
+                let layers = layers.clone();
+                Ok(with_layers(layers, move |root| work(root, &Patterns::default())).await?)
+            }
+        }
+    }
+}
+
+pub(super) fn missing(path: &str, error: &io::Error) -> BuildError {
+    if error.kind() == io::ErrorKind::NotFound {
+        let path = format!("/{}", path.trim_start_matches('/'));
+        return BuildError::Other(format!("failed to compute cache key: {path:?}: not found"));
+    }
+    if error.raw_os_error() == Some(libc::ENOLINK) {
+        return BuildError::Other(format!(
+            "{path:?} matches a symbolic link whose target does not exist: remove the link, or add it to .dockerignore"
+        ));
+    }
+    BuildError::Other(format!("cannot read {path}: {error}"))
+}
+
+/// One file or directory, and the path that it gets.
+struct Transfer {
+    selection: Selection,
+    selected: Selected,
+    target: PathBuf,
+    /// An archive whose files are wanted.
+    unpacked: bool,
+}
+
+/// Copies files into a sandbox. The contents of large files may still have to be written.
+pub(super) async fn copy(
+    sandbox: &Sandbox,
+    step: &CopyStep,
+    sources: &[Source],
+) -> Result<DeferredContents, BuildError> {
+    sandbox.prepare_files().await?;
+    let destination = Destination::find(sandbox, &step.destination).await?;
+    let attributes = Attributes {
+        owner: step
+            .owner
+            .as_deref()
+            .map(|owner| resolve_owner(owner, &sandbox.layers))
+            .transpose()?,
+        mode: step.mode.clone(),
+    };
+    let mut found = Vec::new();
+    for item in &step.items {
+        let CopyItem::Files {
+            source,
+            path,
+            unpack,
+        } = item
+        else {
+            continue;
+        };
+        let selection = Selection::of(key::Read {
+            source: *source,
+            path,
+            kind: key::ReadKind::of(step),
+            excludes: &step.excludes,
+        });
+        let Some(source) = sources.get(*source) else {
+            continue;
+        };
+        let wanted = selection.clone();
+        let selected = source
+            .with_root(move |root, ignored| wanted.select(root, ignored))
+            .await?
+            .map_err(|errno| missing(path, &errno.into()))?;
+        found.extend(
+            selected
+                .into_iter()
+                .map(|selected| (source, selection.clone(), *unpack, selected)),
+        );
+    }
+    let mut is_directory = destination.is_directory;
+    let mut deferred = DeferredContents::default();
+    for (source, selection, unpack, selected) in found {
+        let unpacked = unpack && !selected.is_directory && {
+            let selected = selected.path.clone();
+            source
+                .with_root(move |root, _| is_archive(root, &selected))
+                .await?
+        };
+        let target = if selected.is_directory || unpacked {
+            destination.path.clone()
+        } else if is_directory {
+            destination
+                .path
+                .join(selected.path.file_name().unwrap_or_default())
+        } else {
+            destination.path.clone()
+        };
+        is_directory |= selected.is_directory || unpacked;
+        let new_directory = if selected.is_directory || unpacked {
+            Some(&*target)
+        } else {
+            target.parent()
+        };
+        make_parents(sandbox, new_directory, &attributes).await?;
+        let transfer = Transfer {
+            selection,
+            selected,
+            target,
+            unpacked,
+        };
+        if transfer.unpacked {
+            write_deferred(sandbox, &mut deferred).await?;
+            unpack_archive(source, sandbox, transfer, attributes.owner).await?;
+        } else {
+            deferred = send(source, sandbox, transfer, &attributes, deferred).await?;
+        }
+    }
+    for item in &step.items {
+        if let CopyItem::Inline { name, content } = item {
+            let target = if is_directory {
+                destination.path.join(name)
+            } else {
+                destination.path.clone()
+            };
+            make_parents(sandbox, target.parent(), &attributes).await?;
+            write_deferred(sandbox, &mut deferred).await?;
+            write_inline(sandbox, target, content.clone(), &attributes).await?;
+        }
+    }
+    Ok(deferred)
+}
+
+/// Completes the copied files. That must happen before anything reads or replaces them.
+pub(super) async fn write_deferred(
+    sandbox: &Sandbox,
+    deferred: &mut DeferredContents,
+) -> Result<(), BuildError> {
+    if deferred.is_empty() {
+        return Ok(());
+    }
+    let (deferred, layer) = (std::mem::take(deferred), sandbox.changes());
+    let written = tasks::blocking(move || deferred.write(&layer)).await;
+    written.map_err(|error: io::Error| BuildError::Other(error.to_string()))
+}
+
+/// Makes missing directories above the copied files. They get the owner, and an octal mode, of the files.
+async fn make_parents(
+    sandbox: &Sandbox,
+    directory: Option<&Path>,
+    attributes: &Attributes,
+) -> Result<(), BuildError> {
+    let octal = attributes
+        .mode
+        .as_deref()
+        .and_then(|mode| u32::from_str_radix(mode, 8).ok());
+    let directory = directory.unwrap_or(Path::new("/")).to_owned();
+    let shown = directory.clone();
+    let owner = attributes.owner;
+    let made = sandbox
+        .with_root(move |root| make_directories(root, &directory, owner, octal.unwrap_or(0o755)));
+    made.await?.map_err(|errno| {
+        let path = shown.display();
+        match errno {
+            Errno::ENOTDIR => BuildError::Other(format!("cannot copy to non-directory: {path}")),
+            errno => BuildError::Other(format!("cannot create {path}: {}", errno.desc())),
+        }
+    })
+}
+
+/// Makes what is missing of a path. Existing directories stay as they are.
+///
+/// Below a setgid directory, new ones inherit that bit, and without an `owner` also the group.
+fn make_directories(
+    root: &Root,
+    path: &Path,
+    owner: Option<(u32, u32)>,
+    mode: u32,
+) -> nix::Result<()> {
+    let mut above = PathBuf::from("/");
+    for part in path.components() {
+        match part {
+            Component::Normal(name) => above.push(name),
+            Component::ParentDir => {
+                above.pop();
+            }
+            _ => continue,
+        }
+        if root
+            .open(&above, OFlag::O_PATH | OFlag::O_DIRECTORY)
+            .is_ok()
+        {
+            continue;
+        }
+        root.make_directory(&above)?;
+        let directory = root.open(&above, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        let created = fstat(&directory)?;
+        let setgid = created.st_mode & libc::S_ISGID;
+        let (uid, gid) = owner.unwrap_or((0, if setgid == 0 { 0 } else { created.st_gid }));
+        fchown(
+            &directory,
+            Some(Uid::from_raw(uid)),
+            Some(Gid::from_raw(gid)),
+        )?;
+        fchmod(&directory, Mode::from_bits_truncate(mode | setgid))?;
+    }
+    Ok(())
+}
+
+struct Destination {
+    /// Absolute, without links in it as far as it exists.
+    path: PathBuf,
+    is_directory: bool,
+}
+
+impl Destination {
+    async fn find(sandbox: &Sandbox, text: &str) -> Result<Self, BuildError> {
+        let path = ContainerPath::new(text);
+        let says_directory = text.ends_with('/') || text.ends_with("/.");
+        let found = sandbox.with_root(move |root| {
+            let file = root.open(&path.cleaned, OFlag::O_PATH).ok();
+            let resolved = file.as_ref().and_then(|file| root.path_of(file));
+            let is_directory = file
+                .and_then(|file| fstat(&file).ok())
+                .is_some_and(|stat| file_type(&stat) == SFlag::S_IFDIR);
+            Self {
+                path: resolved.unwrap_or_else(|| follow_dangling(root, path.cleaned)),
+                is_directory: is_directory || says_directory,
+            }
+        });
+        Ok(found.await?)
+    }
+}
+
+/// The missing file that a path leads to, if it is a link. Any other path stays as it is.
+fn follow_dangling(root: &Root, path: PathBuf) -> PathBuf {
+    /// `MAXSYMLINKS` of Linux.
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| {
+        let parent = root.open(link.parent()?, OFlag::O_PATH).ok()?;
+        let target = readlinkat(&parent, link.file_name()?).ok()?;
+        let target = root.path_of(&parent)?.join(target);
+        Some(ContainerPath::new(target.to_str()?).cleaned)
+    };
+    let mut targets = std::iter::successors(Some(path.clone()), follow);
+    let last = targets.by_ref().take(MAX_LINKS).last();
+    // Links in a circle lead nowhere.
+    last.filter(|_| targets.next().is_none()).unwrap_or(path)
+}
+
+/// `0:0`, `www`, `1000`: the ids. As in BuildKit, an unknown name is root, and an unknown group is that of the user.
+///
+/// # Errors
+///
+/// Without an `/etc/passwd`, only numbers and `root` are known.
+fn resolve_owner(owner: &str, layers: &[PathBuf]) -> Result<(u32, u32), BuildError> {
+    let (name, group) = owner.split_once(':').unwrap_or((owner, ""));
+    let accounts = UserFiles::from_layers(layers);
+    let number = name.parse::<u32>().ok();
+    let account = user::resolve(name, &[], &accounts).ok();
+    let (uid, own_gid) = match (number, account) {
+        // The group of a bare number is the same number.
+        (Some(uid), _) => (uid, uid),
+        (None, Some(account)) => (account.uid, account.gid),
+        (None, None) if accounts.passwd.is_empty() && !matches!(name, "" | "root") => {
+            return Err(BuildError::Other("invalid user index: -1".into()));
+        }
+        (None, None) => (0, 0),
+    };
+    let with_group = user::resolve(&format!("0:{group}"), &[], &accounts);
+    let gid = match group {
+        "" if owner.contains(':') => 0,
+        "" => own_gid,
+        _ => with_group.map_or(own_gid, |user| user.gid),
+    };
+    Ok((uid, gid))
+}
+
+/// True for a tar archive, compressed or not. The content decides, not the name.
+fn is_archive(root: &Root, path: &Path) -> bool {
+    let open = || {
+        let file = root.open_regular(&Path::new("/").join(path)).ok()?;
+        let mut start = Vec::new();
+        let mut content = decompress(file).ok()?.take(512);
+        content.read_to_end(&mut start).ok()?;
+        Some(starts_with_header(&start))
+    };
+    open().unwrap_or(false)
+}
+
+/// Finds files in the source's thread, and writes them in that of the sandbox.
+async fn send(
+    source: &Source,
+    sandbox: &Sandbox,
+    mut transfer: Transfer,
+    attributes: &Attributes,
+    mut deferred: DeferredContents,
+) -> Result<DeferredContents, BuildError> {
+    let (target, is_directory) = (transfer.target.clone(), transfer.selected.is_directory);
+    let resolve = move |root: &Root| vacant::resolve(root, &target, is_directory);
+    let vacant = sandbox.with_root(resolve).await?;
+    let (route, deferred) = match vacant {
+        Some(resolved) => {
+            transfer.target = resolved;
+            (Route::WritableLayer, Some(deferred))
+        }
+        None => {
+            write_deferred(sandbox, &mut deferred).await?;
+            (Route::Overlay, None)
+        }
+    };
+    let (mut sender, files) = transfer::channel(
+        source.kind(),
+        attributes.clone(),
+        deferred,
+        source.file_digests(),
+    );
+    let directory = is_directory.then(|| transfer.target.clone());
+    let finding = source.with_root(move |root, ignored| {
+        let mut modified = 0;
+        (transfer.selection).visit(root, &transfer.selected, ignored, &mut |found| {
+            if found.path.as_os_str().is_empty() {
+                modified = found.stat.st_mtime;
+            }
+            sender.send(found, &transfer.target)
+        })?;
+        Ok((modified, sender.finish()?))
+    });
+    let writing = write(
+        sandbox,
+        route,
+        PathBuf::from("/"),
+        files,
+        UnpackOptions::default(),
+    );
+    let (read, written) = tokio::join!(finding, writing);
+    let (modified, deferred) = finish(read, written)?;
+    if let Some(directory) = directory {
+        set_time(sandbox, route, directory, modified).await?;
+    }
+    Ok(deferred.unwrap_or_default())
+}
+
+/// The way by which files get into a sandbox.
+#[derive(Clone, Copy)]
+enum Route {
+    Overlay,
+    /// Only for a [`vacant`] target.
+    WritableLayer,
+}
+
+impl Route {
+    async fn with_root<T: Send + 'static>(
+        self,
+        sandbox: &Sandbox,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        match self {
+            Self::Overlay => sandbox.with_root(work).await,
+            Self::WritableLayer => with_host_directory(sandbox.changes(), work).await,
+        }
+    }
+}
+
+/// The directory that gets the files of another one gets its time as well. Otherwise equal files would give another layer
+/// each time.
+async fn set_time(
+    sandbox: &Sandbox,
+    route: Route,
+    path: PathBuf,
+    modified: i64,
+) -> Result<(), BuildError> {
+    let set = route.with_root(sandbox, move |root| {
+        let directory = root.open(&path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        let time = TimeSpec::new(modified, 0);
+        futimens(&directory, &time, &time)
+    });
+    set.await?.map_err(|errno| {
+        BuildError::Other(format!(
+            "cannot set the time of a directory: {}",
+            errno.desc()
+        ))
+    })
+}
+
+/// Unpacks an archive of the source in the sandbox.
+async fn unpack_archive(
+    source: &Source,
+    sandbox: &Sandbox,
+    transfer: Transfer,
+    owner: Option<(u32, u32)>,
+) -> Result<(), BuildError> {
+    let (reader, mut writer) = io::pipe().map_err(|error| BuildError::Other(error.to_string()))?;
+    let reading = source.with_root(move |root, _| -> io::Result<()> {
+        let path = Path::new("/").join(&transfer.selected.path);
+        io::copy(&mut decompress(root.open_regular(&path)?)?, &mut writer).map(drop)
+    });
+    let writing = write(
+        sandbox,
+        Route::Overlay,
+        transfer.target,
+        Tarball::new(reader),
+        UnpackOptions {
+            owner,
+            replaces_files: true,
+            ..UnpackOptions::default()
+        },
+    );
+    let (read, written) = tokio::join!(reading, writing);
+    finish(read, written)
+}
+
+async fn write(
+    sandbox: &Sandbox,
+    route: Route,
+    into: PathBuf,
+    files: impl Archive + Send + 'static,
+    options: UnpackOptions,
+) -> Result<Result<(), UnpackError>, ContainerError> {
+    let options = UnpackOptions {
+        changes_directories: true,
+        sets_layer_xattrs: true,
+        ..options
+    };
+    let write = move |root: &Root| {
+        unpack::unpack_with(
+            root,
+            &ContainerPath::new(&into.to_string_lossy()),
+            files,
+            options,
+        )
+    };
+    route.with_root(sandbox, write).await
+}
+
+/// The result of both sides. If writing failed, the source's error only follows from that.
+fn finish<T>(
+    read: Result<io::Result<T>, BuildError>,
+    written: Result<Result<(), UnpackError>, ContainerError>,
+) -> Result<T, BuildError> {
+    written?.map_err(|error| BuildError::Other(ErrorChain(&error).to_string()))?;
+    read?.map_err(|error| BuildError::Other(format!("cannot read the files to copy: {error}")))
+}
+
+async fn write_inline(
+    sandbox: &Sandbox,
+    target: PathBuf,
+    content: String,
+    attributes: &Attributes,
+) -> Result<(), BuildError> {
+    let (uid, gid) = attributes.owner.unwrap_or((0, 0));
+    let mode = changed_mode(0o644, attributes.mode.as_deref(), false);
+    let mut archive = Builder::new(Vec::new());
+    let mut header = Header::new_gnu();
+    header.set_entry_type(EntryType::Regular);
+    header.set_uid(uid.into());
+    header.set_gid(gid.into());
+    header.set_mode(mode);
+    header.set_mtime(0);
+    header.set_size(content.len() as u64);
+    let name = target.strip_prefix("/").unwrap_or(&target).to_owned();
+    let packed = archive
+        .append_data(&mut header, name, content.as_bytes())
+        .and_then(|()| archive.into_inner());
+    let bytes = packed.map_err(|error| BuildError::Other(error.to_string()))?;
+    let unpacked = sandbox
+        .with_root(move |root| unpack::unpack(root, &ContainerPath::new("/"), bytes.as_slice()));
+    unpacked
+        .await?
+        .map_err(|error| BuildError::Other(error.to_string()))
+}
+
+/// Makes a working directory with its parents. New ones belong to the user.
+pub(super) async fn make_workdir(
+    sandbox: &Sandbox,
+    path: &str,
+    user: &str,
+) -> Result<(), BuildError> {
+    sandbox.prepare_files().await?;
+    let owner = (!user.is_empty()).then(|| resolve_owner(user, &sandbox.layers));
+    let owner = owner.transpose()?;
+    let path = PathBuf::from(path);
+    let made = sandbox.with_root(move |root| make_directories(root, &path, owner, 0o755));
+    made.await?.map_err(|errno| {
+        BuildError::Other(format!(
+            "cannot create the working directory: {}",
+            errno.desc()
+        ))
+    })
+}

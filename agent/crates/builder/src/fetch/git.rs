@@ -1,0 +1,338 @@
+//! Checks out a Git repository with the host's `git`.
+//!
+//!     init ─► fetch ─► checkout ─► submodules, recursively ─► remove `.git`, or make it reproducible
+//!
+//! Credentials reach `git` through its environment, and apply only to the repository's own server. They are never written to
+//! `.git`, which may become a part of the image.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use nix::sys::stat::{Mode, umask};
+use scheduler::dockerfile::plan::GitSource;
+use scheduler::dockerfile::redact_urls;
+use tokio::process::Command;
+use url::Position;
+use wharfie_sys::host_network;
+
+use super::{FetchError, SourceCredentials, parse_url, write_error};
+
+const GIT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Settings that make a checkout independent of the host's.
+const SETTINGS: [(&str, &str); 9] = [
+    ("core.autocrlf", "false"),
+    ("core.eol", "lf"),
+    ("core.symlinks", "true"),
+    ("core.attributesFile", "/dev/null"),
+    ("core.hooksPath", "/dev/null"),
+    ("init.templateDir", ""),
+    // With several threads, the deltas of a pack differ from run to run.
+    ("pack.threads", "1"),
+    // Maintenance would go on in the background.
+    ("maintenance.auto", "false"),
+    ("gc.auto", "0"),
+];
+
+/// Checks out a repository into an empty directory. Returns the subdirectory that the source selects.
+pub(crate) async fn clone(
+    source: &GitSource,
+    credentials: &SourceCredentials,
+    directory: &Path,
+) -> Result<PathBuf, FetchError> {
+    let (url, reference) = (&source.url, source.reference.as_deref().unwrap_or("HEAD"));
+    if reference.starts_with('-') {
+        let (url, reference) = (url.clone(), reference.to_owned());
+        return Err(FetchError::InvalidReference { url, reference });
+    }
+    let (git, origin) = Git::new(source, credentials, directory)?;
+    git.run(&["init", "--quiet"]).await?;
+    git.run(&["remote", "add", "--", "origin", &origin]).await?;
+    let reference = &git.prefer_branch(reference).await?;
+    let commit = git.fetch(source, reference).await?;
+    if let Some(expected) = &source.checksum {
+        git.verify(source, &commit, expected).await?;
+    }
+    git.run(&["checkout", "--quiet", "--detach", &commit])
+        .await?;
+    let mut work_trees = vec![directory.to_owned()];
+    if source.submodules && directory.join(".gitmodules").exists() {
+        let submodules = git.check_out_submodules().await;
+        work_trees.extend(submodules.map_err(|error| FetchError::Submodules {
+            url: url.clone(),
+            source: Box::new(error),
+        })?);
+    }
+    let subdirectory = source
+        .subdirectory
+        .as_deref()
+        .unwrap_or_default()
+        .trim_matches('/');
+    for work_tree in &work_trees {
+        if source.keep_git_dir && matches!(subdirectory, "" | ".") {
+            git.make_reproducible(work_tree).await?;
+        } else {
+            remove(&work_tree.join(".git"))?;
+        }
+    }
+    // A link in the repository must not lead to files of this host.
+    let found = directory
+        .join(subdirectory)
+        .canonicalize()
+        .ok()
+        .filter(|found| {
+            let root = directory.canonicalize();
+            found.is_dir() && root.is_ok_and(|root| found.starts_with(root))
+        });
+    found.ok_or_else(|| FetchError::NoDirectory {
+        url: url.clone(),
+        directory: subdirectory.to_owned(),
+    })
+}
+
+/// Runs `git` in one repository.
+struct Git<'a> {
+    directory: &'a Path,
+    environment: Vec<(String, OsString)>,
+}
+
+impl<'a> Git<'a> {
+    /// Also returns the URL of the repository without its credentials.
+    fn new(
+        source: &GitSource,
+        credentials: &SourceCredentials,
+        directory: &'a Path,
+    ) -> Result<(Self, String), FetchError> {
+        let mut origin = source.url.reveal().to_owned();
+        let mut settings =
+            Vec::from(SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        if origin.starts_with("http") {
+            let url = parse_url(&source.url)?;
+            let server = url.origin().ascii_serialization();
+            origin = format!("{server}{}", url.path());
+            if !url.username().is_empty() || url.password().is_some() {
+                let key = format!("url.{}/.insteadOf", &url[..Position::BeforePath]);
+                settings.push((key, format!("{server}/")));
+            } else if let Some(value) = credentials.git_authorization(&url) {
+                let key = format!("http.{server}/.extraHeader");
+                settings.push((key, format!("Authorization: {value}")));
+                // The credentials are for this server only.
+                settings.push((
+                    format!("http.{server}/.followRedirects"),
+                    "false".to_owned(),
+                ));
+            }
+        }
+        let mut environment = config_variables(settings);
+        if let Some(socket) = &credentials.ssh_agent {
+            environment.push(("SSH_AUTH_SOCK".to_owned(), socket.into()));
+        }
+        Ok((
+            Self {
+                directory,
+                environment,
+            },
+            origin,
+        ))
+    }
+
+    /// The full name of the branch with this name, if there is one: `git fetch` would take a tag of the same name.
+    async fn prefer_branch(&self, reference: &str) -> Result<String, FetchError> {
+        let branch = format!("refs/heads/{reference}");
+        if reference == "HEAD" || reference.starts_with("refs/") {
+            return Ok(reference.to_owned());
+        }
+        let found = self.run(&["ls-remote", "origin", &branch]).await?;
+        let mut names = found.lines().filter_map(|line| line.split_once('\t'));
+        let is_branch = names.any(|(_, name)| name == branch);
+        Ok(if is_branch {
+            branch
+        } else {
+            reference.to_owned()
+        })
+    }
+
+    /// Fetches a branch, a tag or a commit. Returns its object id, which is that of the tag object for an annotated tag.
+    async fn fetch(&self, source: &GitSource, reference: &str) -> Result<String, FetchError> {
+        let shallow = [
+            "fetch",
+            "--quiet",
+            "--no-tags",
+            "--depth=1",
+            "origin",
+            reference,
+        ];
+        // A plain web server gives only whole histories.
+        let whole = ["fetch", "--quiet", "--no-tags", "origin", reference];
+        if self.run(&shallow).await.is_ok() || self.run(&whole).await.is_ok() {
+            let object = self.run(&["rev-parse", "FETCH_HEAD"]).await?;
+            self.keep_fetched_tag(reference, &object).await?;
+            return Ok(object);
+        }
+        // Some servers give a commit only as a part of its branch, and none knows an abbreviated one.
+        self.run(&["fetch", "--quiet", "--tags", "origin"]).await?;
+        let commit = format!("{reference}^{{commit}}");
+        let found = self
+            .run(&["rev-parse", "--quiet", "--verify", &commit])
+            .await;
+        found.map_err(|_| FetchError::UnknownReference {
+            url: source.url.clone(),
+            reference: reference.to_owned(),
+        })
+    }
+
+    /// Creates the local tag, for `git describe`, if the fetched reference was a tag.
+    async fn keep_fetched_tag(&self, reference: &str, object: &str) -> Result<(), FetchError> {
+        let path = self.directory.join(".git/FETCH_HEAD");
+        let fetched = fs::read(&path).map_err(write_error(&path))?;
+        let name = reference
+            .trim_start_matches("refs/")
+            .trim_start_matches("tags/");
+        // The line is `OBJECT<tab><tab>tag 'NAME' of URL`, in every locale.
+        if String::from_utf8_lossy(&fetched).contains(&format!("\ttag '{name}' of ")) {
+            self.run(&["update-ref", &format!("refs/tags/{name}"), object])
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a checksum abbreviates the commit, or the annotated tag that points to it.
+    async fn verify(
+        &self,
+        source: &GitSource,
+        object: &str,
+        expected: &str,
+    ) -> Result<(), FetchError> {
+        let commit = self
+            .run(&["rev-parse", &format!("{object}^{{commit}}")])
+            .await?;
+        if commit.starts_with(expected) || object.starts_with(expected) {
+            return Ok(());
+        }
+        Err(FetchError::Commit {
+            url: source.url.clone(),
+            expected: expected.to_owned(),
+            actual: commit,
+        })
+    }
+
+    /// Returns the work trees of all submodules, at any depth.
+    async fn check_out_submodules(&self) -> Result<Vec<PathBuf>, FetchError> {
+        let update = [
+            "submodule",
+            "--quiet",
+            "update",
+            "--init",
+            "--recursive",
+            "--no-recommend-shallow",
+        ];
+        if self
+            .run(&[&update[..], &["--depth=1"]].concat())
+            .await
+            .is_err()
+        {
+            // As for the repository itself. Clones that are shallow already would stay so.
+            self.run(&["submodule", "--quiet", "deinit", "--force", "--all"])
+                .await?;
+            remove(&self.directory.join(".git/modules"))?;
+            self.run(&update).await?;
+        }
+        let print = r#"printf '%s\0' "$displaypath""#;
+        let paths = self
+            .run(&["submodule", "--quiet", "foreach", "--recursive", print])
+            .await?;
+        Ok(paths
+            .split_terminator('\0')
+            .map(|path| self.directory.join(path))
+            .collect())
+    }
+
+    /// Removes what differs between two clones of the same commit, so that the steps that use it are cached.
+    async fn make_reproducible(&self, work_tree: &Path) -> Result<(), FetchError> {
+        let git_dir = self
+            .run_in(work_tree, &["rev-parse", "--absolute-git-dir"])
+            .await?;
+        for name in ["index", "logs", "FETCH_HEAD", "ORIG_HEAD"] {
+            remove(&Path::new(&git_dir).join(name))?;
+        }
+        // This index has no inode numbers and times.
+        self.run_in(work_tree, &["read-tree", "HEAD"]).await?;
+        // A server may send the same objects in different packs.
+        self.run_in(work_tree, &["repack", "-q", "-a", "-d", "-F", "-n"])
+            .await?;
+        Ok(())
+    }
+
+    async fn run(&self, args: &[&str]) -> Result<String, FetchError> {
+        self.run_in(self.directory, args).await
+    }
+
+    /// Returns the output, without its final newline.
+    async fn run_in(&self, directory: &Path, args: &[&str]) -> Result<String, FetchError> {
+        let mut command = Command::new("git");
+        command
+            .args(args)
+            .current_dir(directory)
+            .envs(self.environment.clone())
+            .env("GIT_TERMINAL_PROMPT", "0")
+            .env("GIT_CONFIG_NOSYSTEM", "1")
+            .env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh")
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        // The modes of the files must not depend on the caller.
+        let set_umask = || {
+            umask(Mode::from_bits_truncate(0o022));
+            Ok(())
+        };
+        // SAFETY: umask(2) is async-signal-safe, and the closure allocates nothing.
+        #[allow(unsafe_code)]
+        unsafe {
+            command.pre_exec(set_umask);
+        }
+        // The command may run in a hook of another repository, which these variables point to.
+        for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"] {
+            command.env_remove(name);
+        }
+        let output = host_network::run(async move { command.output().await });
+        let output = tokio::time::timeout(GIT_TIMEOUT, output).await;
+        let output = output.map_err(|_| FetchError::GitTimeout)?;
+        let output = output.map_err(FetchError::GitNotRun)?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout)
+                .trim_end_matches('\n')
+                .to_owned());
+        }
+        Err(FetchError::Git {
+            action: args.first().copied().unwrap_or_default().to_owned(),
+            output: redact_urls(String::from_utf8_lossy(&output.stderr).trim()),
+        })
+    }
+}
+
+/// The variables that add settings to those already in the environment (git-config(1), "Environment").
+fn config_variables(settings: Vec<(String, String)>) -> Vec<(String, OsString)> {
+    let inherited = std::env::var("GIT_CONFIG_COUNT").ok();
+    let first: usize = inherited.and_then(|count| count.parse().ok()).unwrap_or(0);
+    let count = (first + settings.len()).to_string();
+    let mut variables = vec![("GIT_CONFIG_COUNT".to_owned(), count.into())];
+    for (number, (key, value)) in (first..).zip(settings) {
+        variables.push((format!("GIT_CONFIG_KEY_{number}"), key.into()));
+        variables.push((format!("GIT_CONFIG_VALUE_{number}"), value.into()));
+    }
+    variables
+}
+
+/// Removes a file or a directory, if it exists.
+fn remove(path: &Path) -> Result<(), FetchError> {
+    let removed = match path.symlink_metadata() {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    };
+    removed.map_err(write_error(path))
+}

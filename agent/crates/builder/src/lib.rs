@@ -1,0 +1,561 @@
+//! Builds images from Dockerfiles, with this host's own engine.
+//!
+//!     Dockerfile ─► plan (`scheduler::dockerfile`) ─► steps: each begins when what it uses is there ─► image
+//!                                                       │
+//!                                  the same step on the same files is taken from the cache
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`request`], [`limits`], [`error`] | what a client asks for, and why it does not get it |
+//! | [`solve`] | runs the steps of a plan, or takes them from the cache |
+//! | [`key`] | decides what makes a step run again |
+//! | [`remote_cache`], [`cache_option`] | caches in registries and directories |
+//! | [`prune`] | measures and empties the cache |
+//! | [`lookup`] | selects the steps that must run when results of such caches are known |
+//! | [`export`] | makes the image of the last step's files |
+//! | [`attestation`], [`sbom`] | what is said about an image |
+//! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
+//! | [`source_digest`] | identifies the files that a step reads, and notices when they change meanwhile |
+//! | [`file_digests`] | what is known of files that have not changed |
+//! | [`reporter`] | sends the progress, of several platforms as one |
+//! | [`step_output`] | decodes and limits the output of a step |
+//! | [`result_files`] | reads the files of a result |
+//! | [`running_steps`] | lets equal steps of several builds run once |
+//! | [`context`] | fetches contexts that are no directory of the host |
+//! | [`context_paths`] | finds the parts of a context that a client must send |
+//! | [`sent_context`] | keeps those of clients on other machines |
+//! | [`selection`] | the files that a `COPY` means |
+//! | [`copy`], [`run`], [`fetch`] | execute one step |
+//! | [`entry`] | describes a source file, for both the copy and its cache key |
+//! | [`transfer`], [`chmod`] | hand files from a source to a step, with the owner and mode that they get |
+//! | [`vacant`] | the targets to which a copy may bypass the overlay |
+//! | [`source_date_epoch`] | gives a layer reproducible times |
+//! | [`mount_points`], [`unportable`] | remove from a layer what does not belong in an image |
+//! | [`unchanged`] | removes from a layer what does not differ from those below |
+//! | [`sandbox`], [`step_network`], [`cache_mount`], [`ssh_agent`] | where steps run, and what they share |
+//!
+//! A step works in a container of its own: its writable layer becomes the layer of the image. Nothing of a build is left
+//! when it ends, but the cache.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use scheduler::compose::Severity;
+use scheduler::dockerfile::image::ImageDocument;
+use scheduler::dockerfile::plan::{
+    BaseImage, BuildOptions, ImageRequest, Plan, Planned, Sharing, entitlements, plan,
+};
+use scheduler::dockerfile::{Dockerfile, diagnostics};
+use scheduler::model::container::PullPolicy;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use wharfie_distribution::puller::{self, Puller};
+use wharfie_image::config::check_layer_count;
+use wharfie_image::{
+    Digest, Durability, Image, ImageError, Images, LayerRecords, Platform, Reference,
+};
+use wharfie_runtime::KeptShimCgroup;
+use wharfie_sys::tasks;
+
+use self::cache_mount::CacheRequest;
+use self::error::{invalid, placed};
+use self::file_digests::FileDigests;
+use self::remote_cache::Imports;
+use self::reporter::Reporter;
+use self::request::{options, parse_names};
+use self::running_steps::RunningSteps;
+use self::sandbox::UsedSandboxes;
+use self::solve::{Solved, Solver};
+
+mod attestation;
+mod buildkit_keys;
+mod cache_mount;
+pub mod cache_option;
+mod chmod;
+mod context;
+mod context_paths;
+mod copy;
+mod entry;
+mod error;
+mod export;
+mod fetch;
+mod file_digests;
+mod key;
+pub mod large_context;
+mod limits;
+mod lookup;
+mod mount_points;
+mod prune;
+mod remote_cache;
+mod reporter;
+mod request;
+mod result_files;
+mod run;
+mod running_steps;
+mod sandbox;
+mod sbom;
+mod selection;
+mod sent_context;
+mod solve;
+mod source_date_epoch;
+mod source_digest;
+mod ssh_agent;
+mod step_network;
+mod step_output;
+mod transfer;
+mod unchanged;
+mod unportable;
+mod vacant;
+
+pub use attestation::{AttestationOptions, ProvenanceMode};
+use cache_mount::CacheMount;
+pub use context::{ContextOptions, TemporaryContext, read_dockerfile, unpack_files};
+pub use error::{BuildError, ProgramExit};
+pub use fetch::SourceCredentials;
+pub use limits::requested_limits;
+pub use limits::set_limit;
+pub use prune::{CacheUsage, PruneSelection};
+pub use request::{BuildRequest, answer, base_names, remote_names};
+pub use result_files::{pack_files, visit_files};
+pub use sandbox::{SandboxConfig, Sandboxes};
+pub use sent_context::compare as compare_context;
+pub use sent_context::{ContextEntry, ContextListing, FileName, MissingFiles, list_context};
+
+/// Files of clients stay for so long after their last build. BuildKit's value.
+const CLIENT_FILES_AGE: Duration = Duration::from_secs(48 * 3600);
+/// A client that has ended is noticed a moment later. Until then its files are in use.
+const CLIENT_END_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The progress of a build. Steps are numbered in the order of their appearance, from one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "event")]
+pub enum BuildEvent {
+    Started {
+        step: usize,
+        title: String,
+    },
+    /// Output of the step's program.
+    Output {
+        step: usize,
+        text: String,
+    },
+    Done {
+        step: usize,
+        cached: bool,
+    },
+    Failed {
+        step: usize,
+        reason: String,
+    },
+    /// A finding of the Dockerfile's checks.
+    Warning {
+        text: String,
+    },
+    /// The image is there.
+    Built {
+        id: String,
+        names: Vec<String>,
+        manifest: ManifestDescriptor,
+        /// The ids of the images for all platforms.
+        images: Vec<String>,
+    },
+    /// The build has failed. `detail` has several lines.
+    Error {
+        message: String,
+        detail: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        exit: Option<ProgramExit>,
+    },
+}
+
+/// A manifest, as registries name it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ManifestDescriptor {
+    pub media_type: String,
+    /// `sha256:…`
+    pub digest: String,
+    /// Bytes.
+    pub size: u64,
+}
+
+/// The layers that a build uses. Other commands may remove their images, or the cache, while it runs.
+#[derive(Default)]
+struct UsedLayers {
+    /// By the id of a base image, the lowest layer first.
+    bases: BTreeMap<String, Vec<Digest>>,
+    /// The digests of the base images in their registries, by name; of others, their ids.
+    references: BTreeMap<String, Digest>,
+    /// The same by id, without the others.
+    manifests: BTreeMap<String, Digest>,
+    records: Mutex<LayerRecords>,
+}
+
+impl UsedLayers {
+    fn of_image(&self, id: &str) -> Vec<Digest> {
+        self.bases.get(id).cloned().unwrap_or_default()
+    }
+
+    fn add(&self, images: &Images, diff_ids: &[Digest]) {
+        self.lock().extend(images.layer_records(diff_ids));
+    }
+
+    fn records(&self) -> LayerRecords {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LayerRecords> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The result of a build.
+pub struct Built {
+    /// The image for this host, if there is one.
+    pub image: Arc<Image>,
+    /// The images for all platforms.
+    pub platforms: Vec<Arc<Image>>,
+    /// The manifest that the names lead to: that of the image, or an index of several.
+    pub manifest: ManifestDescriptor,
+}
+
+/// The build of an image for one platform.
+struct PlatformBuild {
+    request: BuildRequest,
+    plan: Plan,
+    layers: UsedLayers,
+    used_sandboxes: UsedSandboxes,
+    events: Reporter,
+}
+
+/// Builds images on this host.
+pub struct Builder {
+    images: Arc<Images>,
+    puller: Arc<Puller>,
+    sandboxes: Arc<Sandboxes>,
+    digests: Arc<FileDigests>,
+    /// The same for BuildKit's checksums.
+    buildkit_digests: Arc<FileDigests>,
+    running_steps: RunningSteps,
+}
+
+impl Builder {
+    pub fn new(images: Arc<Images>, puller: Arc<Puller>, sandboxes: Arc<Sandboxes>) -> Self {
+        Self {
+            images,
+            puller,
+            sandboxes,
+            digests: Arc::default(),
+            buildkit_digests: Arc::default(),
+            running_steps: RunningSteps::default(),
+        }
+    }
+
+    /// Builds an image, and gives it its names. Events go to `events`; a receiver that is gone does not end the build.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError`]; the cache keeps the steps that were successful.
+    pub async fn build(
+        &self,
+        request: BuildRequest,
+        events: mpsc::UnboundedSender<BuildEvent>,
+    ) -> Result<Built, BuildError> {
+        let names = parse_names(&request.tags)?;
+        if let Some(problem) = wharfie_runtime::unavailable_cpuset(&request.limits) {
+            return Err(BuildError::Other(problem));
+        }
+        let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
+        let reporter = Reporter::new(events);
+        let _kept = self.images.keep_layers().await;
+        // One after the other: a base image is pulled for one platform at a time.
+        let (mut builds, by_platform) = (Vec::new(), request.by_platform());
+        let is_index = by_platform.len() > 1;
+        for (number, request) in by_platform.into_iter().enumerate() {
+            let platform = request.platforms.first().filter(|_| is_index);
+            let events = match platform {
+                Some(platform) => reporter.of_platform(number, platform),
+                None => reporter.clone(),
+            };
+            builds.push(self.prepare(&file, request, events).await?);
+        }
+        if let Some(first) = builds.first() {
+            report_findings(&file, &first.plan, &reporter)?;
+        }
+        let _network = self.sandboxes.network.begin_build();
+        let _cgroup = KeptShimCgroup::new();
+        let imports = self.import_caches(&request, &reporter).await?;
+        let mut solving = Vec::new();
+        for build in &builds {
+            solving.push(self.solve(&file, build, &imports));
+        }
+        let solved = try_join_all(solving).await?;
+        let built = self.export(&request, &builds, &solved, &names).await?;
+        self.export_caches(&request, &solved, &imports, &reporter)
+            .await?;
+        reporter.send(BuildEvent::Built {
+            id: built.image.id.to_string(),
+            // The image may have more, from earlier builds.
+            names: names.iter().map(ToString::to_string).collect(),
+            manifest: built.manifest.clone(),
+            images: (built.platforms.iter())
+                .map(|image| image.id.to_string())
+                .collect(),
+        });
+        Ok(built)
+    }
+
+    /// Plans the build for one platform.
+    async fn prepare(
+        &self,
+        file: &Dockerfile,
+        request: BuildRequest,
+        events: Reporter,
+    ) -> Result<PlatformBuild, BuildError> {
+        let options = options(&request)?;
+        let (plan, layers) = self.plan(file, &options, &request).await?;
+        for entitlement in entitlements(&plan.graph) {
+            if !request.allowed.iter().any(|allowed| allowed == entitlement) {
+                return Err(BuildError::Entitlement(entitlement.to_owned()));
+            }
+        }
+        let base = plan.base.as_ref();
+        let base_layers = base.map_or(0, |base| base.document.rootfs.diff_ids.len());
+        let steps = plan.history.iter().filter(|entry| entry.step.is_some());
+        check_layer_count(base_layers + steps.count()).map_err(|error| {
+            BuildError::Other(format!(
+                "{error}: each RUN, COPY, ADD and WORKDIR adds one, so combine some, or use a multi-stage build"
+            ))
+        })?;
+        Ok(PlatformBuild {
+            request,
+            plan,
+            layers,
+            used_sandboxes: UsedSandboxes::default(),
+            events,
+        })
+    }
+
+    /// Runs the steps of a plan. If an imported cache turns out to be broken, it begins again without that one.
+    async fn solve(
+        &self,
+        file: &Dockerfile,
+        build: &PlatformBuild,
+        imports: &Imports,
+    ) -> Result<Solved, BuildError> {
+        loop {
+            let solver = Solver::new(self, file, build, imports);
+            let solved = solver.solve().await;
+            // Finished steps are cached even after an error, for the next build.
+            let durability = if solved.is_ok() {
+                Durability::WithNextUpdate
+            } else {
+                Durability::Now
+            };
+            let (steps, layers) = (solver.finished(), build.layers.records());
+            let cached = self.images.cache_steps(steps, layers, durability).await;
+            // The step's own error says more, as on a full disk.
+            let solved = solved.and_then(|diff_ids| Ok(cached.map(|()| diff_ids)?));
+            let (created, exported) = (solver.created(), solver.exported());
+            drop(solver);
+            match solved {
+                Err(BuildError::BrokenCache { name, reason }) => {
+                    imports.give_up(&name);
+                    let text = format!("cannot use the cache {name}: {reason}");
+                    build.events.send(BuildEvent::Warning { text });
+                }
+                solved => {
+                    return Ok(Solved {
+                        diff_ids: solved?,
+                        created,
+                        exported,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Stops all steps. Called when the node stops, since their results would be lost.
+    pub async fn stop(&self) {
+        self.sandboxes.remove_all().await;
+    }
+
+    /// A directory for a context that comes from elsewhere.
+    pub fn temporary_directory(&self) -> std::io::Result<tempfile::TempDir> {
+        self.sandboxes.temporary_directory()
+    }
+
+    /// The directory for what a client sends of one of its own; with its files of the last build.
+    pub async fn client_files(&self, key: &str) -> std::io::Result<CacheMount> {
+        let sandboxes = self.sandboxes.clone();
+        drop(tasks::spawn_blocking(move || {
+            sandboxes.client_files.expire(CLIENT_FILES_AGE, u64::MAX)
+        }));
+        let request = CacheRequest {
+            id: key,
+            sharing: Sharing::Locked,
+            uid: 0,
+            gid: 0,
+            mode: 0o700,
+            content: "",
+        };
+        let files = &self.sandboxes.client_files;
+        let last = tokio::time::timeout(CLIENT_END_TIMEOUT, files.acquire(request));
+        if let Ok(last) = last.await {
+            return last;
+        }
+        // Another build uses it at the same time, and this one gets a copy of its own.
+        let sharing = Sharing::Private;
+        files.acquire(CacheRequest { sharing, ..request }).await
+    }
+
+    /// The directory that a client is using, by its id.
+    pub fn open_client_files(&self, id: &str) -> Option<CacheMount> {
+        self.sandboxes.client_files.share(id)
+    }
+
+    /// Keeps what clients have sent for a build, until the build has ended.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError::Other`] if a client has given it up: another build may change it at any time.
+    pub fn keep_client_files(&self, request: &BuildRequest) -> Result<Vec<CacheMount>, BuildError> {
+        let contexts = request.contexts.values().map(Path::new);
+        let contexts = std::iter::once(&*request.context).chain(contexts);
+        let ids = contexts.filter_map(|path| self.sandboxes.client_files.id_of(path));
+        ids.map(|id| {
+            let kept = self.open_client_files(&id);
+            kept.ok_or_else(|| {
+                BuildError::Other("the connection that sent the context is closed".to_owned())
+            })
+        })
+        .collect()
+    }
+
+    /// Plans the build, and fetches the base images that it needs.
+    async fn plan(
+        &self,
+        file: &Dockerfile,
+        options: &BuildOptions,
+        request: &BuildRequest,
+    ) -> Result<(Plan, UsedLayers), BuildError> {
+        let mut images: BTreeMap<ImageRequest, BaseImage> = BTreeMap::new();
+        let mut layers = UsedLayers::default();
+        loop {
+            match plan(file, options, &images) {
+                Ok(Planned::Ready(plan)) => return Ok((*plan, layers)),
+                Ok(Planned::NeedsImages(missing)) => {
+                    for wanted in missing {
+                        let base = self.base_image(&wanted, request, &mut layers).await;
+                        let base = base.map_err(|error| placed(file, &wanted.reference, error))?;
+                        images.insert(wanted, base);
+                    }
+                }
+                Err(problems) => return Err(invalid(file, &problems)),
+            }
+        }
+    }
+
+    async fn base_image(
+        &self,
+        wanted: &ImageRequest,
+        request: &BuildRequest,
+        layers: &mut UsedLayers,
+    ) -> Result<BaseImage, BuildError> {
+        let failed = |error: ImageError| BuildError::BaseImage {
+            reference: wanted.reference.clone(),
+            source: match error {
+                // Its first part is about deployments.
+                ImageError::PullFailed { source, .. } => source.into(),
+                error => Arc::new(error),
+            },
+        };
+        let reference: Option<Reference> = wanted.reference.parse().ok();
+        let login = reference.and_then(|reference| request.logins.get(reference.registry()));
+        let platform: Platform = wanted
+            .platform
+            .to_string()
+            .parse()
+            .map_err(|_| BuildError::Other(format!("invalid platform: {}", wanted.platform)))?;
+        let suits = |image: &Image| image.config.platform.architecture == platform.architecture;
+        let own = self.images.resolve(&wanted.reference).ok();
+        let known = self.images.resolve_for(&wanted.reference, Some(&platform));
+        let pulls = request.pull && !request.fresh_bases.contains(&wanted.reference);
+        let known = known.ok().filter(|image| suits(image) && !pulls);
+        // A name that is known here is known for another platform.
+        let policy = if pulls || own.is_some() {
+            PullPolicy::Always
+        } else {
+            PullPolicy::Missing
+        };
+        let needed = puller::ImageRequest {
+            image: &wanted.reference,
+            platform: Some(&platform),
+            policy,
+            pin: None,
+            login,
+        };
+        let built = request
+            .built_bases
+            .get(&wanted.reference)
+            .and_then(|images| {
+                images
+                    .iter()
+                    .max_by_key(|image| platform.suitability(&image.config.platform))
+            });
+        let image = match (built, known) {
+            // The node's policy has checked the bases of that build.
+            (Some(image), _) => image.clone(),
+            (None, Some(image)) => {
+                self.puller.check(needed, &image).await.map_err(failed)?;
+                image
+            }
+            (None, None) => {
+                let image = self.puller.ensure(needed).await.map_err(failed)?;
+                if let Some(own) = own.filter(|own| !suits(own)) {
+                    // Containers go on with the image for this host.
+                    self.images
+                        .add_variant(&wanted.reference, own.id, image.id)
+                        .await?;
+                }
+                image
+            }
+        };
+        let document: ImageDocument = serde_json::from_slice(&image.config_json)
+            .map_err(|error| BuildError::Other(format!("{}: {error}", wanted.reference)))?;
+        let id = image.id.to_string();
+        let diff_ids = &image.config.diff_ids;
+        layers.add(&self.images, diff_ids);
+        let digest = image.digests.iter().find_map(Reference::digest);
+        layers
+            .manifests
+            .extend(digest.map(|digest| (id.clone(), *digest)));
+        let digest = digest.copied().unwrap_or(image.id);
+        layers.references.insert(wanted.reference.clone(), digest);
+        layers.bases.insert(id.clone(), diff_ids.clone());
+        Ok(BaseImage { id, document })
+    }
+}
+
+/// Sends the findings of the checks. With `# check=error=true` they are errors.
+fn report_findings(file: &Dockerfile, plan: &Plan, events: &Reporter) -> Result<(), BuildError> {
+    let (findings, are_errors) = file.select_findings(plan.findings.clone());
+    if are_errors && !findings.is_empty() {
+        return Err(invalid(file, &findings));
+    }
+    for diagnostic in diagnostics(file, &findings) {
+        debug_assert_eq!(diagnostic.severity(), Severity::Warning);
+        let line = diagnostic.position().map_or(0, |(_, line, _)| line);
+        let text = format!(
+            "{}: {} (line {line})",
+            diagnostic.code(),
+            diagnostic.title()
+        );
+        events.send(BuildEvent::Warning { text });
+    }
+    Ok(())
+}

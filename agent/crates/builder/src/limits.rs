@@ -1,0 +1,56 @@
+//! Limits of memory and processor time for each `RUN` of a build. They are no part of a cache key.
+
+use scheduler::compose::parse_size;
+use scheduler::model::container::Resources;
+
+/// The names of the limits in `--resource`, and in the requests of Docker's clients.
+const NAMES: [(&str, &str); 7] = [
+    ("memory", "memory"),
+    ("memory-swap", "memswap"),
+    ("cpu-shares", "cpushares"),
+    ("cpu-period", "cpuperiod"),
+    ("cpu-quota", "cpuquota"),
+    ("cpuset-cpus", "cpusetcpus"),
+    ("cpuset-mems", "cpusetmems"),
+];
+
+/// Sets one limit, by its name in `--resource`. Memory is a size such as `512m`; period and quota are microseconds.
+///
+/// # Errors
+///
+/// A message for an unknown name or a malformed value.
+pub fn set_limit(limits: &mut Resources, name: &str, value: &str) -> Result<(), String> {
+    let invalid = || format!("invalid value for {name}: {value:?}");
+    let size = || parse_size(value).map_err(|_| invalid());
+    let number = || value.parse::<u64>().map_err(|_| invalid());
+    match name {
+        "memory" => limits.memory_limit = Some(size()?.try_into().map_err(|_| invalid())?),
+        "memory-swap" => limits.memory_swap = Some(size()?),
+        "cpu-shares" => limits.cpu_shares = Some(number()?),
+        "cpu-period" => limits.cpu_period = Some(number()?),
+        "cpu-quota" => limits.cpu_quota = Some(value.parse().map_err(|_| invalid())?),
+        "cpuset-cpus" => limits.cpuset = Some(value.to_owned()),
+        "cpuset-mems" => limits.cpuset_mems = Some(value.to_owned()),
+        _ => {
+            let known = NAMES.map(|(name, _)| name).join(", ");
+            return Err(format!("unknown resource {name:?}: use {known}"));
+        }
+    }
+    Ok(())
+}
+
+/// The limits among the parameters of a client's request, which says `0` for those that it does not set.
+///
+/// # Errors
+///
+/// As [`set_limit`].
+pub fn requested_limits(parameter: impl Fn(&str) -> Option<String>) -> Result<Resources, String> {
+    let mut limits = Resources::default();
+    for (name, key) in NAMES {
+        let is_set = |value: &String| value != "0" || name.starts_with("cpuset");
+        if let Some(value) = parameter(key).filter(is_set) {
+            set_limit(&mut limits, name, &value)?;
+        }
+    }
+    Ok(limits)
+}

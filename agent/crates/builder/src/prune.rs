@@ -1,0 +1,186 @@
+//! The size of the build cache, and `builder prune`. The cache has four parts: see [`CachePart`].
+
+use std::time::Duration;
+
+use wharfie_image::ImageError;
+use wharfie_sys::tasks;
+
+use super::Builder;
+
+/// A part of the build cache, with its size.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CacheUsage {
+    pub id: String,
+    /// BuildKit's word for its kind.
+    pub kind: &'static str,
+    pub description: String,
+    /// Bytes.
+    pub size: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CachePart {
+    Contexts,
+    Downloads,
+    Layers,
+    Mounts,
+}
+
+impl CachePart {
+    /// The cheapest to make again comes first.
+    const ALL: [Self; 4] = [Self::Contexts, Self::Downloads, Self::Layers, Self::Mounts];
+
+    /// Its id, its type in BuildKit, and its description.
+    fn names(self) -> [&'static str; 3] {
+        match self {
+            Self::Contexts => ["contexts", "source.local", "files of clients"],
+            Self::Downloads => ["downloads", "source.http", "downloads of ADD"],
+            Self::Layers => ["layers", "regular", "layers of steps"],
+            Self::Mounts => ["mounts", "exec.cachemount", "caches of RUN"],
+        }
+    }
+}
+
+/// The entries that a prune removes: all by default.
+#[derive(Clone, Debug, Default)]
+pub struct PruneSelection {
+    /// Entries that a build has used more recently stay.
+    pub unused_for: Duration,
+    /// Bytes that the cache may keep in any case. Here and below, zero means that there is no such limit.
+    pub reserved_space: u64,
+    /// Bytes that the cache is reduced to.
+    pub max_used_space: u64,
+    /// Bytes that should be free on the disk afterwards.
+    pub min_free_space: u64,
+    spared: Vec<CachePart>,
+}
+
+impl PruneSelection {
+    /// The bytes to remove from a cache of `used` bytes, on a disk with `free` bytes.
+    fn excess(&self, used: u64, free: u64) -> u64 {
+        let unreserved = used.saturating_sub(self.reserved_space);
+        let too_large = (self.max_used_space > 0).then(|| used.saturating_sub(self.max_used_space));
+        let too_full = (self.min_free_space > 0).then(|| self.min_free_space.saturating_sub(free));
+        too_large
+            .max(too_full)
+            .map_or(unreserved, |wanted| wanted.min(unreserved))
+    }
+
+    /// Applies `--filter key=value`. A key that ends with `!` selects the other parts.
+    ///
+    /// # Errors
+    ///
+    /// Returns the message for a key that the cache does not have.
+    pub fn filter(&mut self, key: &str, value: &str) -> Result<(), String> {
+        for part in CachePart::ALL {
+            let [id, kind, description] = part.names();
+            let matches = match key.trim_end_matches('!') {
+                "id" => id == value,
+                "type" => kind == value,
+                "description" => description.contains(value),
+                // `system prune` sends its filters here too.
+                "label" => false,
+                _ => {
+                    return Err(format!(
+                        "the build cache has no filter `{key}`: use until, type, id or description"
+                    ));
+                }
+            };
+            if matches == key.ends_with('!') {
+                self.spared.push(part);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Builder {
+    /// The parts of the build cache that are not empty.
+    pub async fn cache_usage(&self) -> Vec<CacheUsage> {
+        let sandboxes = self.sandboxes.clone();
+        let sizes = move || {
+            [
+                &sandboxes.client_files,
+                &sandboxes.downloads.entries,
+                &sandboxes.caches,
+            ]
+            .map(|part| part.size())
+        };
+        let [files, downloads, mounts] = tasks::spawn_blocking(sizes).await.unwrap_or_default();
+        (CachePart::ALL.into_iter())
+            .zip([files, downloads, self.images.cached_bytes(), mounts])
+            .filter(|(_, size)| *size > 0)
+            .map(|(part, size)| {
+                let [id, kind, description] = part.names();
+                CacheUsage {
+                    id: id.to_owned(),
+                    kind,
+                    description: description.to_owned(),
+                    size,
+                }
+            })
+            .collect()
+    }
+
+    /// Removes entries of the build cache, in each part the longest unused first. Returns the freed bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError`] if the list of images cannot be written.
+    pub async fn prune(&self, selection: &PruneSelection) -> Result<u64, ImageError> {
+        let excess = match (
+            selection.reserved_space,
+            selection.max_used_space,
+            selection.min_free_space,
+        ) {
+            (0, 0, 0) => u64::MAX,
+            _ => {
+                let used: u64 = self.cache_usage().await.iter().map(|part| part.size).sum();
+                selection.excess(used, self.images.free_space()?)
+            }
+        };
+        let (age, mut freed) = (selection.unused_for, 0);
+        for part in CachePart::ALL {
+            let (sandboxes, enough) = (self.sandboxes.clone(), excess.saturating_sub(freed));
+            freed += match part {
+                _ if selection.spared.contains(&part) => 0,
+                CachePart::Contexts => {
+                    tasks::spawn_blocking(move || sandboxes.client_files.expire(age, enough))
+                        .await?
+                }
+                CachePart::Downloads => {
+                    tasks::spawn_blocking(move || sandboxes.downloads.entries.expire(age, enough))
+                        .await?
+                }
+                CachePart::Layers => self.images.prune_steps(age, enough).await?,
+                CachePart::Mounts => {
+                    tasks::spawn_blocking(move || sandboxes.caches.expire(age, enough)).await?
+                }
+            };
+        }
+        Ok(freed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prune_meets_both_limits_but_spares_the_reserved_space() {
+        let excess = |reserved_space, max_used_space, min_free_space| {
+            let selection = PruneSelection {
+                reserved_space,
+                max_used_space,
+                min_free_space,
+                ..PruneSelection::default()
+            };
+            selection.excess(100, 50)
+        };
+        assert_eq!(excess(30, 0, 0), 70);
+        assert_eq!(excess(0, 80, 0), 20);
+        assert_eq!(excess(0, 0, 40), 0);
+        assert_eq!(excess(0, 80, 90), 40);
+        assert_eq!(excess(75, 80, 90), 25);
+    }
+}

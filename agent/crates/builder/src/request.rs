@@ -1,0 +1,220 @@
+//! The request of a client: the options of a build.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use scheduler::compose::Color;
+use scheduler::dockerfile::ignore::Patterns;
+use scheduler::dockerfile::plan::{BuildOptions, BuildPlatform, NamedContext, NetworkKind};
+use scheduler::dockerfile::subrequest::{Answer, Subrequest, base_images, source_urls};
+use scheduler::dockerfile::{Dockerfile, SourceUrl};
+use scheduler::model::container::{HostAddress, Resources, Ulimit};
+use scheduler::model::stack::SecretBytes;
+use serde::{Deserialize, Serialize};
+use wharfie_image::annotations::Annotations;
+use wharfie_image::{Credentials, Image, ImageError, Platform, Reference};
+
+use super::cache_option::{CacheStore, CacheTarget};
+use super::error::invalid;
+use super::{AttestationOptions, BuildError, SourceCredentials};
+
+/// A build of one image.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BuildRequest {
+    /// A directory of this host.
+    pub context: PathBuf,
+    /// The path of the Dockerfile, for messages.
+    pub dockerfile: PathBuf,
+    /// The text of the Dockerfile.
+    pub text: String,
+    /// The text of its `.dockerignore`.
+    pub ignore: String,
+    pub tags: Vec<String>,
+    pub target: Option<String>,
+    pub args: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    /// `os/architecture`; this host's when there are none. Several make an index of images.
+    pub platforms: Vec<String>,
+    /// Directories (absolute), and images after `docker-image://`.
+    pub contexts: BTreeMap<String, String>,
+    pub secrets: BTreeMap<String, SecretBytes>,
+    /// Sockets of SSH agents on this host, by id.
+    pub ssh: BTreeMap<String, PathBuf>,
+    /// Bytes.
+    pub shm_size: Option<u64>,
+    pub ulimits: BTreeMap<String, Ulimit>,
+    /// Memory and processor time of each step.
+    pub limits: Resources,
+    /// The cgroup or systemd slice that the steps run in.
+    pub cgroup_parent: Option<String>,
+    /// `none` or `host` for all steps.
+    pub network: Option<String>,
+    /// `network.host`, `security.insecure`
+    pub allowed: Vec<String>,
+    pub no_cache: bool,
+    /// Stages that are built without the cache.
+    pub no_cache_filter: Vec<String>,
+    /// Asks the registries for all base images.
+    pub pull: bool,
+    /// Base images that the client has just built, as the Dockerfile names them. `pull` does not apply to them.
+    pub fresh_bases: BTreeSet<String>,
+    /// Additional lines of `/etc/hosts`.
+    pub hosts: Vec<(String, HostAddress)>,
+    /// Results of other builds.
+    pub cache_from: Vec<CacheStore>,
+    /// Places for the results of this one.
+    pub cache_to: Vec<CacheTarget>,
+    /// Documents about the image, beside it in its index.
+    pub attestations: AttestationOptions,
+    pub annotations: Annotations,
+    /// Results of other builds that stand for the names of base images, with an image for each platform.
+    #[serde(skip)]
+    pub built_bases: BTreeMap<String, Vec<Arc<Image>>>,
+    /// The user's logins, by registry. They come with the request, but not in its body.
+    #[serde(skip)]
+    pub logins: BTreeMap<String, Credentials>,
+}
+
+impl BuildRequest {
+    /// The host name of steps, if the user has chosen one.
+    pub(super) fn hostname(&self) -> Option<&str> {
+        self.args
+            .get("BUILDKIT_SANDBOX_HOSTNAME")
+            .map(String::as_str)
+    }
+
+    /// The options that change what each `RUN` sees, for its cache key. The address behind a host's name does not count.
+    pub(super) fn run_settings(&self) -> Vec<String> {
+        let hosts = self.hosts.iter().map(|(name, _)| format!("host {name}"));
+        let ulimits = (self.ulimits.iter())
+            .map(|(name, limit)| format!("ulimit {name} {} {}", limit.soft, limit.hard));
+        (hosts.chain(ulimits))
+            .chain(self.hostname().map(|name| format!("hostname {name}")))
+            .chain(self.shm_size.map(|bytes| format!("shm {bytes}")))
+            .collect()
+    }
+
+    /// The credentials for the URLs of `ADD` and of contexts.
+    pub fn source_credentials(&self) -> SourceCredentials {
+        SourceCredentials {
+            secrets: self.secrets.clone(),
+            ssh_agent: self.ssh.get(SourceCredentials::SSH_AGENT_ID).cloned(),
+        }
+    }
+
+    /// The URLs that `ADD` will fetch.
+    pub fn source_urls(&self) -> Vec<SourceUrl> {
+        let file = Dockerfile::parse(self.dockerfile.clone(), &self.text);
+        // The build reports invalid options.
+        source_urls(&file, &options(self).unwrap_or_default())
+    }
+
+    /// A request for each platform.
+    pub(super) fn by_platform(&self) -> Vec<Self> {
+        if self.platforms.len() < 2 {
+            return vec![self.clone()];
+        }
+        let of_platform = |platform: &String| Self {
+            platforms: vec![platform.clone()],
+            ..self.clone()
+        };
+        self.platforms.iter().map(of_platform).collect()
+    }
+}
+
+/// Answers a question about the Dockerfile of a build, without building it.
+///
+/// # Errors
+///
+/// [`BuildError`] if the Dockerfile or an option is invalid.
+pub fn answer(
+    request: &BuildRequest,
+    question: Subrequest,
+    color: Color,
+) -> Result<Answer, BuildError> {
+    let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
+    let answered = question.answer(&file, &options(request)?, color);
+    answered.map_err(|problems| invalid(&file, &problems))
+}
+
+/// The images that a build takes files from, as the Dockerfile or a named context names them.
+pub fn base_names(request: &BuildRequest) -> BTreeSet<String> {
+    let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
+    // The build reports an invalid option.
+    base_images(&file, &options(request).unwrap_or_default())
+}
+
+/// The images and caches that a build may ask registries for.
+pub fn remote_names(request: &BuildRequest) -> BTreeSet<String> {
+    let targets = request
+        .cache_to
+        .iter()
+        .filter_map(|target| target.store.as_ref());
+    let caches = request.cache_from.iter().chain(targets);
+    let caches = caches.filter_map(|store| match store {
+        CacheStore::Registry(name) => Some(name.clone()),
+        CacheStore::Directory { .. } => None,
+    });
+    caches.chain(base_names(request)).collect()
+}
+
+pub(super) fn parse_names(tags: &[String]) -> Result<Vec<Reference>, BuildError> {
+    let parse = |tag: &String| {
+        let name = tag.parse::<Reference>();
+        let name =
+            name.map_err(|error| BuildError::Other(format!("invalid tag {tag:?}: {error}")))?;
+        if name.digest().is_some() {
+            let reference = tag.clone();
+            return Err(ImageError::DigestTag { reference }.into());
+        }
+        Ok(name)
+    };
+    tags.iter().map(parse).collect()
+}
+
+pub(super) fn options(request: &BuildRequest) -> Result<BuildOptions, BuildError> {
+    let short = |platform: &Platform| {
+        let platform = platform.short();
+        BuildPlatform {
+            os: platform.os,
+            architecture: platform.architecture,
+            variant: platform.variant.unwrap_or_default(),
+        }
+    };
+    let own = short(&Platform::host());
+    let context = |(name, value): (&String, &String)| {
+        let context = match value.strip_prefix("docker-image://") {
+            Some(image) => NamedContext::Image(image.to_owned()),
+            None => NamedContext::Directory,
+        };
+        (name.clone(), context)
+    };
+    Ok(BuildOptions {
+        target: request.target.clone(),
+        args: request.args.clone(),
+        platform: match request.platforms.first().map(String::as_str) {
+            None | Some("" | "local") => own.clone(),
+            Some(platform) => {
+                let platform = platform.parse::<Platform>();
+                short(&platform.map_err(|error| BuildError::Other(error.to_string()))?)
+            }
+        },
+        build_platform: own,
+        labels: request.labels.clone(),
+        ignored: Patterns::parse(&request.ignore)
+            .map_err(|error| BuildError::Other(format!(".dockerignore, {error}")))?,
+        contexts: request.contexts.iter().map(context).collect(),
+        network: match request.network.as_deref() {
+            None | Some("" | "default" | "bridge") => NetworkKind::Default,
+            Some("none") => NetworkKind::None,
+            Some("host") => NetworkKind::Host,
+            Some(other) => {
+                return Err(BuildError::Other(format!(
+                    "a build cannot join the network {other:?}: use default, none or host"
+                )));
+            }
+        },
+    })
+}

@@ -1,0 +1,215 @@
+//! Lists the packages of an image from the databases of its package managers, as an SPDX document.
+//!
+//! | system | database |
+//! |---|---|
+//! | Debian, Ubuntu | `/var/lib/dpkg/status`, and `status.d/` of images without dpkg |
+//! | Alpine | `/lib/apk/db/installed`, `/usr/lib/apk/db/installed` |
+//!
+//! Sources: SPDX 2.3; deb-control(5); wiki.alpinelinux.org, "Apk spec"; package-url/purl-spec.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use nix::fcntl::OFlag;
+use serde_json::{Value, json};
+use wharfie_runtime::files::Root;
+
+use super::selection::names;
+
+/// The packages of an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Inventory {
+    /// The `ID` of `os-release`.
+    system: String,
+    /// The `VERSION_ID` of `os-release`.
+    release: String,
+    packages: Vec<Package>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Package {
+    /// The type in package URLs.
+    kind: &'static str,
+    name: String,
+    version: String,
+    architecture: String,
+    license: String,
+}
+
+/// Reads the databases. Files that are missing or damaged count as empty.
+pub(super) fn read(root: &Root) -> Inventory {
+    let text = |path: &str| {
+        let content = root.read(Path::new(path)).unwrap_or_default();
+        String::from_utf8_lossy(&content).into_owned()
+    };
+    let mut debian = text("/var/lib/dpkg/status");
+    let directory = Path::new("/var/lib/dpkg/status.d");
+    if let Ok(directory) = root.open(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY) {
+        for name in names(directory).unwrap_or_default() {
+            let name = name.to_string_lossy();
+            if !name.ends_with(".md5sums") {
+                debian += &format!("\n\n{}", text(&format!("/var/lib/dpkg/status.d/{name}")));
+            }
+        }
+    }
+    let alpine = ["/lib/apk/db/installed", "/usr/lib/apk/db/installed"];
+    let alpine = alpine.into_iter().map(text).find(|text| !text.is_empty());
+    let release = ["/etc/os-release", "/usr/lib/os-release"];
+    let release = release.into_iter().map(text).find(|text| !text.is_empty());
+    Inventory::parse(
+        &release.unwrap_or_default(),
+        &debian,
+        &alpine.unwrap_or_default(),
+    )
+}
+
+impl Inventory {
+    fn parse(release: &str, debian: &str, alpine: &str) -> Self {
+        let of_release = |name: &str| {
+            let mut lines = release.lines();
+            let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+            value
+                .unwrap_or_default()
+                .trim_matches(['"', '\''])
+                .to_owned()
+        };
+        let installed = paragraphs(debian, ": ").into_iter();
+        let installed = installed.filter(|fields| {
+            let status = fields.get("Status");
+            status.is_none_or(|status| status.ends_with(" installed"))
+        });
+        let debian = installed.filter_map(|fields| {
+            Package::new("deb", &fields, ["Package", "Version", "Architecture", ""])
+        });
+        let alpine = paragraphs(alpine, ":").into_iter();
+        let alpine = alpine.filter_map(|fields| Package::new("apk", &fields, ["P", "V", "A", "L"]));
+        Self {
+            system: of_release("ID"),
+            release: of_release("VERSION_ID"),
+            packages: debian.chain(alpine).collect(),
+        }
+    }
+
+    /// The SPDX document about an image; `id` makes its address unique.
+    pub(super) fn spdx(&self, name: &str, id: &str, created: &str) -> Value {
+        let name = if name.is_empty() { id } else { name };
+        let packages = self.packages.iter().enumerate().map(|(number, package)| {
+            let license = if package.license.is_empty() {
+                "NOASSERTION"
+            } else {
+                &package.license
+            };
+            json!({
+                "SPDXID": format!("SPDXRef-Package-{number}"),
+                "name": package.name,
+                "versionInfo": package.version,
+                "downloadLocation": "NOASSERTION",
+                "filesAnalyzed": false,
+                "licenseConcluded": "NOASSERTION",
+                "licenseDeclared": license,
+                "copyrightText": "NOASSERTION",
+                "externalRefs": [{
+                    "referenceCategory": "PACKAGE-MANAGER",
+                    "referenceType": "purl",
+                    "referenceLocator": self.package_url(package),
+                }],
+            })
+        });
+        let packages: Vec<Value> = packages.collect();
+        let described = packages.iter().map(|package| {
+            json!({
+                "spdxElementId": "SPDXRef-DOCUMENT",
+                "relationshipType": "DESCRIBES",
+                "relatedSpdxElement": package["SPDXID"],
+            })
+        });
+        let relationships: Vec<Value> = described.collect();
+        json!({
+            "spdxVersion": "SPDX-2.3",
+            "dataLicense": "CC0-1.0",
+            "SPDXID": "SPDXRef-DOCUMENT",
+            "name": name,
+            "documentNamespace": format!("https://spdx.org/spdxdocs/wharfie-{id}"),
+            "creationInfo": {
+                "created": seconds(created),
+                "creators": [format!("Tool: wharfie-{}", env!("CARGO_PKG_VERSION"))],
+            },
+            "packages": packages,
+            "relationships": relationships,
+        })
+    }
+
+    /// `pkg:deb/debian/libc6@2.36-9?arch=amd64&distro=debian-12`
+    fn package_url(&self, package: &Package) -> String {
+        let version = package.version.replace('+', "%2B").replace(':', "%3A");
+        let (kind, system, name) = (package.kind, &self.system, &package.name);
+        let mut url = format!(
+            "pkg:{kind}/{system}/{name}@{version}?arch={}",
+            package.architecture
+        );
+        if !self.release.is_empty() {
+            url += &format!("&distro={system}-{}", self.release);
+        }
+        url
+    }
+}
+
+impl Package {
+    fn new(
+        kind: &'static str,
+        fields: &BTreeMap<String, String>,
+        [name, version, architecture, license]: [&str; 4],
+    ) -> Option<Self> {
+        let text = |field: &str| fields.get(field).cloned().unwrap_or_default();
+        Some(Self {
+            kind,
+            name: fields.get(name)?.clone(),
+            version: fields.get(version)?.clone(),
+            architecture: text(architecture),
+            license: text(license),
+        })
+    }
+}
+
+/// Splits a database into its records. A record ends with an empty line; the lines that continue a field are left out.
+fn paragraphs(text: &str, separator: &str) -> Vec<BTreeMap<String, String>> {
+    let records = text.split("\n\n").map(|record| {
+        let lines = record.lines().filter(|line| !line.starts_with([' ', '\t']));
+        lines
+            .filter_map(|line| line.split_once(separator))
+            .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
+            .collect()
+    });
+    records.collect()
+}
+
+/// SPDX takes no fractions of a second.
+fn seconds(time: &str) -> String {
+    let parsed = time.parse::<jiff::Timestamp>().ok();
+    let whole = parsed.and_then(|time| jiff::Timestamp::from_second(time.as_second()).ok());
+    whole.map_or_else(|| time.to_owned(), |time| time.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packages_of_debian_and_alpine_are_found() {
+        let debian = "Package: libc6\nStatus: install ok installed\nArchitecture: amd64\nVersion: 2.36-9+deb12u1\nDescription: library\n more: text\n\nPackage: gone\nStatus: deinstall ok config-files\nVersion: 1\n";
+        let found = Inventory::parse("ID=debian\nVERSION_ID=\"12\"\n", debian, "");
+        assert_eq!(found.packages.len(), 1);
+        assert_eq!(
+            found.package_url(&found.packages[0]),
+            "pkg:deb/debian/libc6@2.36-9%2Bdeb12u1?arch=amd64&distro=debian-12"
+        );
+        let alpine = "C:Q1x\nP:musl\nV:1.2.5-r0\nA:x86_64\nL:MIT\nF:lib\nR:ld.so\n\n";
+        let found = Inventory::parse("ID=alpine\n", "", alpine);
+        let document = found.spdx("app:1", "00", "2026-01-02T03:04:05.678Z");
+        assert_eq!(document["packages"][0]["name"], "musl");
+        assert_eq!(document["packages"][0]["licenseDeclared"], "MIT");
+        assert_eq!(document["creationInfo"]["created"], "2026-01-02T03:04:05Z");
+        let none = Inventory::parse("", "", "").spdx("", "00", "");
+        assert_eq!(none["packages"], json!([]));
+    }
+}

@@ -1,0 +1,526 @@
+//! The files that a source of `COPY` or `ADD` means, and the names that they get.
+//!
+//!     `a/*/b`             selects each match, and visits all that is below it
+//!     `--parents a/./*/b` selects `a`, and visits only what `*/b` matches, as a pattern of `.dockerignore`
+//!
+//! A directory that patterns leave out is visited too if anything below it is. Paths are resolved below the source's root:
+//! neither `..` nor a link leads out of it.
+//!
+//! Source: BuildKit, `dockerfile2llb/convert_copy.go`; fsutil, `copy/copy.go`.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use scheduler::dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, matches_name};
+use wharfie_runtime::files::Root;
+use wharfie_runtime::files::path::file_type;
+use wharfie_sys::xattrs::{self, Xattrs};
+
+use super::key::{Read, ReadKind};
+
+/// A file or directory that was selected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Selected {
+    /// Relative to the root, without a slash at its start; empty for the root itself.
+    pub(super) path: PathBuf,
+    pub(super) is_directory: bool,
+    /// The same path without links, to which the patterns of a context apply.
+    resolved: PathBuf,
+}
+
+impl Selected {
+    pub(super) fn root() -> Self {
+        Self {
+            path: PathBuf::new(),
+            is_directory: true,
+            resolved: PathBuf::new(),
+        }
+    }
+}
+
+/// The files that a step reads of a source. In all methods, `ignored` are the files that the context leaves out.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Selection {
+    /// It may have wildcards.
+    path: String,
+    /// With `--parents`, all but the wanted paths. Relative to a selected directory, as `excludes`.
+    unwanted: Patterns,
+    excludes: Patterns,
+    /// Without wildcards, something must match.
+    is_required: bool,
+}
+
+impl Selection {
+    pub(super) fn of(read: Read<'_>) -> Self {
+        let (path, wanted) = match read.kind {
+            ReadKind::Copy => (read.path, ""),
+            ReadKind::CopyWithParents => read.path.split_once("/./").unwrap_or(("", read.path)),
+            ReadKind::Mount => {
+                return Self {
+                    path: escape_wildcards(read.path),
+                    is_required: true,
+                    ..Self::default()
+                };
+            }
+        };
+        let wanted = format!("!/{wanted}");
+        let wants_all = Patterns::new([wanted.as_str()]).is_empty();
+        Self {
+            path: path.to_owned(),
+            unwanted: Patterns::new(["**", &wanted].into_iter().filter(|_| !wants_all)),
+            excludes: Patterns::new(read.excludes.iter().map(String::as_str)),
+            is_required: !has_wildcards(read.path),
+        }
+    }
+
+    /// All that a path with wildcards means.
+    pub(super) fn of_path(path: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            is_required: !has_wildcards(path),
+            ..Self::default()
+        }
+    }
+
+    /// # Errors
+    ///
+    /// `ENOENT` if a path without wildcards does not exist; `ENOLINK` if a wildcard matches a link that leads nowhere.
+    pub(super) fn select(&self, root: &Root, ignored: &Patterns) -> nix::Result<Vec<Selected>> {
+        let without_excludes = Self {
+            excludes: Patterns::default(),
+            ..self.clone()
+        };
+        let mut all = Vec::new();
+        for path in expand(root, &self.path) {
+            let is_ignored = |path: &Path| {
+                !path.as_os_str().is_empty() && ignored.excludes(&path.to_string_lossy())
+            };
+            let absolute = Path::new("/").join(&path);
+            let exists = || {
+                root.open(&absolute, OFlag::O_PATH | OFlag::O_NOFOLLOW)
+                    .is_ok()
+            };
+            let file = match root.open(&absolute, OFlag::O_PATH) {
+                Ok(file) => file,
+                Err(errno) if self.is_required => return Err(errno),
+                Err(_) if !is_ignored(&path) && exists() => return Err(Errno::ENOLINK),
+                Err(_) => continue,
+            };
+            let resolved = match root.path_of(&file) {
+                Some(absolute) => absolute.iter().skip(1).collect(),
+                None => path.clone(),
+            };
+            // An ignored link leads nowhere.
+            if is_ignored(&path) && resolved != path {
+                continue;
+            }
+            let is_directory = file_type(&fstat(&file)?) == SFlag::S_IFDIR;
+            // A pattern that matches nothing in a directory still creates the destination.
+            let needs_match = !self.unwanted.is_empty() && (self.is_required || !is_directory);
+            let is_sure = !is_ignored(&resolved) && !needs_match;
+            let selected = Selected {
+                path,
+                is_directory,
+                resolved,
+            };
+            if is_sure || without_excludes.finds_any(root, &selected, ignored) {
+                all.push(selected);
+            }
+        }
+        if all.is_empty() && self.is_required {
+            return Err(Errno::ENOENT);
+        }
+        Ok(all)
+    }
+
+    /// Visits a selected file with everything below it, sorted by name.
+    pub(super) fn visit(
+        &self,
+        root: &Root,
+        selected: &Selected,
+        ignored: &Patterns,
+        work: &mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let file = root.open(&Path::new("/").join(&selected.path), OFlag::O_PATH)?;
+        let mut walk = Walk {
+            selection: self,
+            selected,
+            ignored,
+            skipped: Vec::new(),
+            work,
+        };
+        walk.enter(&file, Path::new(""))
+    }
+
+    /// True if a visit would find anything below the selected file, or an error to report.
+    fn finds_any(&self, root: &Root, selected: &Selected, ignored: &Patterns) -> bool {
+        let mut stop_at_first = |found: &Found<'_>| {
+            if found.path.as_os_str().is_empty() {
+                return Ok(());
+            }
+            Err(io::ErrorKind::Interrupted.into())
+        };
+        self.visit(root, selected, ignored, &mut stop_at_first)
+            .is_err()
+    }
+}
+
+/// The paths that one with wildcards stands for. They need not exist.
+fn expand(root: &Root, path: &str) -> Vec<PathBuf> {
+    let mut found = vec![PathBuf::new()];
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => found.iter_mut().for_each(|path| {
+                path.pop();
+            }),
+            part if has_wildcards(part) => {
+                let below = found
+                    .iter()
+                    .flat_map(|path| children(root, path).unwrap_or_default());
+                let matching = below.filter(|path| {
+                    let name = path.file_name().unwrap_or_default().to_string_lossy();
+                    matches_name(part, &name)
+                });
+                found = matching.collect();
+            }
+            part => found.iter_mut().for_each(|path| path.push(part)),
+        }
+    }
+    found
+}
+
+fn children(root: &Root, path: &Path) -> nix::Result<Vec<PathBuf>> {
+    let directory = root.open(
+        &Path::new("/").join(path),
+        OFlag::O_RDONLY | OFlag::O_DIRECTORY,
+    )?;
+    Ok(names(directory)?
+        .into_iter()
+        .map(|name| path.join(name))
+        .collect())
+}
+
+/// The names in a directory, sorted.
+pub(super) fn names(directory: OwnedFd) -> nix::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in Dir::from_fd(directory)?.iter() {
+        let name = entry?.file_name().to_bytes().to_vec();
+        if name != b"." && name != b".." {
+            names.push(OsString::from_vec(name));
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Opens a child with `O_PATH`, without following a link.
+fn open_child(directory: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
+    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    openat(directory, name, flags, Mode::empty())
+}
+
+/// A file below a selected one, the selected one itself first.
+pub struct Found<'a> {
+    /// Relative to the selected file; empty for that itself.
+    pub path: &'a Path,
+    pub stat: FileStat,
+    /// A directory that the step does not want itself, only something below it.
+    pub(super) is_parent: bool,
+    location: Location<'a>,
+}
+
+enum Location<'a> {
+    /// With `O_PATH`.
+    Open(&'a OwnedFd),
+    /// A directory and a name in it. Most walks open no file: they compare what `stat` says.
+    Child(&'a OwnedFd, &'a OsStr),
+}
+
+impl<'a> Found<'a> {
+    /// A file that is open with `O_PATH`.
+    fn of(path: &'a Path, file: &'a OwnedFd) -> nix::Result<Self> {
+        Ok(Self {
+            path,
+            stat: fstat(file)?,
+            is_parent: false,
+            location: Location::Open(file),
+        })
+    }
+
+    /// Opens a regular file or a directory for reading.
+    ///
+    /// # Errors
+    ///
+    /// If another file has taken its name. That one is never opened: it may be a device.
+    pub(super) fn open(&self) -> io::Result<File> {
+        let reopen = |file: &OwnedFd| File::open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let file = match self.location {
+            Location::Open(file) => return reopen(file),
+            Location::Child(directory, name) => open_child(directory, name)?,
+        };
+        let identity = |stat: &FileStat| (stat.st_dev, stat.st_ino, file_type(stat));
+        if identity(&fstat(&file)?) != identity(&self.stat) {
+            let path = self.path.display();
+            return Err(io::Error::other(format!(
+                "`{path}` was replaced while it was read; build again"
+            )));
+        }
+        reopen(&file)
+    }
+
+    /// The extended attributes that a layer carries.
+    pub(super) fn xattrs(&self) -> io::Result<Xattrs> {
+        match self.location {
+            Location::Open(file) => xattrs::of_descriptor(file.as_fd()),
+            Location::Child(directory, name) => {
+                let directory = format!("/proc/self/fd/{}", directory.as_raw_fd());
+                xattrs::of_path(&Path::new(&directory).join(name))
+            }
+        }
+    }
+
+    pub fn link_target(&self) -> io::Result<PathBuf> {
+        let target = match self.location {
+            // An empty name means the link itself: see readlinkat(2).
+            Location::Open(link) => readlinkat(link, ""),
+            Location::Child(directory, name) => readlinkat(directory, name),
+        };
+        Ok(target?.into())
+    }
+}
+
+struct Walk<'a> {
+    selection: &'a Selection,
+    selected: &'a Selected,
+    ignored: &'a Patterns,
+    /// The directories above the current file that are left out unless something in them is visited.
+    skipped: Vec<SkippedDirectory>,
+    work: &'a mut dyn FnMut(&Found<'_>) -> io::Result<()>,
+}
+
+struct SkippedDirectory {
+    file: Rc<OwnedFd>,
+    path: PathBuf,
+    /// As in [`Found`].
+    is_parent: bool,
+}
+
+impl Walk<'_> {
+    fn visit(&mut self, found: &Found<'_>) -> io::Result<()> {
+        for skipped in self.skipped.drain(..) {
+            (self.work)(&Found {
+                is_parent: skipped.is_parent,
+                ..Found::of(&skipped.path, &skipped.file)?
+            })?;
+        }
+        (self.work)(found)
+    }
+
+    /// Visits an open file, and all that is below it.
+    fn enter(&mut self, file: &OwnedFd, path: &Path) -> io::Result<()> {
+        let found = Found::of(path, file)?;
+        self.visit(&found)?;
+        if file_type(&found.stat) != SFlag::S_IFDIR {
+            return Ok(());
+        }
+        self.children(file, path)
+    }
+
+    fn children(&mut self, directory: &OwnedFd, path: &Path) -> io::Result<()> {
+        let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        for name in names(openat(directory, ".", flags, Mode::empty())?)? {
+            self.child(directory, &name, &path.join(&name))?;
+        }
+        Ok(())
+    }
+
+    fn child(&mut self, directory: &OwnedFd, name: &OsStr, path: &Path) -> io::Result<()> {
+        let in_context = self.selected.resolved.join(path);
+        let (in_context, below) = (in_context.to_string_lossy(), path.to_string_lossy());
+        let (mut is_left_out, mut is_parent) = (false, false);
+        for (patterns, path, is_of_step) in [
+            (self.ignored, &in_context, false),
+            (&self.selection.unwanted, &below, true),
+            (&self.selection.excludes, &below, true),
+        ] {
+            if !patterns.is_empty() && patterns.excludes(path) {
+                // A directory that is left out may have files that a later pattern brings back.
+                if !patterns.may_bring_back(path) {
+                    return Ok(());
+                }
+                is_left_out = true;
+                is_parent |= is_of_step;
+            }
+        }
+        let Some(stat) = unless_removed(fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW))?
+        else {
+            return Ok(());
+        };
+        if file_type(&stat) != SFlag::S_IFDIR {
+            let location = Location::Child(directory, name);
+            let found = Found {
+                path,
+                stat,
+                is_parent: false,
+                location,
+            };
+            return if is_left_out {
+                Ok(())
+            } else {
+                self.visit(&found)
+            };
+        }
+        match unless_removed(open_child(directory, name))? {
+            Some(child) if is_left_out => {
+                let child = Rc::new(child);
+                self.skipped.push(SkippedDirectory {
+                    file: child.clone(),
+                    path: path.to_owned(),
+                    is_parent,
+                });
+                self.children(&child, path)?;
+                self.skipped.pop();
+                Ok(())
+            }
+            Some(child) => self.enter(&child, path),
+            None => Ok(()),
+        }
+    }
+}
+
+/// `None` for a file that was removed since its directory was read.
+fn unless_removed<T>(result: nix::Result<T>) -> nix::Result<Option<T>> {
+    match result {
+        Err(Errno::ENOENT) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// The source is written as in `COPY`, with its flags. Each selected path has a colon, and what is below it follows.
+    fn selected(root: &Path, ignored: &str, source: &str) -> nix::Result<String> {
+        let flags = source.split(' ');
+        let excludes = flags.filter_map(|flag| flag.strip_prefix("--exclude="));
+        let selection = Selection::of(Read {
+            source: 0,
+            path: source.rsplit(' ').next().unwrap(),
+            kind: match source.split(' ').next() {
+                Some("--parents") => ReadKind::CopyWithParents,
+                Some("--mount") => ReadKind::Mount,
+                _ => ReadKind::Copy,
+            },
+            excludes: &Vec::from_iter(excludes.map(str::to_owned)),
+        });
+        let (root, ignored) = (Root::of_host(root)?, Patterns::new(ignored.split(' ')));
+        let mut text = String::new();
+        for selected in selection.select(&root, &ignored)? {
+            text += &format!("{}:", selected.path.display());
+            let mut add = |found: &Found<'_>| {
+                text += &format!("{} ", found.path.display());
+                Ok(())
+            };
+            selection
+                .visit(&root, &selected, &ignored, &mut add)
+                .unwrap();
+        }
+        Ok(text.trim_end().to_owned())
+    }
+
+    /// Source: both builders of dockerd 20.10 fail.
+    #[test]
+    fn a_wildcard_that_matches_a_dangling_link_is_an_error_unless_the_link_is_ignored() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("data"), "").unwrap();
+        std::os::unix::fs::symlink("nowhere", root.path().join("dangling")).unwrap();
+        assert_eq!(selected(root.path(), "", "da*"), Err(Errno::ENOLINK));
+        assert_eq!(selected(root.path(), "dangling", "da*").unwrap(), "data:");
+        assert_eq!(selected(root.path(), "", "*/x").unwrap(), "");
+    }
+
+    #[test]
+    fn patterns_leave_out_and_bring_back_at_any_depth() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("d/e")).unwrap();
+        fs::create_dir_all(root.path().join("o/empty")).unwrap();
+        for name in ["t", "d/u", "d/e/t", "d/e/x"] {
+            fs::write(root.path().join(name), "").unwrap();
+        }
+        std::os::unix::fs::symlink("d", root.path().join("link")).unwrap();
+        let missing = Err(Errno::ENOENT);
+        for (ignored, source, expected) in [
+            ("* !d/e/t", "/", Ok(": d d/e d/e/t")),
+            ("* !d/e/t", "d", Ok("d: e e/t")),
+            ("* !d/e/t", "d/*", Ok("d/e: t")),
+            ("** !**/t", "*", Ok("d: e e/t t:")),
+            ("** !**/t", "o", missing),
+            ("d", "d/u", missing),
+            ("d", "link", missing),
+            ("d/u", "link/u", missing),
+            ("d/e", "link", Ok("link: u")),
+            (
+                "d !d/e",
+                "--exclude=**/x --exclude=o --exclude=link /",
+                Ok(": d d/e d/e/t t"),
+            ),
+            ("", "--exclude=* --exclude=!e/t d", Ok("d: e e/t")),
+            ("", "--parents **/t", Ok(": d d/e d/e/t t")),
+            ("", "--parents */e", Ok(": d d/e d/e/t d/e/x")),
+            ("", "--parents d/./e/t", Ok("d: e e/t")),
+            ("", "--parents d/./", Ok("d: e e/t e/x u")),
+            ("", "--parents o/empty/", Ok(": o o/empty")),
+            ("", "--parents link", Ok(": link")),
+            ("", "--parents --exclude=d/e d", Ok(": d d/u")),
+            ("", "--parents --exclude=t t", Ok(":")),
+            ("", "--parents **/none", Ok(":")),
+            ("", "--mount d/e", Ok("d/e: t x")),
+            ("", "--mount [d]", missing),
+            ("", "--parents d/none", missing),
+            ("", "--parents link/u", missing),
+            ("", "--parents t/./t", missing),
+            ("d/u", "--parents d/u", missing),
+        ] {
+            let found = selected(root.path(), ignored, source);
+            assert_eq!(
+                found,
+                expected.map(str::to_owned),
+                "{source} without {ignored}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_file_that_takes_the_name_of_a_found_one_is_not_opened() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        fs::write(path("file"), "old").unwrap();
+        let mut replace = |found: &Found<'_>| {
+            if found.path == Path::new("file") {
+                fs::write(path("other"), "new")?;
+                fs::rename(path("other"), path("file"))?;
+            }
+            found.open().map(drop)
+        };
+        let (all, nothing) = (Selection::default(), Patterns::default());
+        let opened = Root::of_host(root.path()).unwrap();
+        let visited = all.visit(&opened, &Selected::root(), &nothing, &mut replace);
+        assert_eq!(
+            visited.unwrap_err().to_string(),
+            "`file` was replaced while it was read; build again"
+        );
+    }
+}

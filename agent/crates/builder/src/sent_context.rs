@@ -1,0 +1,405 @@
+//! Contexts of clients on other machines. The node keeps them, so that the next build gets only what has changed.
+//!
+//!     client: names and versions of all files ─────► node: takes a copy that no other build uses, removes what is gone
+//!     client: an archive of what differs ──────────► node: DATA/build/contexts/ID/files ─► build
+//!
+//! The copy is the client's until that closes the answer to its list. Afterwards it is a part of the build cache.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ffi::OsString;
+use std::fmt::Write as _;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{SFlag, lstat};
+use scheduler::dockerfile::ignore::Patterns;
+use serde::{Deserialize, Serialize};
+use wharfie_sys::xattrs;
+
+use super::file_digests::FileVersion;
+
+const VERSION_BYTES: usize = 12;
+
+/// The files of a context, without the ignored ones.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ContextListing {
+    /// The same for each build of a directory.
+    pub key: String,
+    /// By path relative to the context; an empty one is the context itself.
+    pub entries: BTreeMap<FileName, ContextEntry>,
+}
+
+/// Tells whether a file has changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContextEntry {
+    /// File type and permissions, as in stat(2).
+    pub mode: u32,
+    /// Bytes; zero for all but files.
+    pub size: u64,
+    /// Seconds and nanoseconds since the Unix epoch; whole seconds for all but files.
+    pub modified: (i64, i64),
+    /// Of a symbolic link.
+    pub target: Option<FileName>,
+    /// The first of the names that a file has in the context; `None` for that one itself.
+    pub hard_link: Option<FileName>,
+    /// Of a device, as in stat(2).
+    pub device: u64,
+    /// The extended attribute with a regular file's capabilities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capability: Option<Vec<u8>>,
+    /// A digest of a regular file's inode and change time on the client. Size and modification time can stay the same
+    /// when the content changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// The node's answer to a listing.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MissingFiles {
+    /// Names the node's copy when files are sent.
+    pub id: String,
+    /// The node's own directory with the context.
+    pub directory: PathBuf,
+    pub paths: Vec<FileName>,
+}
+
+/// A path, or the target of a link: any bytes. In JSON, `%` and bytes that are no UTF-8 are percent-encoded.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", from = "String")]
+pub struct FileName(OsString);
+
+impl FileName {
+    pub fn as_path(&self) -> &Path {
+        Path::new(&self.0)
+    }
+
+    fn is_root(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl From<PathBuf> for FileName {
+    fn from(path: PathBuf) -> Self {
+        Self(path.into_os_string())
+    }
+}
+
+impl From<FileName> for String {
+    fn from(name: FileName) -> Self {
+        let mut text = Self::new();
+        for chunk in name.0.as_bytes().utf8_chunks() {
+            text.push_str(&chunk.valid().replace('%', "%25"));
+            for byte in chunk.invalid() {
+                let _ = write!(text, "%{byte:02X}");
+            }
+        }
+        text
+    }
+}
+
+impl From<String> for FileName {
+    fn from(text: String) -> Self {
+        let mut parts = text.split('%');
+        let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+        for part in parts {
+            let escaped = part.split_at_checked(2).and_then(|(digits, rest)| {
+                let byte = u8::from_str_radix(digits, 16).ok()?;
+                Some((byte, rest))
+            });
+            let (byte, rest) = escaped.unwrap_or((b'%', part));
+            bytes.push(byte);
+            bytes.extend(rest.as_bytes());
+        }
+        Self(OsString::from_vec(bytes))
+    }
+}
+
+impl ContextEntry {
+    fn of(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+        let is_file = metadata.is_file();
+        let kind = metadata.file_type();
+        Ok(Self {
+            mode: metadata.mode(),
+            size: if is_file { metadata.len() } else { 0 },
+            modified: (
+                metadata.mtime(),
+                if is_file { metadata.mtime_nsec() } else { 0 },
+            ),
+            target: if metadata.is_symlink() {
+                Some(fs::read_link(path)?.into())
+            } else {
+                None
+            },
+            hard_link: None,
+            device: if kind.is_char_device() || kind.is_block_device() {
+                metadata.rdev()
+            } else {
+                0
+            },
+            capability: if is_file {
+                xattrs::capability(path)?
+            } else {
+                None
+            },
+            version: None,
+        })
+    }
+
+    fn is_file(&self) -> bool {
+        SFlag::from_bits_truncate(self.mode) & SFlag::S_IFMT == SFlag::S_IFREG
+    }
+
+    pub fn is_directory(&self) -> bool {
+        SFlag::from_bits_truncate(self.mode) & SFlag::S_IFMT == SFlag::S_IFDIR
+    }
+}
+
+/// Lists a directory and everything below it but what is ignored. Sockets are left out, as in a build on the same host.
+/// Blocks for up to 2.1 seconds if a file has just changed: a content that is read afterwards is the final one of its version.
+///
+/// # Errors
+///
+/// Fails if a file cannot be read.
+pub fn list_context(
+    directory: &Path,
+    ignored: &Patterns,
+) -> io::Result<BTreeMap<FileName, ContextEntry>> {
+    let mut entries = list_without_versions(directory, ignored)?;
+    let mut versions = Vec::new();
+    for (name, entry) in entries.iter_mut().filter(|(_, entry)| entry.is_file()) {
+        let stat = lstat(&directory.join(name.as_path()))?;
+        let (version, mut hash) = (FileVersion::of(&stat), blake3::Hasher::new());
+        version.add_to(hash.update(&stat.st_ino.to_le_bytes()));
+        entry.version = Some(hex::encode(&hash.finalize().as_bytes()[..VERSION_BYTES]));
+        versions.push(version);
+    }
+    versions.iter().for_each(FileVersion::wait_until_settled);
+    Ok(entries)
+}
+
+fn list_without_versions(
+    directory: &Path,
+    ignored: &Patterns,
+) -> io::Result<BTreeMap<FileName, ContextEntry>> {
+    let mut listing = Listing {
+        root: directory,
+        ignored,
+        entries: BTreeMap::new(),
+        names: HashMap::new(),
+    };
+    let own = ContextEntry::of(directory, &fs::metadata(directory)?)?;
+    listing.entries.insert(PathBuf::new().into(), own);
+    listing.add_below(Path::new(""))?;
+    for names in listing.names.into_values() {
+        let mut names = names.into_iter();
+        let first = names.next();
+        for name in names {
+            if let Some(entry) = listing.entries.get_mut(&name) {
+                entry.hard_link.clone_from(&first);
+            }
+        }
+    }
+    Ok(listing.entries)
+}
+
+struct Listing<'a> {
+    root: &'a Path,
+    ignored: &'a Patterns,
+    entries: BTreeMap<FileName, ContextEntry>,
+    /// Of files with several, by device and inode.
+    names: HashMap<(u64, u64), BTreeSet<FileName>>,
+}
+
+impl Listing<'_> {
+    fn add_below(&mut self, directory: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(self.root.join(directory))? {
+            let name = directory.join(entry?.file_name());
+            let path = self.root.join(&name);
+            let metadata = fs::symlink_metadata(&path)?;
+            let is_left_out = {
+                let text = name.to_string_lossy();
+                self.ignored.excludes(&text)
+                    && !(metadata.is_dir() && self.ignored.may_bring_back(&text))
+            };
+            if is_left_out || metadata.file_type().is_socket() {
+                continue;
+            }
+            if metadata.is_dir() {
+                self.add_below(&name)?;
+            }
+            let name = FileName::from(name);
+            if metadata.is_file() && metadata.nlink() > 1 {
+                let file = (metadata.dev(), metadata.ino());
+                self.names.entry(file).or_default().insert(name.clone());
+            }
+            let entry = ContextEntry::of(&path, &metadata)?;
+            self.entries.insert(name, entry);
+        }
+        Ok(())
+    }
+}
+
+/// Removes from a copy what the client does not have any more, and returns what it has to send. The file `versions` keeps
+/// the client's versions of the files in the copy.
+///
+/// # Errors
+///
+/// Fails if the files cannot be read or removed.
+pub fn compare(
+    copy: &Path,
+    versions: &Path,
+    entries: &BTreeMap<FileName, ContextEntry>,
+) -> io::Result<Vec<FileName>> {
+    let mut present = list_without_versions(copy, &Patterns::default())?;
+    let mut known = read_versions(versions)?;
+    for (name, entry) in &mut present {
+        entry.version = known.remove(name);
+    }
+    let differs = |(path, entry): &(&FileName, &ContextEntry)| match entries.get(*path) {
+        // Its time can be set where it is.
+        Some(wanted) if wanted.is_directory() && entry.is_directory() => {
+            wanted.mode != entry.mode && !path.is_root()
+        }
+        wanted => wanted != Some(*entry),
+    };
+    let outdated: HashSet<&Path> = (present.iter().filter(differs))
+        .map(|(path, _)| path.as_path())
+        .collect();
+    for path in &outdated {
+        let mut above = path.ancestors().skip(1);
+        if above.any(|above| outdated.contains(above)) {
+            continue;
+        }
+        let path = copy.join(path);
+        if fs::symlink_metadata(&path)?.is_dir() {
+            fs::remove_dir_all(&path)?;
+        } else {
+            fs::remove_file(&path)?;
+        }
+    }
+    // Only now: no file of an earlier version is left.
+    write_versions(versions, entries)?;
+    // A directory has taken along everything below it.
+    let is_removed =
+        |path: &FileName| (path.as_path().ancestors()).any(|above| outdated.contains(above));
+    let is_missing = |path: &FileName, entry: &ContextEntry| {
+        // The other names of a file that is sent again must lead to the new one.
+        let first = entry.hard_link.as_ref();
+        !present.contains_key(path) || is_removed(path) || first.is_some_and(is_removed)
+    };
+    let missing = entries
+        .iter()
+        .filter(|(path, entry)| is_missing(path, entry));
+    let mut missing: BTreeSet<&FileName> = missing.map(|(path, _)| path).collect();
+    // Each file that goes or comes changes the time of its directory.
+    let changed = outdated.iter().copied();
+    let changed = changed.chain(missing.iter().map(|path| path.as_path()));
+    let touched: HashSet<&Path> = changed.filter_map(Path::parent).collect();
+    missing.extend(entries.iter().filter_map(|(path, entry)| {
+        let has_other_time =
+            || (present.get(path)).is_some_and(|known| known.modified != entry.modified);
+        let is_touched =
+            entry.is_directory() && (touched.contains(path.as_path()) || has_other_time());
+        is_touched.then_some(path)
+    }));
+    Ok(missing.into_iter().cloned().collect())
+}
+
+/// A missing or damaged record counts as empty, which is safe: all files are then sent again.
+fn read_versions(path: &Path) -> io::Result<BTreeMap<FileName, String>> {
+    match fs::read(path) {
+        Ok(json) => Ok(serde_json::from_slice(&json).unwrap_or_default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn write_versions(path: &Path, entries: &BTreeMap<FileName, ContextEntry>) -> io::Result<()> {
+    let versions: BTreeMap<&FileName, &String> = (entries.iter())
+        .filter_map(|(name, entry)| Some((name, entry.version.as_ref()?)))
+        .collect();
+    fs::write(path, serde_json::to_vec(&versions)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn only_what_differs_is_asked_for() {
+        let (client, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let latin = Path::new(OsStr::from_bytes(b"caf\xe9"));
+        fs::write(client.path().join("a"), "one").unwrap();
+        fs::write(client.path().join(latin), "").unwrap();
+        fs::create_dir(client.path().join("d")).unwrap();
+        fs::hard_link(client.path().join("a"), client.path().join("d/same")).unwrap();
+        let versions = tempfile::NamedTempFile::new().unwrap();
+        let missing = || {
+            let entries = list_context(client.path(), &Patterns::default()).unwrap();
+            let missing = compare(copy.path(), versions.path(), &entries).unwrap();
+            missing.into_iter().map(String::from).collect::<Vec<_>>()
+        };
+        assert_eq!(missing(), ["", "a", "caf%E9", "d", "d/same"]);
+        let copied = std::process::Command::new("cp")
+            .args(["-a", "."])
+            .arg(copy.path())
+            .current_dir(client.path())
+            .status();
+        assert!(copied.unwrap().success());
+        fs::write(copy.path().join("old"), "").unwrap();
+        // Only the time of the directory has to be set.
+        assert_eq!(missing(), [""]);
+        assert!(!copy.path().join("old").exists());
+        // A new content with the old size and modification time.
+        let file = client.path().join("a");
+        let modified = fs::metadata(&file).unwrap().modified().unwrap();
+        fs::write(&file, "two").unwrap();
+        (fs::File::open(file).unwrap().set_modified(modified)).unwrap();
+        assert_eq!(missing(), ["", "a", "d", "d/same"]);
+    }
+
+    #[test]
+    fn the_names_of_a_file_stay_together() {
+        let (client, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let write = |root: &Path, mode: u32| {
+            fs::create_dir(root.join("d")).unwrap();
+            fs::write(root.join("d/a"), "").unwrap();
+            let file = fs::File::open(root.join("d/a")).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+            fs::hard_link(root.join("d/a"), root.join("z")).unwrap();
+            fs::set_permissions(root.join("d"), fs::Permissions::from_mode(mode)).unwrap();
+        };
+        write(client.path(), 0o700);
+        write(copy.path(), 0o755);
+        let entries = list_without_versions(client.path(), &Patterns::default()).unwrap();
+        let link = entries[&FileName::from(PathBuf::from("z"))]
+            .hard_link
+            .clone();
+        assert_eq!(link.map(String::from).as_deref(), Some("d/a"));
+        // The directory is made anew, and `z` must lead to the new file.
+        let versions = tempfile::NamedTempFile::new().unwrap();
+        let missing = compare(copy.path(), versions.path(), &entries).unwrap();
+        let missing: Vec<String> = missing.into_iter().map(String::from).collect();
+        assert_eq!(missing, ["", "d", "d/a", "z"]);
+    }
+
+    #[test]
+    fn names_of_any_bytes_survive_json() {
+        for bytes in [
+            &b"d/caf\xe9 100%25"[..],
+            "d/café %".as_bytes(),
+            b"%zz\xff\xfe%",
+        ] {
+            let name = FileName(OsString::from_vec(bytes.to_vec()));
+            let json = serde_json::to_string(&BTreeMap::from([(name.clone(), 1)])).unwrap();
+            let read: BTreeMap<FileName, u8> = serde_json::from_str(&json).unwrap();
+            assert_eq!(read, BTreeMap::from([(name, 1)]), "{json}");
+        }
+    }
+}

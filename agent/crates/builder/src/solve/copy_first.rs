@@ -1,0 +1,77 @@
+//! Executes a `COPY` before its key is known, if the cache cannot have it. The files are then read once instead of twice.
+//!
+//!     usually:  digests ─► key ─► not in the cache ─► copy ─► layer
+//!     here:     versions ─► copy, which notes the digests of small files ─┬─► layer
+//!                                                                         └─► the other digests ─► key
+
+use futures::future::{join_all, try_join};
+use scheduler::dockerfile::plan::{Operation, Step, StepId};
+use wharfie_image::{CachedStep, Digest};
+
+use super::Solver;
+use super::execute::{Reads, result_on};
+use crate::BuildError;
+use crate::copy::Source;
+use crate::source_digest::{SourceDigest, SourceVersion};
+use crate::step_output::StepOutput;
+
+/// A `COPY` that was executed before its key was known.
+pub(super) struct Copied {
+    /// With the versions from before the copy.
+    pub(super) digests: Vec<SourceDigest>,
+    pub(super) result: CachedStep,
+    /// True if another build has executed it.
+    pub(super) is_shared: bool,
+}
+
+impl Solver<'_> {
+    /// `None` for any step but a `COPY` from contexts that is sure to be executed on the layers `base`.
+    pub(super) async fn copy_first(
+        &self,
+        id: StepId,
+        step: &Step,
+        base: &[Digest],
+        (sources, reads): (&[Source], &Reads<'_>),
+    ) -> Result<Option<Copied>, BuildError> {
+        let may_be_cached = || !self.imports.is_empty() || self.builder.images.has_step_on(base);
+        let is_copy = matches!(step.operation, Operation::Copy(_));
+        let is_from_contexts = reads.iter().all(|(_, source)| source.can_change());
+        if !is_copy || !is_from_contexts || !self.skips_cache(step) && may_be_cached() {
+            return Ok(None);
+        }
+        let versions =
+            (reads.iter()).map(|(read, source)| source.version(*read, Some(self.notice())));
+        let versions: Option<Vec<SourceVersion>> = join_all(versions).await.into_iter().collect();
+        // The usual way reports missing files.
+        let Some(versions) = versions else {
+            return Ok(None);
+        };
+        // The same version has the same content, so equal steps of builds that run at the same time meet here.
+        let layers = base.iter().map(ToString::to_string);
+        let parts = Vec::from_iter(layers.chain(versions.iter().map(ToString::to_string)));
+        let key = self.key(&step.operation, Some("versions"), &parts);
+        let running = self.builder.running_steps.get(&key);
+        let mut first = running.lock().await;
+        let is_shared = first.is_some();
+        let digests = self.digests(reads, &|| None);
+        let (mut digests, result) = match first.clone() {
+            Some(result) => (digests.await?, result),
+            None => {
+                let mut output = StepOutput::default();
+                let changes = self
+                    .change_files(id, step, base, sources, &mut output)
+                    .await?;
+                let (digests, own) = try_join(digests, self.make_layer(changes)).await?;
+                (digests, first.insert(result_on(base, own)).clone())
+            }
+        };
+        for (digest, version) in digests.iter_mut().zip(versions) {
+            digest.version = Some(version);
+        }
+        Ok(Some(Copied {
+            digests,
+            result,
+            is_shared,
+        }))
+    }
+}

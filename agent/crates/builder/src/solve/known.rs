@@ -1,0 +1,188 @@
+//! Takes results that are known before anything runs: those of imported caches.
+
+use std::collections::HashMap;
+
+use petgraph::Direction;
+use petgraph::visit::EdgeRef as _;
+use scheduler::dockerfile::plan::{Operation, Step, StepId, Use};
+use wharfie_image::CachedStep;
+
+use super::execute::stacked;
+use super::{Files, Inputs, Solver, is_independent, unread};
+use crate::buildkit_keys::{BuildKitKeys, Sources};
+use crate::key::{Keys, reads};
+use crate::lookup::{self, Known, Origin};
+use crate::source_digest::SourceVersion;
+use crate::{BuildError, BuildEvent, source_date_epoch};
+
+/// A result that was found before anything ran, and its key.
+#[derive(Clone, Debug)]
+pub(super) struct KnownResult {
+    pub(super) key: String,
+    pub(super) step: CachedStep,
+}
+
+impl Solver<'_> {
+    /// Selects the steps that lead to the result, and reports the others as known.
+    pub(super) fn select(&self, known: &HashMap<StepId, KnownResult>) -> HashMap<StepId, Origin> {
+        let graph = &self.plan.graph;
+        let Some(result) = self.plan.result.filter(|_| !known.is_empty()) else {
+            return graph.node_indices().map(|id| (id, Origin::Run)).collect();
+        };
+        let selected = lookup::select(graph, result, |id| match known.get(&id) {
+            None => Known::Nothing,
+            Some(_) if is_independent(&graph[id].operation) => Known::OwnLayer,
+            Some(_) => Known::Whole,
+        });
+        for id in graph.node_indices().filter(|id| !selected.contains_key(id)) {
+            let (step, title) = (id.index() + 1, graph[id].title.clone());
+            self.send(BuildEvent::Started { step, title });
+            self.send(BuildEvent::Done { step, cached: true });
+        }
+        selected
+    }
+
+    /// Looks for the results of all steps in this node's cache and the imported ones, by their definition.
+    pub(super) async fn known_results(&self) -> HashMap<StepId, KnownResult> {
+        let mut known = HashMap::new();
+        if !self.imports.is_empty() || self.exports_cache() {
+            let _ = self.buildkit_keys.set(self.read_buildkit_keys().await);
+        }
+        if self.imports.is_empty() {
+            return known;
+        }
+        let mut of_buildkit = HashMap::new();
+        if let Some(keys) = self.buildkit_keys.get() {
+            of_buildkit.extend(
+                self.imports
+                    .records()
+                    .flat_map(|cache| keys.results_in(cache)),
+            );
+        }
+        let graph = &self.plan.graph;
+        let mut definitions: HashMap<StepId, String> = HashMap::new();
+        // A step was added to the graph after all that it uses.
+        for id in graph.node_indices() {
+            let Some(key) = self.definition(id, &definitions).await else {
+                continue;
+            };
+            if !matches!(graph[id].operation, Operation::Image { .. })
+                && let Some(step) = self.find(&key).or_else(|| of_buildkit.remove(&id))
+            {
+                self.export(id, &key, &step);
+                let key = key.clone();
+                known.insert(id, KnownResult { key, step });
+            }
+            definitions.insert(id, key);
+        }
+        known
+    }
+
+    /// The versions of all that steps read of contexts, if a cache is exported. BuildKit's keys are computed at the start, so
+    /// they hold only if nothing of that changes until the end.
+    pub(super) async fn context_versions(&self) -> Vec<Option<SourceVersion>> {
+        let (graph, mut versions) = (&self.plan.graph, Vec::new());
+        if !self.exports_cache() {
+            return versions;
+        }
+        for edge in graph.raw_edges() {
+            let (source, step) = (&graph[edge.source()], &graph[edge.target()]);
+            if let Operation::Context { name } = &source.operation
+                && let Ok(files) = self.context(name.as_deref())
+            {
+                for read in reads(&step.operation) {
+                    if edge.weight == Use::Source(read.source) {
+                        versions.push(files.version(read, None).await);
+                    }
+                }
+            }
+        }
+        versions
+    }
+
+    /// No step has such a key if the request changes steps in a way that these keys leave out.
+    async fn read_buildkit_keys(&self) -> BuildKitKeys {
+        let request = self.request;
+        if !request.run_settings().is_empty() || !matches!(source_date_epoch::of(request), Ok(None))
+        {
+            return BuildKitKeys::default();
+        }
+        let sources = Sources {
+            bases: self.layers,
+            context: &|name| self.context(name).ok(),
+            digests: &self.builder.buildkit_digests,
+        };
+        BuildKitKeys::of(&self.plan.graph, &sources).await
+    }
+
+    /// The key of a step's files, from the keys of what it uses; `None` if something of that is not known yet.
+    async fn definition(
+        &self,
+        id: StepId,
+        definitions: &HashMap<StepId, String>,
+    ) -> Option<String> {
+        let graph = &self.plan.graph;
+        let step = &graph[id];
+        match &step.operation {
+            Operation::Image { id } => return Some(id.clone()),
+            Operation::Context { .. } | Operation::Fetch { .. } | Operation::Git(_) => return None,
+            Operation::Run(_) | Operation::Copy(_) | Operation::Workdir { .. } => {}
+        }
+        if self.skips_cache(step) {
+            return None;
+        }
+        let edges = || graph.edges_directed(id, Direction::Incoming);
+        let below = match edges().find(|edge| *edge.weight() == Use::Root) {
+            Some(edge) => Some(definitions.get(&edge.source())?),
+            None => None,
+        };
+        let mut parts = Vec::new();
+        for read in reads(&step.operation) {
+            let source = edges().find(|edge| *edge.weight() == Use::Source(read.source))?;
+            parts.push(match &graph[source.source()].operation {
+                Operation::Context { name } => {
+                    let files = self.context(name.as_deref()).ok()?;
+                    // A missing file is reported by the step itself.
+                    files.digest(read, None).await.ok()?.content
+                }
+                _ => unread(definitions.get(&source.source())?, read.path),
+            });
+        }
+        let is_independent = is_independent(&step.operation);
+        let root = below.filter(|_| !is_independent).map(String::as_str);
+        let own = self.key(&step.operation, root, &parts);
+        Some(match below.filter(|_| is_independent) {
+            // The files below it are a part of the result, but not of the step.
+            Some(below) => Keys::of(&own).on(&Keys::of(below)).content,
+            None => own,
+        })
+    }
+
+    /// A result by its key, in this node's cache or in an imported one.
+    pub(super) fn find(&self, key: &str) -> Option<CachedStep> {
+        // The key of an independent layer stands behind those of the files below it.
+        let own = key.rsplit('+').next().unwrap_or(key);
+        let local = self.builder.images.cached_step(own);
+        local.or_else(|| self.imports.step(own))
+    }
+
+    /// Takes a result that was found before anything ran.
+    pub(super) fn reuse(
+        &self,
+        id: StepId,
+        step: &Step,
+        inputs: &Inputs,
+        keys: Keys,
+        known: &CachedStep,
+    ) -> Result<(Files, bool), BuildError> {
+        let diff_ids = if is_independent(&step.operation) {
+            let below = inputs.below()?;
+            stacked(&step.operation, known, &below).unwrap_or(below)
+        } else {
+            known.diff_ids.clone()
+        };
+        let own = keys.content.rsplit('+').next().unwrap_or_default();
+        self.finish(id, &Keys::of(own), known.clone());
+        Ok((Files::layers(keys, diff_ids), true))
+    }
+}

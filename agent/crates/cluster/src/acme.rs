@@ -1,0 +1,130 @@
+//! Certificates for the host names of services, from an authority that speaks ACME, such as Let's Encrypt.
+//!
+//!     leader: a name without a valid certificate ─► order ─► challenge into the state ─► every node answers it
+//!             ─► the authority looks ─► certificate into the state ─► every node uses it
+//!
+//! An authority counts failures and refuses to look for hours after a few. So a name that does not lead here is not
+//! ordered at all, and the pauses after failures double. A certificate is renewed when the authority suggests it, or else
+//! when a third of its time is left.
+//!
+//! Source: RFC 8555.
+
+mod any_certificate;
+mod due;
+mod order;
+mod renewal;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use scheduler::control_plane::command::Command;
+use scheduler::model::http_route::{AcmeFailure, ChallengeKind, HostCertificate};
+use scheduler::state::State;
+use tokio::time::timeout;
+use tracing::{info, warn};
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+
+use self::order::AcmeError;
+use self::renewal::RenewalTimes;
+use crate::manager::ManagerHandle;
+
+const ORDER_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+/// A leader may change: it looks again after this time at the latest.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// The authority for certificates of host names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AcmeConfig {
+    /// URL of its directory; `None` is Let's Encrypt.
+    pub directory: Option<String>,
+    /// PEM file with the CA of the authority's own server, if it is not a public one.
+    pub ca: Option<PathBuf>,
+    /// For messages of the authority.
+    pub email: Option<String>,
+    /// The way in which the authority checks names; `None` tries both in turn.
+    pub challenge: Option<ChallengeKind>,
+}
+
+/// Runs on every manager; only the leader orders certificates.
+pub async fn run(manager: ManagerHandle, config: AcmeConfig) {
+    let mut states = manager.states();
+    let mut renewals = RenewalTimes::default();
+    loop {
+        // Most clusters have no host names.
+        let has_work =
+            |state: &State| !state.certificates.is_empty() || due::hosts(state).next().is_some();
+        if states.wait_for(|state| has_work(state)).await.is_err() {
+            return;
+        }
+        let state = manager.state();
+        let is_leader = manager.raft_status().borrow().is_leader;
+        if is_leader {
+            for host in due::unused(&state, wall_time()) {
+                let _ = manager.command(Command::RemoveCertificate { host }).await;
+            }
+            renewals.update(&manager, &config).await;
+            let due: Vec<String> = due::hosts(&state)
+                .filter(|host| due::is_due(state.certificates.get(*host), &renewals, wall_time()))
+                .cloned()
+                .collect();
+            for host in due {
+                obtain(&manager, &config, &host).await;
+            }
+        }
+        let state = manager.state();
+        let next = due::next(&state, &renewals, wall_time()).filter(|_| is_leader);
+        let pause = next.map_or(MAX_PAUSE, |next| next.min(MAX_PAUSE));
+        let known: Vec<String> = due::hosts(&state).cloned().collect();
+        let has_changed = |state: &State| !due::hosts(state).eq(&known);
+        let _ = timeout(
+            pause.max(Duration::from_secs(1)),
+            states.wait_for(|state| has_changed(state)),
+        )
+        .await;
+    }
+}
+
+/// Orders a certificate, and records the result.
+async fn obtain(manager: &ManagerHandle, config: &AcmeConfig, host: &str) {
+    let known = manager.state().certificates.get(host).cloned();
+    let known = known.map_or_else(
+        || HostCertificate {
+            host: host.to_owned(),
+            ..HostCertificate::default()
+        },
+        |known| (*known).clone(),
+    );
+    let ordered = timeout(ORDER_TIMEOUT, order::order(manager, config, &known)).await;
+    let result = match ordered.unwrap_or(Err(AcmeError::Timeout)) {
+        Ok(certificate) => {
+            info!(host, "got a certificate");
+            certificate
+        }
+        Err(error) => {
+            let reason = ErrorChain(&error).to_string();
+            let attempts = known.failure.as_ref().map_or(0, |last| last.attempts) + 1;
+            let pause = due::pause(attempts);
+            warn!(
+                host,
+                "cannot get a certificate: {reason}; trying again in {pause:?}"
+            );
+            HostCertificate {
+                challenge: None,
+                failure: Some(AcmeFailure {
+                    reason,
+                    attempts,
+                    retry_at: wall_time().plus(pause),
+                }),
+                ..known
+            }
+        }
+    };
+    let certificate = Box::new(result);
+    if let Err(error) = manager
+        .command(Command::SetCertificate { certificate })
+        .await
+    {
+        warn!(host, %error, "cannot record the certificate of a host name");
+    }
+}

@@ -1,0 +1,268 @@
+//! One order of a certificate: account, challenge, check of the name, certificate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use instant_acme::{
+    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, LetsEncrypt,
+    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use scheduler::control_plane::CommandError;
+use scheduler::control_plane::command::Command;
+use scheduler::model::cluster::Secret;
+use scheduler::model::http_route::{
+    AcmeAccount, AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate,
+};
+use thiserror::Error;
+use tokio::time::{Instant, sleep, timeout};
+use wharfie_sys::certificate::ACME_TLS;
+use wharfie_sys::certificate::validity;
+
+use super::any_certificate::AnyCertificate;
+use super::{AcmeConfig, renewal};
+use crate::manager::ManagerHandle;
+
+/// For this host to reach the name, while all nodes learn the challenge.
+const REACH_TIMEOUT: Duration = Duration::from_secs(10);
+const REACH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A certificate could not be got.
+#[derive(Debug, Error)]
+pub(super) enum AcmeError {
+    #[error("the authority did not finish in time")]
+    Timeout,
+    #[error("the name has no address in DNS")]
+    NoAddress(#[source] std::io::Error),
+    #[error("the name leads to another server, not to this cluster")]
+    OtherServer,
+    #[error("the authority does not check names by {}", match .0 {
+        ChallengeKind::Http => "http-01",
+        ChallengeKind::TlsAlpn => "tls-alpn-01",
+    })]
+    NoChallenge(ChallengeKind),
+    #[error("the authority refuses the name: {reason}")]
+    Refused { reason: String },
+    #[error("the authority's certificate cannot be read")]
+    BadCertificate,
+    #[error("the request to the authority has failed")]
+    Authority(#[from] instant_acme::Error),
+    #[error("cannot read the account at the authority")]
+    Account(#[from] serde_json::Error),
+    #[error("cannot record the order")]
+    Record(#[from] CommandError),
+}
+
+pub(super) async fn order(
+    manager: &ManagerHandle,
+    config: &AcmeConfig,
+    known: &HostCertificate,
+) -> Result<HostCertificate, AcmeError> {
+    let host = known.host.as_str();
+    if let Err(error) = tokio::net::lookup_host((host, 80)).await {
+        return Err(AcmeError::NoAddress(error));
+    }
+    let account = account(manager, config).await?;
+    let identifiers = [Identifier::Dns(host.to_owned())];
+    let mut order = begin(&account, &identifiers, known).await?;
+    let kind = (config.challenge).unwrap_or_else(|| next_kind(known.failure.as_ref()));
+    answer_challenges(manager, known, kind, &mut order).await?;
+    if order.poll_ready(&RetryPolicy::default()).await? != OrderStatus::Ready {
+        let reason = refusal(&mut order).await;
+        return Err(AcmeError::Refused { reason });
+    }
+    let key = order.finalize().await?;
+    let chain = order.poll_certificate(&RetryPolicy::default()).await?;
+    let (not_before, not_after) = validity(&chain).ok_or(AcmeError::BadCertificate)?;
+    Ok(HostCertificate {
+        host: host.to_owned(),
+        chain,
+        key: Secret::new(key),
+        not_before,
+        not_after,
+        challenge: None,
+        failure: None,
+    })
+}
+
+/// Begins an order. One that names the certificate it replaces does not count for the limits of many authorities.
+async fn begin(
+    account: &Account,
+    identifiers: &[Identifier],
+    known: &HostCertificate,
+) -> Result<Order, AcmeError> {
+    let order = NewOrder::new(identifiers);
+    if let Some(replaced) = renewal::identifier(&known.chain) {
+        let replacing = NewOrder::new(identifiers).replaces(replaced);
+        match account.new_order(&replacing).await {
+            Ok(order) => return Ok(order),
+            // Another authority has issued it, or it has been replaced already.
+            Err(instant_acme::Error::Unsupported(_) | instant_acme::Error::Api(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(account.new_order(&order).await?)
+}
+
+/// The cluster's account, which is created with the first order.
+pub(super) async fn account(
+    manager: &ManagerHandle,
+    config: &AcmeConfig,
+) -> Result<Account, AcmeError> {
+    let builder = match &config.ca {
+        Some(path) => Account::builder_with_root(path)?,
+        None => Account::builder()?,
+    };
+    let public = LetsEncrypt::Production.url();
+    let directory = config.directory.as_deref().unwrap_or(public).to_owned();
+    if let Some(known) = manager.state().acme_accounts.get(&directory) {
+        let credentials: AccountCredentials = serde_json::from_str(known.credentials.reveal())?;
+        return Ok(builder.from_credentials(credentials).await?);
+    }
+    let contact = config.email.as_ref().map(|email| format!("mailto:{email}"));
+    let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
+    let wanted = NewAccount {
+        contact: &contact,
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
+    let (account, credentials) = builder.create(&wanted, directory.clone(), None).await?;
+    let credentials = Secret::new(serde_json::to_string(&credentials)?);
+    let account_row = AcmeAccount {
+        directory,
+        credentials,
+    };
+    let record = Command::SetAcmeAccount {
+        account: account_row,
+    };
+    manager.command(record).await?;
+    Ok(account)
+}
+
+/// Lets all nodes answer the authority's challenges, and tells it to look.
+async fn answer_challenges(
+    manager: &ManagerHandle,
+    known: &HostCertificate,
+    kind: ChallengeKind,
+    order: &mut Order,
+) -> Result<(), AcmeError> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status == AuthorizationStatus::Valid {
+            continue;
+        }
+        let kind_of_authority = match kind {
+            ChallengeKind::Http => ChallengeType::Http01,
+            ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+        };
+        let mut challenge = authorization
+            .challenge(kind_of_authority)
+            .ok_or(AcmeError::NoChallenge(kind))?;
+        let answer = AcmeChallenge {
+            kind,
+            token: challenge.token.clone(),
+            key_authorization: challenge.key_authorization().as_str().to_owned(),
+        };
+        let certificate = Box::new(HostCertificate {
+            challenge: Some(answer.clone()),
+            ..known.clone()
+        });
+        manager
+            .command(Command::SetCertificate { certificate })
+            .await?;
+        match kind {
+            ChallengeKind::Http => check_http(&known.host, &answer).await?,
+            ChallengeKind::TlsAlpn => check_tls(&known.host).await?,
+        }
+        challenge.set_ready().await?;
+    }
+    Ok(())
+}
+
+/// Port 80 first, port 443 after a failure, and so on in turn: the other one may be closed or belong to another program.
+fn next_kind(failure: Option<&AcmeFailure>) -> ChallengeKind {
+    match failure {
+        Some(failure) if failure.attempts % 2 == 1 => ChallengeKind::TlsAlpn,
+        _ => ChallengeKind::Http,
+    }
+}
+
+/// Asks for the challenge as the authority will. A host that cannot reach its own public address, as behind many
+/// routers, proves nothing: then the authority has to find out.
+async fn check_http(host: &str, challenge: &AcmeChallenge) -> Result<(), AcmeError> {
+    let client = reqwest::Client::builder()
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(Duration::from_secs(3))
+        .no_proxy()
+        .build();
+    let Ok(client) = client else { return Ok(()) };
+    let url = format!(
+        "http://{host}/.well-known/acme-challenge/{}",
+        challenge.token
+    );
+    let deadline = Instant::now() + REACH_TIMEOUT;
+    loop {
+        let answer = match client.get(&url).send().await {
+            Ok(response) => response.text().await.ok(),
+            Err(_) => None,
+        };
+        if answer.as_deref().map(str::trim) == Some(challenge.key_authorization.as_str()) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return match answer {
+                Some(_) => Err(AcmeError::OtherServer),
+                None => Ok(()),
+            };
+        }
+        sleep(REACH_INTERVAL).await;
+    }
+}
+
+/// The same on port 443: only an ingress that knows the challenge speaks its protocol.
+async fn check_tls(host: &str) -> Result<(), AcmeError> {
+    let deadline = Instant::now() + REACH_TIMEOUT;
+    loop {
+        match speaks_acme(host).await {
+            Ok(true) => return Ok(()),
+            Ok(false) if Instant::now() >= deadline => return Err(AcmeError::OtherServer),
+            Err(_) if Instant::now() >= deadline => return Ok(()),
+            Ok(false) | Err(_) => sleep(REACH_INTERVAL).await,
+        }
+    }
+}
+
+/// Fails if the host cannot be reached.
+async fn speaks_acme(host: &str) -> std::io::Result<bool> {
+    let connect = tokio::net::TcpStream::connect((host, 443));
+    let stream = timeout(Duration::from_secs(3), connect).await??;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(std::io::Error::other)?
+        .dangerous()
+        // The certificate is self-signed by design.
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        .with_no_client_auth();
+    let mut config = config;
+    config.alpn_protocols = vec![ACME_TLS.to_vec()];
+    let name =
+        rustls::pki_types::ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let shaken = timeout(Duration::from_secs(3), connector.connect(name, stream)).await?;
+    Ok(shaken.is_ok_and(|stream| stream.get_ref().1.alpn_protocol() == Some(ACME_TLS)))
+}
+
+/// The reason for which the authority has refused a name.
+async fn refusal(order: &mut Order) -> String {
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        let mut problems =
+            (authorization.challenges.iter()).filter_map(|challenge| challenge.error.as_ref());
+        if let Some(problem) = problems.next() {
+            let detail = problem.detail.clone();
+            return detail.unwrap_or_else(|| problem.to_string());
+        }
+    }
+    "it says no reason".to_owned()
+}

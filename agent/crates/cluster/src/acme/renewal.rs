@@ -1,0 +1,166 @@
+//! The moments at which the authority wants certificates to be renewed. It may want that early, before it revokes many.
+//!
+//!     certificate ─► the authority's window ─► a moment in it ─► due
+//!
+//! Nothing is stored: a new leader asks again, and finds the same moment. Without an answer, the rule of
+//! [`due`](super::due) holds.
+//!
+//! Source: RFC 9773.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use instant_acme::{Account, CertificateIdentifier, RenewalInfo};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use scheduler::model::http_route::HostCertificate;
+use scheduler::model::time::Timestamp;
+use scheduler::sha256::Sha256;
+use scheduler::state::State;
+use tokio::time::timeout;
+use tracing::debug;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::{AcmeConfig, due, order};
+use crate::manager::ManagerHandle;
+
+const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The authority says when to ask again, within these limits.
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+/// After no answer: many authorities have none.
+const UNANSWERED_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
+
+/// The answers of the authority, by host name.
+#[derive(Default)]
+pub(super) struct RenewalTimes(BTreeMap<String, RenewalTime>);
+
+struct RenewalTime {
+    /// The certificate that the answer is about, by the start of its time.
+    not_before: Timestamp,
+    /// `None` if there was no answer.
+    renew_at: Option<Timestamp>,
+    ask_at: Timestamp,
+}
+
+impl RenewalTimes {
+    /// The moment for a certificate, if the authority has named one.
+    pub(super) fn of(&self, known: &HostCertificate) -> Option<Timestamp> {
+        let time = self.0.get(&known.host)?;
+        time.renew_at
+            .filter(|_| time.not_before == known.not_before)
+    }
+
+    /// Asks about the certificates whose answers are missing or old.
+    pub(super) async fn update(&mut self, manager: &ManagerHandle, config: &AcmeConfig) {
+        let state = manager.state();
+        let outdated = self.outdated(&state, wall_time());
+        if outdated.is_empty() {
+            return;
+        }
+        let account = timeout(ASK_TIMEOUT, order::account(manager, config)).await;
+        let account = account.ok().and_then(Result::ok);
+        for known in outdated {
+            let answer = match &account {
+                Some(account) => ask(account, &known).await,
+                None => None,
+            };
+            let (renew_at, interval) = match answer {
+                Some((at, interval)) => (Some(at), interval.clamp(MIN_INTERVAL, MAX_INTERVAL)),
+                None => (None, UNANSWERED_INTERVAL),
+            };
+            let time = RenewalTime {
+                not_before: known.not_before,
+                renew_at,
+                ask_at: wall_time().plus(interval),
+            };
+            self.0.insert(known.host.clone(), time);
+        }
+    }
+
+    fn outdated(&self, state: &State, now: Timestamp) -> Vec<Arc<HostCertificate>> {
+        let known = due::hosts(state).filter_map(|host| state.certificates.get(host));
+        let is_outdated = |known: &&Arc<HostCertificate>| {
+            let time = self.0.get(&known.host);
+            let is_fresh =
+                |time: &RenewalTime| time.not_before == known.not_before && time.ask_at > now;
+            !known.chain.is_empty() && !time.is_some_and(is_fresh)
+        };
+        known.filter(is_outdated).cloned().collect()
+    }
+}
+
+async fn ask(account: &Account, known: &HostCertificate) -> Option<(Timestamp, Duration)> {
+    let certificate = identifier(&known.chain)?;
+    let answer = timeout(ASK_TIMEOUT, account.renewal_info(&certificate)).await;
+    match answer.ok()? {
+        Ok((info, interval)) => Some((moment(&info, &known.chain), interval)),
+        Err(error) => {
+            let error = ErrorChain(&error).to_string();
+            debug!(host = known.host, error, "no renewal information");
+            None
+        }
+    }
+}
+
+/// The name by which an authority knows a certificate that it has issued.
+pub(super) fn identifier(chain: &str) -> Option<CertificateIdentifier<'static>> {
+    let certificate = CertificateDer::pem_slice_iter(chain.as_bytes()).next()?;
+    let certificate = certificate.ok()?;
+    let identifier = CertificateIdentifier::try_from(&certificate).ok()?;
+    Some(identifier.into_owned())
+}
+
+/// A moment in the window, by the chance that lies in the certificate: not all clients may come at once.
+fn moment(info: &RenewalInfo, chain: &str) -> Timestamp {
+    let time = |seconds: i64| {
+        let seconds = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
+        Timestamp::EPOCH.plus(seconds)
+    };
+    let window = &info.suggested_window;
+    let start = time(window.start.unix_timestamp());
+    let length = time(window.end.unix_timestamp()).since(start);
+    let [chance, ..] = Sha256::digest(chain);
+    start.plus(length / 256 * u32::from(chance))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn the_moment_lies_in_the_window_and_stays() {
+        let info: RenewalInfo = serde_json::from_value(serde_json::json!({
+            "suggestedWindow": {"start": "2026-01-02T04:00:00Z", "end": "2026-01-03T04:00:00Z"}
+        }))
+        .unwrap();
+        let start = Timestamp::EPOCH.plus(Duration::from_secs(1_767_326_400));
+        let moments = ["one", "two", "three"].map(|chain| moment(&info, chain));
+        let in_window =
+            |at: &Timestamp| *at >= start && at.since(start) < Duration::from_secs(24 * 60 * 60);
+        assert!(moments.iter().all(in_window), "{moments:?}");
+        assert!(moments[0] != moments[1] || moments[1] != moments[2]);
+        assert_eq!(moment(&info, "one"), moments[0]);
+    }
+
+    #[test]
+    fn a_certificate_is_named_by_its_issuer_and_number() {
+        let issuer_key = KeyPair::generate().unwrap();
+        let mut issuer = CertificateParams::default();
+        issuer.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = Issuer::new(issuer, issuer_key);
+        let key = KeyPair::generate().unwrap();
+        let mut parameters = CertificateParams::new(["app.example.org".to_owned()]).unwrap();
+        parameters.serial_number = Some(vec![1, 2, 3].into());
+        parameters.use_authority_key_identifier_extension = true;
+        let certificate = parameters.signed_by(&key, &issuer).unwrap();
+        let identifier = identifier(&certificate.pem()).unwrap();
+        assert_eq!(identifier.serial, "AQID");
+        assert!(!identifier.authority_key_identifier.is_empty());
+        assert!(super::identifier("no certificate").is_none());
+    }
+}

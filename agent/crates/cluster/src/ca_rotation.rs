@@ -1,0 +1,104 @@
+//! Replaces the cluster's certificate authority: a manager starts the rotation, the replicated state continues it.
+//!
+//!     new or imported ─► cross-signed by the old one ─► [`Command::RotateCa`] ─► each node gets a new key and certificate
+//!     ([`certificate_renewal`](crate::certificate_renewal)) ─► the leader removes the old CA
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use scheduler::control_plane::command::{ClusterUpdate, Command};
+use scheduler::model::node::{Node, NodeStatus};
+use scheduler::reconcile::ca_rotation::{is_skipped, pending};
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+
+use super::ClusterError;
+use crate::identity::{cross_sign, digest_of_pem, import_ca, new_ca, new_secret};
+use crate::manager::ManagerHandle;
+
+/// `POST /x/cluster/ca`
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RotateRequest {
+    /// PEM of a root certificate and its key. Without them, the manager creates a CA.
+    pub certificate: Option<String>,
+    pub private_key: Option<String>,
+    /// `--cert-expiry`, in hours.
+    pub certificate_hours: Option<u64>,
+}
+
+/// `GET /x/cluster/ca`
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CaView {
+    /// PEM.
+    pub certificate: String,
+    /// In base 36, as in the tokens.
+    pub digest: String,
+    /// The nodes still trust the old CAs.
+    pub rotating: bool,
+    /// The number of nodes that are not skipped, and how many of them have a certificate of this CA.
+    pub nodes: usize,
+    pub renewed: usize,
+    /// The names of the nodes that the rotation waits for.
+    pub pending: Vec<String>,
+    /// The managers among them that are down: the rotation cannot end until they return or are demoted.
+    pub blocked_by: Vec<String>,
+    /// The names of the workers that are down and still have their old key.
+    pub skipped: Vec<String>,
+}
+
+/// Starts a rotation, also if the last one has not ended.
+///
+/// # Errors
+///
+/// Returns [`ClusterError`]; the CA is the same as before.
+pub async fn rotate(manager: &ManagerHandle, request: &RotateRequest) -> Result<(), ClusterError> {
+    let state = manager.state();
+    let cluster = state.cluster.as_ref().ok_or(ClusterError::NotMember)?;
+    let now = SystemTime::now();
+    let new = match (&request.certificate, &request.private_key) {
+        (Some(certificate), Some(key)) => import_ca(certificate, key, now)?,
+        (None, None) => new_ca(&cluster.id, now)?,
+        (Some(_), None) | (None, Some(_)) => return Err(ClusterError::IncompleteCa),
+    };
+    let update = ClusterUpdate {
+        certificate_hours: request.certificate_hours,
+        ..ClusterUpdate::default()
+    };
+    let old = &cluster.certificate_authority;
+    let command = if new.certificate == old.certificate {
+        Command::UpdateCluster { update }
+    } else {
+        Command::RotateCa {
+            replaces: old.certificate.clone(),
+            ca: Box::new(cross_sign(old, new)?),
+            update,
+            worker_token: new_secret(),
+            manager_token: new_secret(),
+        }
+    };
+    manager.command(command).await?;
+    Ok(())
+}
+
+/// The progress of the rotation; `None` on a standalone host.
+pub fn view(state: &State) -> Option<CaView> {
+    let ca = &state.cluster.as_ref()?.certificate_authority;
+    let digest = digest_of_pem(&ca.certificate);
+    let name = |node: &Arc<Node>| node.name().to_owned();
+    let is_down = |node: &&Arc<Node>| node.status == NodeStatus::Down;
+    let (skipped, included): (Vec<_>, Vec<_>) =
+        state.nodes.values().partition(|node| is_skipped(node));
+    let has_old_key = |node: &&Arc<Node>| node.description.ca != digest;
+    Some(CaView {
+        pending: pending(state, ca).map(name).collect(),
+        blocked_by: pending(state, ca).filter(is_down).map(name).collect(),
+        skipped: skipped.into_iter().filter(has_old_key).map(name).collect(),
+        certificate: ca.certificate.clone(),
+        rotating: !ca.retiring.is_empty(),
+        nodes: included.len(),
+        renewed: included.len() - pending(state, ca).count(),
+        digest,
+    })
+}

@@ -1,0 +1,152 @@
+//! The errors of joining, changing and leaving a cluster.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use scheduler::control_plane::CommandError;
+use scheduler::control_plane::force_new_cluster::RecoverError;
+use thiserror::Error;
+use wharfie_volume::VolumeError;
+
+use crate::identity::{IdentityError, IdentityStoreError, TokenError};
+use crate::manager::ManagerError;
+use crate::peer::{ListenError, PeerError};
+
+/// An error of joining, changing or leaving a cluster.
+#[derive(Debug, Error)]
+pub enum ClusterError {
+    #[error("this node is already part of cluster {cluster}")]
+    AlreadyMember { cluster: String },
+    #[error("a rootless node cannot be part of a cluster: other hosts do not reach its networks")]
+    Rootless,
+    #[error("this node is not part of a cluster")]
+    NotMember,
+    #[error("this host still runs {}", workloads(.stacks, *.containers))]
+    HasWorkloads {
+        stacks: Vec<String>,
+        containers: usize,
+    },
+    #[error("this host is not empty: it has {found}")]
+    NotEmpty { found: String },
+    #[error("cannot use the state of the backup")]
+    Backup(#[from] RecoverError),
+    #[error("cannot write the restored state")]
+    Snapshot(#[from] ManagerError),
+    #[error("cannot restore a volume")]
+    Volume(#[from] VolumeError),
+    #[error("invalid address `{text}`: {reason}")]
+    InvalidAddress { text: String, reason: &'static str },
+    #[error("no manager was given")]
+    NoManagerGiven,
+    #[error("cannot resolve `{host}`")]
+    Lookup { host: String, source: io::Error },
+    #[error("this host has no address that other nodes can reach")]
+    NoUsableAddress,
+    #[error("this host has several addresses: {}", list(.candidates))]
+    AmbiguousAddress { candidates: Vec<IpAddr> },
+    #[error("a CA needs both a certificate and its private key")]
+    IncompleteCa,
+    #[error("the manager has issued a certificate for another node")]
+    WrongCertificate,
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    #[error(transparent)]
+    Refused(#[from] CommandError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Store(#[from] IdentityStoreError),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("no manager answers: {}", list(.errors))]
+    NoManagerAnswered { errors: Vec<PeerError> },
+    #[error("cannot {action} {path}")]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("this node was demoted, but the other managers have not removed its vote in time")]
+    DemotionPending,
+    #[error("this node is a worker; run this command on a manager ({})", list(.managers))]
+    NotManager { managers: Vec<SocketAddr> },
+}
+
+impl ClusterError {
+    /// A sentence that says what the user can do.
+    pub fn hint(&self) -> Option<String> {
+        match self {
+            Self::AlreadyMember { .. } => {
+                Some("Leave that cluster first with `wharfie leave` (`--force` for a manager).".into())
+            }
+            Self::Rootless => Some("Run the nodes of a cluster as root. `userns-remap` keeps root from their containers.".into()),
+            Self::NotMember => Some(
+                "Create a cluster with `wharfie cluster init`, or join one with `wharfie join`."
+                    .into(),
+            ),
+            Self::HasWorkloads { .. } => Some(
+                "Remove them first (`wharfie down`, `docker rm -f`) and start them again in the cluster: a node that joins runs only what the cluster assigns to it.".into(),
+            ),
+            Self::NotEmpty { .. } => Some(
+                "A backup replaces everything: restore it on a new host, or start a node with another `--data-root`.".into(),
+            ),
+            Self::AmbiguousAddress { .. } => {
+                Some("Choose the one that the other hosts can reach with `--advertise-addr`.".into())
+            }
+            Self::NoUsableAddress => Some("Give one with `--advertise-addr`.".into()),
+            Self::DemotionPending => Some("Try again when they have.".into()),
+            Self::Refused(error) => error.hint(),
+            Self::Listen(_) => Some("Choose another address with `--listen-addr`.".into()),
+            Self::Peer(error) => peer_hint(error),
+            Self::NoManagerAnswered { errors } => errors.iter().find_map(peer_hint),
+            _ => None,
+        }
+    }
+}
+
+fn peer_hint(error: &PeerError) -> Option<String> {
+    let hint = match error {
+        PeerError::Refused { hint, .. } => return hint.clone(),
+        PeerError::Unreachable { .. } | PeerError::TimedOut { .. } => {
+            "Does a manager of the cluster run there, and does the firewall allow TCP to this port?"
+        }
+        PeerError::OtherCluster { .. } => {
+            "The token is for another cluster, or the cluster's CA was rotated since (`wharfie cluster ca --rotate`): print the token again with `wharfie cluster join-token` on a manager."
+        }
+        PeerError::NotYetValid { .. } | PeerError::Expired { .. } => {
+            "Set the clocks of both hosts right."
+        }
+        PeerError::CertificateRefused { .. } => {
+            "If the cluster has removed this node, run `wharfie leave --force`."
+        }
+        PeerError::NotManager { .. } => {
+            "Give the address of a manager: workers do not accept nodes."
+        }
+        _ => return None,
+    };
+    Some(hint.to_owned())
+}
+
+/// Such as `stacks shop, blog and 2 containers`.
+fn workloads(stacks: &[String], containers: usize) -> String {
+    let stacks = match stacks {
+        [] => None,
+        [stack] => Some(format!("stack {stack}")),
+        stacks => Some(format!("stacks {}", stacks.join(", "))),
+    };
+    let containers = match containers {
+        0 => None,
+        1 => Some("1 container".to_owned()),
+        count => Some(format!("{count} containers")),
+    };
+    let workloads: Vec<String> = stacks.into_iter().chain(containers).collect();
+    workloads.join(" and ")
+}
+
+fn list(items: &[impl ToString]) -> String {
+    let texts: Vec<String> = items.iter().map(ToString::to_string).collect();
+    texts.join(", ")
+}

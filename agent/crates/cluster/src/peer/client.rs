@@ -1,0 +1,373 @@
+//! The client side: sends requests to other nodes over pooled connections.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use scheduler::model::id::NodeId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
+
+use super::error::{connection_error, handshake_error};
+use super::exchange::{read_response, set_caller_address, set_caller_program};
+use super::{Identities, PeerAddress, PeerError, UpgradedStream, post, socket};
+use crate::identity;
+use crate::identity::{Identity, IdentityError, Pin};
+
+/// A node in the same cluster answers in milliseconds; on the other side of the world in half a second.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Less than the server's idle timeout.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+/// One for short requests and one for longer ones. Each costs both nodes 20 KB and more.
+const MAX_IDLE_CONNECTIONS_PER_NODE: usize = 2;
+
+/// Sends requests to other nodes. Cheap to clone; all clones share the connections.
+#[derive(Clone)]
+pub struct Peers {
+    identities: Identities,
+    pool: Arc<Mutex<BTreeMap<PeerAddress, Vec<PooledConnection>>>>,
+    certificate_refused: Arc<Notify>,
+}
+
+impl std::fmt::Debug for Peers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Peers")
+    }
+}
+
+struct PooledConnection {
+    sender: SendRequest<Body>,
+    /// The identity with whose certificate it was opened.
+    identity: Arc<Identity>,
+    last_used: Instant,
+}
+
+impl Peers {
+    pub fn new(identities: Identities) -> Self {
+        Self {
+            identities,
+            pool: Arc::default(),
+            certificate_refused: Arc::default(),
+        }
+    }
+
+    /// Returns when a node has refused this node's certificate since the last call.
+    pub async fn certificate_refused(&self) {
+        self.certificate_refused.notified().await;
+    }
+
+    fn report_refusal(&self, error: PeerError) -> PeerError {
+        if matches!(error, PeerError::CertificateRefused { .. }) {
+            self.certificate_refused.notify_one();
+        }
+        error
+    }
+
+    /// Sends a request. The head of the response must come within 30 s; its body has no time limit.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerError`]. A response with an error status is no error.
+    pub async fn request(
+        &self,
+        to: &PeerAddress,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, PeerError> {
+        self.request_within(to, request, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Self::request`], with another time limit for the head of the response.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::request`].
+    pub async fn request_within(
+        &self,
+        to: &PeerAddress,
+        request: Request<Body>,
+        limit: Duration,
+    ) -> Result<Response<Incoming>, PeerError> {
+        let address = to.address;
+        timeout(
+            limit,
+            self.exchange(to, with_common_headers(request)).boxed(),
+        )
+        .await
+        .map_err(|_| PeerError::TimedOut { address, limit })?
+    }
+
+    /// Like [`Self::request`], without a time limit for the response: the caller watches the other node itself. A request
+    /// for another protocol may be answered with 101.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::request`].
+    pub async fn request_without_timeout(
+        &self,
+        to: &PeerAddress,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, PeerError> {
+        self.exchange(to, with_common_headers(request))
+            .boxed()
+            .await
+    }
+
+    /// Sends JSON and reads JSON, within 30 s altogether.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerError`]; [`PeerError::Refused`] for an error status.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        to: &PeerAddress,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, PeerError> {
+        let exchange = async {
+            let response = self.request(to, post(path, body)).await?;
+            read_response(to, response).await
+        };
+        within_response_timeout(to.address, exchange).await
+    }
+
+    /// Opens a stream of its own, with `POST path` and `Upgrade: wharfie`. A header has this node's advertised address.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerError`], also for any other status than 101.
+    pub async fn upgrade(&self, to: &PeerAddress, path: &str) -> Result<UpgradedStream, PeerError> {
+        let address = to.address;
+        let mut request = with_common_headers(post(path, &()));
+        *request.body_mut() = Body::empty();
+        let headers = request.headers_mut();
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, HeaderValue::from_static("wharfie"));
+        let upgrade = async {
+            let identity = self.identity()?;
+            set_caller_address(&mut request, identity.credentials.advertise);
+            let mut sender = self.connect(to, &identity).await?;
+            let response = sender
+                .send_request(request)
+                .await
+                .map_err(|error| connection_error(address, error))?;
+            if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                read_response::<serde_json::Value>(to, response).await?;
+                return Err(PeerError::Broken {
+                    address,
+                    source: "the node answered without an upgrade".into(),
+                });
+            }
+            let upgraded = hyper::upgrade::on(response).await;
+            let upgraded = upgraded.map_err(|error| connection_error(address, error))?;
+            Ok(TokioIo::new(upgraded))
+        };
+        within_response_timeout(address, upgrade)
+            .await
+            .map_err(|error| self.report_refusal(error))
+    }
+
+    /// True if the node completes a TLS handshake at this address.
+    pub async fn is_at(&self, to: &PeerAddress) -> bool {
+        match self.identity() {
+            Ok(identity) => self.connect(to, &identity).await.is_ok(),
+            Err(_) => false,
+        }
+    }
+
+    fn identity(&self) -> Result<Arc<Identity>, PeerError> {
+        let identity = self.identities.borrow().clone();
+        identity.ok_or(PeerError::NotJoined)
+    }
+
+    async fn exchange(
+        &self,
+        to: &PeerAddress,
+        mut request: Request<Body>,
+    ) -> Result<Response<Incoming>, PeerError> {
+        let identity = self.identity()?;
+        let address = to.address;
+        while let Some(mut pooled) = self.take_pooled(to, &identity) {
+            match pooled.sender.try_send_request(request).await {
+                Ok(response) => {
+                    self.return_to_pool(to, pooled.sender, identity);
+                    return Ok(response);
+                }
+                // If the connection was closed before it took the request, another one sends it.
+                Err(mut error) => match error.take_message() {
+                    Some(unsent) => request = unsent,
+                    None => return Err(connection_error(address, error.into_error())),
+                },
+            }
+        }
+        let mut sender = self.connect(to, &identity).await?;
+        let response = sender
+            .send_request(request)
+            .await
+            .map_err(|error| self.report_refusal(connection_error(address, error)))?;
+        self.return_to_pool(to, sender, identity);
+        Ok(response)
+    }
+
+    async fn connect(
+        &self,
+        to: &PeerAddress,
+        identity: &Identity,
+    ) -> Result<SendRequest<Body>, PeerError> {
+        let name = server_name(to)?;
+        let stream = open_tcp(to.address).await?;
+        let config = identity.client_for(&to.node, to.minimum_role);
+        open_http(to, stream, name, config).await
+    }
+
+    fn pool(&self) -> MutexGuard<'_, BTreeMap<PeerAddress, Vec<PooledConnection>>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes an idle connection out of the pool.
+    fn take_pooled(&self, to: &PeerAddress, identity: &Arc<Identity>) -> Option<PooledConnection> {
+        let mut pool = self.pool();
+        let connections = pool.get_mut(to)?;
+        connections.retain(|pooled| {
+            pooled.last_used.elapsed() < POOL_IDLE_TIMEOUT
+                && Arc::ptr_eq(&pooled.identity, identity)
+                && !pooled.sender.is_closed()
+        });
+        let idle = connections
+            .iter()
+            .position(|pooled| pooled.sender.is_ready())
+            .map(|index| connections.swap_remove(index));
+        if connections.is_empty() {
+            pool.remove(to);
+        }
+        idle
+    }
+
+    /// The connection is ready for the next request once the response body was read.
+    fn return_to_pool(&self, to: &PeerAddress, sender: SendRequest<Body>, identity: Arc<Identity>) {
+        let mut pool = self.pool();
+        let connections = pool.entry(to.clone()).or_default();
+        if connections.len() < MAX_IDLE_CONNECTIONS_PER_NODE {
+            connections.push(PooledConnection {
+                sender,
+                identity,
+                last_used: Instant::now(),
+            });
+        }
+    }
+}
+
+/// The client of a node without a valid certificate. It talks to managers of the pinned cluster only.
+pub struct JoinClient(Arc<ClientConfig>);
+
+impl JoinClient {
+    pub(crate) fn new(pin: Pin) -> Result<Self, IdentityError> {
+        Ok(Self(Arc::new(identity::joining_client(pin)?)))
+    }
+
+    /// Sends JSON and reads JSON, within 30 s altogether. `body` gets the local address of the connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`Peers::call`].
+    pub async fn call<B: Serialize, T: DeserializeOwned>(
+        &self,
+        address: SocketAddr,
+        path: &str,
+        body: impl FnOnce(SocketAddr) -> B,
+    ) -> Result<T, PeerError> {
+        // The pin identifies the cluster, and any of its managers may answer.
+        let to = PeerAddress::manager(NodeId::new("joining"), address);
+        let name = server_name(&to)?;
+        let exchange = async {
+            let stream = open_tcp(address).await?;
+            let local = stream
+                .local_addr()
+                .map_err(|source| PeerError::Unreachable { address, source })?;
+            let mut sender = open_http(&to, stream, name, self.0.clone()).await?;
+            let request = with_common_headers(post(path, &body(local)));
+            let response = sender
+                .send_request(request)
+                .await
+                .map_err(|error| connection_error(address, error))?;
+            read_response(&to, response).await
+        };
+        within_response_timeout(address, exchange).await
+    }
+}
+
+async fn within_response_timeout<T>(
+    address: SocketAddr,
+    exchange: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    let limit = RESPONSE_TIMEOUT;
+    let result = timeout(limit, exchange).await;
+    result.map_err(|_| PeerError::TimedOut { address, limit })?
+}
+
+fn server_name(to: &PeerAddress) -> Result<ServerName<'static>, PeerError> {
+    identity::server_name(&to.node).map_err(|error| PeerError::Broken {
+        address: to.address,
+        source: error.into(),
+    })
+}
+
+async fn open_tcp(address: SocketAddr) -> Result<TcpStream, PeerError> {
+    let limit = CONNECT_TIMEOUT;
+    let stream = timeout(limit, TcpStream::connect(address))
+        .await
+        .map_err(|_| PeerError::TimedOut { address, limit })?
+        .map_err(|source| PeerError::Unreachable { address, source })?;
+    socket::configure(&stream);
+    Ok(stream)
+}
+
+async fn open_http(
+    to: &PeerAddress,
+    stream: TcpStream,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> Result<SendRequest<Body>, PeerError> {
+    let (address, limit) = (to.address, HANDSHAKE_TIMEOUT);
+    let stream = timeout(limit, TlsConnector::from(config).connect(name, stream))
+        .await
+        .map_err(|_| PeerError::TimedOut { address, limit })?
+        .map_err(|error| handshake_error(to, error))?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(|error| connection_error(address, error))?;
+    tasks::spawn(async move {
+        if let Err(error) = connection.with_upgrades().await {
+            tracing::debug!(%address, %error, "the connection to a node was interrupted");
+        }
+    });
+    Ok(sender)
+}
+
+/// Adds the headers of every request: `Host`, which HTTP/1.1 requires, and the program. The certificate identifies the node.
+fn with_common_headers(mut request: Request<Body>) -> Request<Body> {
+    set_caller_program(&mut request);
+    let host = HeaderValue::from_static("wharfie");
+    request.headers_mut().insert(HOST, host);
+    // hyper would open a tunnel for a forwarded `CONNECT`.
+    if *request.method() == Method::CONNECT {
+        *request.method_mut() = Method::POST;
+    }
+    request
+}

@@ -1,0 +1,145 @@
+//! Puts the state of a backup on an empty host, which takes the place of the node that made the backup.
+//!
+//!     DATA/restored/{node-id, manager/, cluster/} and the volumes ─► scheduled ─► restart: they replace those of DATA
+//!
+//! The host takes over the id of the lost node, so that workers that are still there accept it as their manager, and its
+//! containers and volumes are where the state says. It has a key of its own: managers refuse the lost node from then on.
+//! No token of the backup is valid: see [`revoke_tokens`].
+//! Until the transition is scheduled, nothing of it counts, and the next start deletes it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::sync::Arc;
+
+use scheduler::control_plane::restore::{NewHost, restore};
+use scheduler::model::data::Data;
+use scheduler::model::id::NodeId;
+use scheduler::reconcile::data::loss;
+use scheduler::reconcile::data::standalone;
+use scheduler::state::State;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::{durable, host_paths};
+use wharfie_volume::StagedVolume;
+
+use super::advertise::{self, AddressOptions};
+use super::identity::{self, Store};
+use super::manager::{self, ManagerHandle};
+use super::transition::{RESTORED, Transition};
+use super::{ClusterError, InitRequest, Membership};
+
+/// A backup that was read completely.
+pub struct ClusterBackup {
+    /// The manager that made it.
+    pub node: NodeId,
+    pub state: State,
+    pub volumes: Vec<(String, StagedVolume)>,
+}
+
+impl Membership {
+    /// Refuses a host that has anything that a restore would replace.
+    pub fn ensure_empty(&self, state: &State) -> Result<(), ClusterError> {
+        self.ensure_standalone()?;
+        let containers = state.services.values();
+        let containers = containers.filter(|service| service.is_standalone()).count();
+        let counts = [
+            ("stack", state.stacks.len()),
+            ("container", containers),
+            ("volume", state.volumes.len()),
+            ("secret", state.secrets.len()),
+            ("config", state.configs.len()),
+        ];
+        let found: Vec<String> = counts
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(kind, count)| format!("{count} {kind}{}", if count == 1 { "" } else { "s" }))
+            .collect();
+        if found.is_empty() {
+            return Ok(());
+        }
+        let found = found.join(", ");
+        Err(ClusterError::NotEmpty { found })
+    }
+
+    /// Makes this host continue from a backup. The process restarts afterwards. Returns the data that no node has.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`]; the host is as before.
+    pub async fn restore(
+        &self,
+        manager: &ManagerHandle,
+        backup: ClusterBackup,
+        request: &InitRequest,
+    ) -> Result<Vec<Data>, ClusterError> {
+        let _change = self.change_lock.lock().await;
+        self.ensure_empty(&manager.state())?;
+        let (root, now) = (&self.config.data_root, wall_time());
+        let staged = root.join(RESTORED);
+        let failed = |source: io::Error| ClusterError::Io {
+            action: "write",
+            path: staged.clone(),
+            source,
+        };
+        // Of an earlier attempt.
+        let removed = fs::remove_dir_all(&staged);
+        if let Err(error) = removed
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(failed(error));
+        }
+        // Also without an identity: this one replaces the host's own.
+        fs::create_dir_all(staged.join("cluster")).map_err(failed)?;
+        let records = backup.state.data.values();
+        let services = backup.state.services.values();
+        let data = (records.map(|record| record.data.clone()))
+            .chain(services.flat_map(|service| standalone::paths(service)));
+        let paths = data.filter_map(|data| match data {
+            Data::HostPath { path, .. } => Some(path),
+            Data::Volume { .. } | Data::AnonymousVolumes { .. } => None,
+        });
+        let volumes = backup.state.volumes.values();
+        let devices = volumes.filter_map(|volume| Some(volume.spec.host_device()?.to_owned()));
+        let paths = paths.chain(devices);
+        let mut host = NewHost {
+            paths: paths.filter(|path| host_paths::has_files(path)).collect(),
+            ..NewHost::default()
+        };
+        if let Some(cluster) = &backup.state.cluster {
+            let options =
+                AddressOptions::parse(request.listen.as_deref(), request.advertise.as_deref())?;
+            let addresses = options.resolve(&advertise::candidate_addresses())?;
+            let key = identity::new_key()?;
+            let identity =
+                self.sign_certificate_for(&backup.node, cluster, &key, addresses, (0, 0))?;
+            Store::new(&staged, &self.key)?.save(&identity.credentials)?;
+            host.address = Some(addresses.1);
+            host.public_key = identity.certificate.public_key;
+        }
+        let volumes: BTreeSet<String> = (backup.volumes.iter())
+            .map(|(name, _)| name.clone())
+            .collect();
+        let mut state = restore(backup.state, &backup.node, host, &volumes, now)?;
+        revoke_tokens(&mut state);
+        manager::write_first_snapshot(&staged.join("manager"), &backup.node, &self.key, &state)?;
+        durable::replace(&staged.join("node-id"), backup.node.as_str().as_bytes())
+            .map_err(failed)?;
+        for (name, volume) in backup.volumes {
+            volume.keep_for_restart(&name, now).await?;
+        }
+        Transition::Restored.schedule(root)?;
+        self.restart.cancel();
+        Ok(loss::lost(&state))
+    }
+}
+
+/// Replaces the join tokens, and removes the API tokens with their sessions. A backup cannot tell which of them were revoked
+/// after it was made.
+fn revoke_tokens(state: &mut State) {
+    state.ui_access = Arc::default();
+    if let Some(cluster) = &mut state.cluster {
+        let cluster = Arc::make_mut(cluster);
+        cluster.worker_token = identity::new_secret();
+        cluster.manager_token = identity::new_secret();
+    }
+}

@@ -1,0 +1,137 @@
+//! Updates services when their image's name gets a new digest in its registry: `x-wharfie: {follow: 10m}`.
+//!
+//!     leader: is it due? ─► registry: digest of the name ─► another one: deploy the service with it, as last deployed
+//!
+//! The update is an ordinary one, with its policy and an entry in the history. A registry that does not answer is asked
+//! again after the interval. An image that was rolled back is not deployed again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::control_plane::command::{Command, Dependencies, DeployOptions};
+use scheduler::control_plane::history;
+use scheduler::model::id::ServiceId;
+use scheduler::model::image::{ImagePin, registry_of};
+use scheduler::model::service::{Service, ServiceMode};
+use scheduler::state::State;
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{info, warn};
+use wharfie_cluster::manager::ManagerHandle;
+use wharfie_image::{Credentials, Platform};
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::puller::{ImageRequest, Puller};
+
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// A leader may change, and services may come: it looks again after this time at the latest.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// Runs on every manager; only the leader asks registries.
+pub async fn run(manager: ManagerHandle, puller: Arc<Puller>) {
+    let mut due: BTreeMap<ServiceId, Instant> = BTreeMap::new();
+    let mut states = manager.states();
+    loop {
+        // Most clusters follow no image.
+        if states
+            .wait_for(|state| following(state).next().is_some())
+            .await
+            .is_err()
+        {
+            return;
+        }
+        let state = manager.state();
+        let now = Instant::now();
+        due.retain(|id, _| state.services.contains_key(id));
+        let is_leader = manager.raft_status().borrow().is_leader;
+        for (service, interval) in following(&state) {
+            let next = due.entry(service.id.clone()).or_insert(now + interval);
+            if !is_leader || *next > now {
+                continue;
+            }
+            *next = now + interval;
+            if let Err(reason) = follow(&manager, &puller, &state, service).await {
+                let image = &service.spec.container.image;
+                warn!(%service, %image, "cannot follow the image: {reason}");
+            }
+        }
+        let first = due.values().min().copied().unwrap_or(now + MAX_PAUSE);
+        sleep_until(
+            first
+                .min(now + MAX_PAUSE)
+                .max(now + Duration::from_millis(100)),
+        )
+        .await;
+    }
+}
+
+/// The services that follow their image, with the interval.
+fn following(state: &State) -> impl Iterator<Item = (&Arc<Service>, Duration)> {
+    let services = state.services.values();
+    services
+        .filter(|service| service.removal.is_none() && !is_stopped(service))
+        .filter_map(|service| Some((service, service.spec.policy.follow?)))
+}
+
+/// True if a user has stopped the service, or a part of it: a deployment would start it.
+fn is_stopped(service: &Service) -> bool {
+    !service.stopped_slots.is_empty() || service.job.as_ref().is_some_and(|job| job.is_stopped)
+}
+
+async fn follow(
+    manager: &ManagerHandle,
+    puller: &Puller,
+    state: &State,
+    service: &Service,
+) -> Result<(), String> {
+    let (Some(stack), container) = (&service.stack, &service.spec.container) else {
+        return Ok(());
+    };
+    let login = (state.stacks.get(stack))
+        .and_then(|row| row.logins.get(registry_of(&container.image)))
+        .and_then(|login| Credentials::from_header(login.reveal()).ok());
+    let platform: Option<Platform> =
+        (container.platform.as_deref()).and_then(|platform| platform.parse().ok());
+    let request = ImageRequest {
+        pin: None,
+        login: login.as_ref(),
+        ..ImageRequest::of(container, platform.as_ref())
+    };
+    let image = match timeout(REGISTRY_TIMEOUT, puller.resolve_remote(request)).await {
+        Ok(image) => image.map_err(|error| ErrorChain(&error).to_string())?,
+        Err(_) => return Err("the registry did not answer in time".to_owned()),
+    };
+    let pin = ImagePin {
+        id: image.id.to_string(),
+        digest: Some(image.digest.to_string()),
+    };
+    if container
+        .pin
+        .as_ref()
+        .is_some_and(|known| known.is_same(&pin))
+        || history::has_rejected(state, stack, &service.spec.name, &pin)
+    {
+        return Ok(());
+    }
+    let Some(last) = history::deployments(state, stack).last() else {
+        return Ok(());
+    };
+    let name = service.spec.name.clone();
+    info!(%service, image = %container.image, digest = %image.digest, "the image has changed");
+    let mut options = DeployOptions {
+        services: vec![name.clone()],
+        dependencies: Dependencies::Ignore,
+        pins: [(name.clone(), pin)].into(),
+        by: format!("new image {}", container.image),
+        ..DeployOptions::default()
+    };
+    if let ServiceMode::Replicated { replicas } = service.spec.mode {
+        options.scale.insert(name, replicas);
+    }
+    let command = Command::Deploy {
+        stack: last.definition.clone(),
+        options,
+    };
+    let answer = manager.command(command).await;
+    answer.map(drop).map_err(|error| error.to_string())
+}

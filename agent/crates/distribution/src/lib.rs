@@ -1,0 +1,196 @@
+//! Distributes images among the nodes of the cluster, so that a cluster needs no registry.
+//!
+//!     image id ──► [`locate`]: a manager lists the nodes that may have it:
+//!                     │        those whose containers run it, then managers, then all others
+//!                     ▼
+//!                  [`peer_pull`] asks a few of them for their manifest ──► pulls each layer from another one
+//!                                                                              │
+//!     a node that has the image ◄── [`serve`] checks that this node may pull it ◄──┘
+//!
+//! There is no index of image locations: the replicated state says which image each container runs,
+//! so a node that has pulled an image soon serves it, too. A wrong hint costs one request. Each blob
+//! is verified by its digest, whichever node sent it.
+//!
+//! A *name* is resolved by the managers first, then by its registry, and by workers only if neither
+//! knows it, with a warning to the user: a worker could put its own program into every service. A *digest*
+//! counts only with the manifests that prove it.
+//!
+//! A worker may pull only the images of its own tasks, a manager may pull all. A node serves a few
+//! blobs at a time and answers "busy" to the other nodes, which then pull from those served first.
+//!
+//! To other engines, a node can be a [`registry`]. What they push gets to the other nodes in the same way.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub mod follow;
+pub mod image_policy;
+mod locate;
+mod peer_pull;
+pub mod puller;
+pub mod registry;
+mod serve;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use scheduler::model::image::{ImagePin, registry_of};
+use scheduler::state::State;
+use thiserror::Error;
+use tokio::sync::{Semaphore, watch};
+use wharfie_cluster::Membership;
+use wharfie_cluster::peer::{Caller, Handler, RequiredRole, Router};
+use wharfie_image::{Image, ImageError, Images, Reference};
+use wharfie_sys::body::Body;
+
+use self::locate::PullGrant;
+
+/// Blobs that this node sends at a time, to all nodes together: more would slow each of them down.
+const MAX_CONCURRENT_UPLOADS: usize = 4;
+
+/// The images of the other nodes, and this node's images for them: see the module.
+pub struct PeerImages {
+    membership: Arc<Membership>,
+    images: Arc<Images>,
+    /// The replicated state, on a manager.
+    states: OnceLock<watch::Receiver<Arc<State>>>,
+    uploads: Arc<Semaphore>,
+    /// The name of the cluster's own registry.
+    registry: Option<String>,
+    /// The pulls that a manager has allowed, and when.
+    grants: Mutex<BTreeMap<PullGrant, Instant>>,
+}
+
+/// An error while pulling an image from another node.
+#[derive(Debug, Error)]
+pub enum PeerImageError {
+    #[error("cannot find the nodes that have {image}, because no manager answered: {reason}")]
+    NoManager { image: String, reason: String },
+    #[error("no node has {image}")]
+    NotFound { image: String },
+    /// Some nodes have the image, and all of them failed to send it.
+    #[error("cannot pull {image} from another node: {reason}")]
+    Failed { image: String, reason: String },
+    #[error(transparent)]
+    Image(#[from] ImageError),
+}
+
+/// The image that a name stands for on one node.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct LocalImage {
+    pub pin: ImagePin,
+    /// The time of the last pull, load or tag on that node: seconds since the Unix epoch.
+    pub updated: u64,
+    /// The time at which it was pushed to that node's registry.
+    #[serde(default)]
+    pub pushed: Option<u64>,
+    /// `80/tcp`.
+    #[serde(default)]
+    pub exposed_ports: BTreeSet<String>,
+}
+
+impl PeerImages {
+    /// `registry` is the name of the cluster's own registry, if this node knows one.
+    pub fn new(
+        membership: Arc<Membership>,
+        images: Arc<Images>,
+        registry: Option<String>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            registry,
+            membership,
+            images,
+            states: OnceLock::new(),
+            uploads: Arc::new(Semaphore::new(MAX_CONCURRENT_UPLOADS)),
+            grants: Mutex::default(),
+        })
+    }
+
+    /// Adds the routes of every node: blobs for other nodes, and image names resolved for managers.
+    pub fn blob_routes(self: &Arc<Self>, router: Router) -> Router {
+        router
+            .route(
+                serve::BLOBS_PATH,
+                RequiredRole::Member,
+                handler(self, serve::serve_blob),
+            )
+            .route(
+                locate::RESOLVE_PATH,
+                RequiredRole::Manager,
+                handler(self, locate::serve_name),
+            )
+            .route(
+                registry::managers::PATH,
+                RequiredRole::Manager,
+                handler(self, registry::managers::serve),
+            )
+    }
+
+    /// Adds the routes of a manager: the nodes that may have an image, and permissions to pull.
+    pub fn manager_routes(
+        self: &Arc<Self>,
+        router: Router,
+        states: watch::Receiver<Arc<State>>,
+    ) -> Router {
+        // Fails only on a second call, and a process has one manager.
+        let _ = self.states.set(states);
+        router
+            .route(
+                locate::PROVIDERS_PATH,
+                RequiredRole::Member,
+                handler(self, locate::serve_providers),
+            )
+            .route(
+                locate::ACCESS_PATH,
+                RequiredRole::Member,
+                handler(self, locate::serve_access),
+            )
+    }
+
+    /// True if there may be other nodes to pull from.
+    pub fn is_in_cluster(&self) -> bool {
+        self.membership.role().is_some()
+    }
+
+    /// True for names of the cluster's own registry: no other registry has its images.
+    pub fn hosts(&self, name: &str) -> bool {
+        self.registry.as_deref() == Some(registry_of(name))
+    }
+
+    /// Resolves a name to an image of this node.
+    pub fn resolve_locally(&self, name: &str) -> Option<LocalImage> {
+        let image = self.images.resolve(name).ok()?;
+        Some(LocalImage {
+            pin: pin_of(&image, name),
+            updated: image.updated,
+            pushed: self.images.pushed_at(name),
+            exposed_ports: image.config.defaults.exposed_ports.clone(),
+        })
+    }
+}
+
+/// Makes a handler of a function that needs the images.
+fn handler<F, Responding>(peer_images: &Arc<PeerImages>, respond: F) -> Handler
+where
+    F: Fn(Arc<PeerImages>, Caller, Request<Incoming>) -> Responding + Send + Sync + 'static,
+    Responding: Future<Output = Response<Body>> + Send + 'static,
+{
+    let peer_images = peer_images.clone();
+    Arc::new(move |caller, request| Box::pin(respond(peer_images.clone(), caller, request)))
+}
+
+/// Pins a name to an image. The digest is the one that the registry of that name has for the image.
+pub fn pin_of(image: &Image, name: &str) -> ImagePin {
+    let name: Option<Reference> = name.parse().ok();
+    let wanted = name.as_ref().and_then(Reference::digest);
+    let digest = (image.digests.iter())
+        .filter(|known| name.as_ref().is_some_and(|name| known.is_beside(name)))
+        .filter_map(Reference::digest)
+        .find(|digest| wanted.is_none_or(|wanted| wanted == *digest))
+        .map(ToString::to_string);
+    ImagePin {
+        id: image.id.to_string(),
+        digest,
+    }
+}

@@ -1,0 +1,349 @@
+//! Finds the nodes that may have an image, decides which nodes may pull it, and resolves image names
+//! on other nodes.
+//!
+//! A manager answers the first two from the replicated state; a worker asks a manager.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::ready;
+use futures::{StreamExt as _, stream};
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode};
+use rand::seq::SliceRandom as _;
+use scheduler::assignment::build::spec_of;
+use scheduler::model::id::NodeId;
+use scheduler::model::node::{NodeStatus, Role};
+use scheduler::state::State;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use wharfie_cluster::peer;
+use wharfie_cluster::peer::{Caller, CallerRole, PeerAddress};
+use wharfie_image::{DigestProof, ImageId, Reference};
+use wharfie_sys::body::Body;
+
+use super::{LocalImage, PeerImageError, PeerImages};
+
+pub(super) const PROVIDERS_PATH: &str = "/peer/images/providers";
+pub(super) const ACCESS_PATH: &str = "/peer/images/access";
+pub(super) const RESOLVE_PATH: &str = "/peer/images/resolve";
+
+/// In a large cluster either the first nodes of the list have the image, or none has it.
+const MAX_PROVIDERS: usize = 64;
+/// Replication to a manager that lags behind takes less: it knows the task by then.
+const REPLICATION_LAG_TIMEOUT: Duration = Duration::from_secs(2);
+const GRANT_TTL: Duration = Duration::from_secs(60);
+/// Nodes that have not resolved a name by then are left out.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_CONCURRENT_RESOLVES: usize = 64;
+
+#[derive(Serialize, Deserialize)]
+struct ProvidersRequest {
+    /// The image's id.
+    image: String,
+}
+
+/// A permission for a node to pull an image.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct PullGrant {
+    node: NodeId,
+    image: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ResolveRequest {
+    name: String,
+}
+
+/// The image that another node has for a name.
+#[derive(Serialize, Deserialize)]
+struct ResolveResponse {
+    #[serde(flatten)]
+    image: LocalImage,
+    #[serde(default)]
+    proof: DigestProof,
+}
+
+impl ResolveResponse {
+    /// Returns the image without a digest that is not proved; `None` if `name` is a digest or an id of another image.
+    fn verify(self, name: &str) -> Option<LocalImage> {
+        let Self { mut image, proof } = self;
+        let (reference, id): (Reference, ImageId) =
+            (name.parse().ok()?, image.pin.id.parse().ok()?);
+        if reference.looks_like_id() && !image.pin.id.starts_with(name) {
+            return None;
+        }
+        let claimed = (image.pin.digest.take()).and_then(|digest| digest.parse().ok());
+        let digest = reference.digest().copied().or(claimed);
+        let proven = digest.filter(|digest| proof.proves(digest, &id));
+        image.pin.digest = proven.map(|digest| digest.to_string());
+        (proven.is_some() || reference.digest().is_none()).then_some(image)
+    }
+}
+
+/// Nodes that may have an image, the most likely first.
+type Providers = Vec<(NodeId, SocketAddr)>;
+
+/// Lists the nodes whose containers run the image, then managers, which users push images to, then
+/// all others. Each group is shuffled, to spread the load.
+fn providers(state: &State, image: &str, requester: &NodeId) -> Providers {
+    let nodes_running_it: BTreeSet<&NodeId> = (state.tasks.values())
+        .filter(|task| task.status.image_id.as_deref() == Some(image))
+        .filter_map(|task| task.node.as_ref())
+        .collect();
+    let (mut running, mut managers, mut workers) = (Vec::new(), Vec::new(), Vec::new());
+    for node in state.nodes.values() {
+        if node.id == *requester || node.status != NodeStatus::Ready {
+            continue;
+        }
+        let group = if nodes_running_it.contains(&node.id) {
+            &mut running
+        } else if node.role == Role::Manager {
+            &mut managers
+        } else {
+            &mut workers
+        };
+        group.extend(node.address.map(|address| (node.id.clone(), address)));
+    }
+    let mut groups = [running, managers, workers];
+    let mut rng = rand::rng();
+    groups.iter_mut().for_each(|group| group.shuffle(&mut rng));
+    let mut providers = groups.concat();
+    providers.truncate(MAX_PROVIDERS);
+    providers
+}
+
+/// True for a manager, and for a worker with a task that needs the image.
+fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
+    if (state.nodes.get(node)).is_some_and(|node| node.role == Role::Manager) {
+        return true;
+    }
+    state
+        .node_tasks(node)
+        .filter(|task| !task.status.state.is_terminal())
+        .filter_map(|task| spec_of(state, task))
+        .any(|spec| spec.container.pins().any(|pin| pin.id == image))
+}
+
+impl PeerImages {
+    /// The nodes that may have an image, according to this manager or another one.
+    pub(super) async fn providers(&self, image: &str) -> Result<Vec<PeerAddress>, PeerImageError> {
+        let providers = match self.states.get() {
+            Some(states) => providers(&states.borrow(), image, self.membership.node()),
+            None => {
+                let request = ProvidersRequest {
+                    image: image.to_owned(),
+                };
+                let response = self.ask_managers(PROVIDERS_PATH, &request).await;
+                response.map_err(|reason| PeerImageError::NoManager {
+                    image: image.to_owned(),
+                    reason,
+                })?
+            }
+        };
+        Ok(providers
+            .into_iter()
+            .map(|(node, address)| PeerAddress::member(node, address))
+            .collect())
+    }
+
+    /// True if a node may pull an image from this one. While no manager answers, only managers may.
+    pub(super) async fn allows(&self, caller: &Caller, image: &str) -> bool {
+        if caller.role == CallerRole::Manager {
+            return true;
+        }
+        if let Some(states) = self.states.get() {
+            return may_pull_soon(states.clone(), &caller.node, image).await;
+        }
+        let grant = PullGrant {
+            node: caller.node.clone(),
+            image: image.to_owned(),
+        };
+        if self.has_grant(&grant) {
+            return true;
+        }
+        let response = self.ask_managers(ACCESS_PATH, &grant).await;
+        let is_allowed = response.unwrap_or(false);
+        if is_allowed {
+            self.grants().insert(grant, Instant::now());
+        }
+        is_allowed
+    }
+
+    fn has_grant(&self, grant: &PullGrant) -> bool {
+        let mut grants = self.grants();
+        grants.retain(|_, granted_at| granted_at.elapsed() < GRANT_TTL);
+        grants.contains_key(grant)
+    }
+
+    fn grants(&self) -> MutexGuard<'_, BTreeMap<PullGrant, Instant>> {
+        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Resolves a name on the other managers; of several images the latest counts.
+    pub async fn resolve_on_managers(&self, name: &str) -> Option<LocalImage> {
+        Some(self.resolve_on(self.other_managers(), name).await?.0)
+    }
+
+    pub(super) fn other_managers(&self) -> Vec<PeerAddress> {
+        match self.states.get() {
+            Some(states) => self.other_nodes(&states.borrow(), Role::Manager),
+            None => self.membership.managers(),
+        }
+    }
+
+    /// The image that was pushed last to the cluster's own registry under a name, if that was after `since` (seconds since
+    /// the Unix epoch).
+    pub async fn pushed_since(&self, name: &str, since: u64) -> Option<LocalImage> {
+        if !self.hosts(name) {
+            return None;
+        }
+        let newest = self.newest(name).await;
+        newest.filter(|image| image.pushed.is_some_and(|pushed| pushed >= since))
+    }
+
+    /// The image that a name of the cluster's own registry stands for.
+    pub(super) async fn newest(&self, name: &str) -> Option<LocalImage> {
+        let others = self.resolve_on_managers(name).await;
+        let all = others.into_iter().chain(self.resolve_locally(name));
+        all.max_by_key(|image| (image.pushed, image.updated))
+    }
+
+    /// Resolves a name on the workers, and returns the worker that has the image, too.
+    pub async fn resolve_on_workers(&self, name: &str) -> Option<(LocalImage, NodeId)> {
+        let states = self.states.get()?;
+        let workers = self.other_nodes(&states.borrow(), Role::Worker);
+        self.resolve_on(workers, name).await
+    }
+
+    async fn resolve_on(
+        &self,
+        nodes: Vec<PeerAddress>,
+        name: &str,
+    ) -> Option<(LocalImage, NodeId)> {
+        let request = &ResolveRequest {
+            name: name.to_owned(),
+        };
+        let peers = self.membership.peers();
+        let resolve = async |node: PeerAddress| {
+            let response = peers.call::<Option<ResolveResponse>>(&node, RESOLVE_PATH, request);
+            Some((response.await.ok()??.verify(name)?, node.node))
+        };
+        let images = stream::iter(nodes)
+            .map(resolve)
+            .buffer_unordered(MAX_CONCURRENT_RESOLVES)
+            .take_until(sleep(RESOLVE_TIMEOUT))
+            .filter_map(ready);
+        latest(images.collect().await)
+    }
+
+    /// The ready nodes with this role, without this one.
+    fn other_nodes(&self, state: &State, role: Role) -> Vec<PeerAddress> {
+        let own = self.membership.node();
+        (state.nodes.values())
+            .filter(|node| node.role == role && node.status == NodeStatus::Ready && node.id != *own)
+            .filter_map(|node| {
+                let (id, address) = (node.id.clone(), node.address?);
+                Some(match role {
+                    Role::Manager => PeerAddress::manager(id, address),
+                    Role::Worker => PeerAddress::member(id, address),
+                })
+            })
+            .collect()
+    }
+
+    /// Returns the response of the first manager that answers, or the error of the last one asked.
+    async fn ask_managers<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        request: &impl Serialize,
+    ) -> Result<T, String> {
+        let mut managers = self.membership.managers();
+        managers.shuffle(&mut rand::rng());
+        let mut reason = "this node knows no manager".to_owned();
+        for manager in &managers {
+            match self.membership.peers().call(manager, path, request).await {
+                Ok(response) => return Ok(response),
+                Err(error) => reason = error.to_string(),
+            }
+        }
+        Err(reason)
+    }
+}
+
+/// The image that was pushed last, or else updated last. Of two in the same second every caller picks the same one.
+fn latest(images: Vec<(LocalImage, NodeId)>) -> Option<(LocalImage, NodeId)> {
+    images.into_iter().max_by(|(a, node_a), (b, node_b)| {
+        let (time_a, time_b) = ((a.pushed, a.updated), (b.pushed, b.updated));
+        (time_a, node_b).cmp(&(time_b, node_a))
+    })
+}
+
+/// Waits a moment for a task that this manager does not know yet.
+async fn may_pull_soon(
+    mut states: watch::Receiver<Arc<State>>,
+    node: &NodeId,
+    image: &str,
+) -> bool {
+    let allowed = states.wait_for(|state| may_pull(state, node, image));
+    matches!(timeout(REPLICATION_LAG_TIMEOUT, allowed).await, Ok(Ok(_)))
+}
+
+pub(super) async fn serve_providers(
+    peer_images: Arc<PeerImages>,
+    caller: Caller,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let Some(states) = peer_images.states.get() else {
+        return not_a_manager();
+    };
+    match peer::read_json::<ProvidersRequest>(request.into_body()).await {
+        Ok(request) => {
+            let state = states.borrow().clone();
+            peer::answer(&providers(&state, &request.image, &caller.node))
+        }
+        Err(reason) => peer::refuse(StatusCode::BAD_REQUEST, reason),
+    }
+}
+
+pub(super) async fn serve_access(
+    peer_images: Arc<PeerImages>,
+    _caller: Caller,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let Some(states) = peer_images.states.get() else {
+        return not_a_manager();
+    };
+    match peer::read_json::<PullGrant>(request.into_body()).await {
+        Ok(grant) => peer::answer(&may_pull_soon(states.clone(), &grant.node, &grant.image).await),
+        Err(reason) => peer::refuse(StatusCode::BAD_REQUEST, reason),
+    }
+}
+
+pub(super) async fn serve_name(
+    peer_images: Arc<PeerImages>,
+    _caller: Caller,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    match peer::read_json::<ResolveRequest>(request.into_body()).await {
+        Ok(request) => peer::answer(&resolve_with_proof(&peer_images, &request.name).await),
+        Err(reason) => peer::refuse(StatusCode::BAD_REQUEST, reason),
+    }
+}
+
+async fn resolve_with_proof(peer_images: &PeerImages, name: &str) -> Option<ResolveResponse> {
+    let image = peer_images.resolve_locally(name)?;
+    let id: ImageId = image.pin.id.parse().ok()?;
+    let proof = peer_images.images.digest_proof(&id).await;
+    Some(ResolveResponse { image, proof })
+}
+
+fn not_a_manager() -> Response<Body> {
+    peer::refuse(StatusCode::NOT_FOUND, "this node is not a manager")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,287 @@
+//! Pulls an image from the nodes that have it.
+//!
+//!     providers ─► manifests (of a few nodes at a time, until enough have the image) ─► pull ──► here
+//!         ▲                                                                              │
+//!         └──────────────────── all busy, or all have failed ◄───────────────────────────┘
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::{BoxFuture, FutureExt as _};
+use hyper::header::{HeaderValue, RANGE};
+use hyper::{Request, StatusCode};
+use scheduler::model::image::ImagePin;
+use tokio::time::Instant;
+use wharfie_cluster::peer::{PeerAddress, Peers};
+use wharfie_image::{
+    BlobError, BlobStream, Digest, Image, ImageError, ImageId, ImageProviders, PeerManifest,
+    PeerPullError, PeerSources, Platform, Progress, Reference, RemoteImage,
+};
+use wharfie_sys::body::{Body, collect};
+
+use super::{PeerImageError, PeerImages, serve};
+
+/// Nodes that are asked for their manifest at a time.
+const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// No more nodes are asked once so many have the image.
+const MAX_SOURCES: usize = 4;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After all sources have failed, other ones are looked for, up to so many times in all.
+const MAX_ATTEMPTS: u32 = 3;
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// The longest wait for nodes that are busy with uploads to others.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The nodes that have one image, each with its manifest.
+#[derive(Default)]
+struct Sources {
+    nodes: Vec<PeerAddress>,
+    manifests: Vec<PeerManifest>,
+    /// The error of another node that did not send its manifest.
+    error: Option<String>,
+}
+
+/// Reads the blobs of one image from the nodes that have it.
+struct BlobClient {
+    peers: Peers,
+    image: ImageId,
+    nodes: Vec<PeerAddress>,
+}
+
+impl PeerImages {
+    /// Pulls an image from the nodes that have it, and tags it with the name that it was deployed by.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerImageError`] when no node has it or could send it; a retry may succeed.
+    pub async fn pull(
+        &self,
+        pin: &ImagePin,
+        name: &Reference,
+        platform: &Platform,
+        progress: &Progress,
+    ) -> Result<Arc<Image>, PeerImageError> {
+        let not_found = || PeerImageError::NotFound {
+            image: name.to_string(),
+        };
+        let id: ImageId = pin.id.parse().map_err(|_| not_found())?;
+        let busy_deadline = Instant::now() + BUSY_TIMEOUT;
+        let mut attempt = 1;
+        loop {
+            let providers = self.providers(&pin.id).await?;
+            let sources = self.find_sources(providers, &id).await;
+            if sources.nodes.is_empty() {
+                return Err(match sources.error {
+                    None => not_found(),
+                    Some(reason) => failed(name, reason),
+                });
+            }
+            let client = BlobClient {
+                peers: self.membership.peers().clone(),
+                image: id,
+                nodes: sources.nodes,
+            };
+            let sources = PeerSources {
+                manifests: &sources.manifests,
+                providers: &client,
+            };
+            let names = names(name, pin);
+            let pulled = self
+                .images
+                .pull_from_peers(&id, names, platform, sources, progress);
+            match pulled.await {
+                Ok(image) => return Ok(image),
+                Err(ImageError::PeerPull(PeerPullError::Busy))
+                    if Instant::now() < busy_deadline => {}
+                Err(ImageError::PeerPull(error)) if attempt == MAX_ATTEMPTS => {
+                    return Err(failed(name, error.to_string()));
+                }
+                Err(ImageError::PeerPull(error)) => {
+                    tracing::debug!(image = %name, %error, "cannot pull from these nodes, looking for others");
+                    attempt += 1;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// The image and the digest that a name of the cluster's own registry stands for.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError::NoSuchImage`] if it was not pushed to a manager.
+    pub async fn resolve_hosted(&self, name: &Reference) -> Result<RemoteImage, ImageError> {
+        let newest = self.newest(&name.canonical()).await;
+        let remote = newest.and_then(|image| {
+            Some(RemoteImage {
+                id: image.pin.id.parse().ok()?,
+                digest: image.pin.digest?.parse().ok()?,
+                document: None,
+                exposed_ports: image.exposed_ports,
+                // Nodes look at the image itself.
+                platforms: Vec::new(),
+            })
+        });
+        remote.ok_or_else(|| ImageError::NoSuchImage {
+            reference: name.to_string(),
+        })
+    }
+
+    /// Gets the image that a name of the cluster's own registry stands for. The nodes need no login for that.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError::NoSuchImage`] if it was not pushed to a manager.
+    pub async fn pull_hosted(
+        &self,
+        name: &Reference,
+        platform: &Platform,
+        progress: &Progress,
+    ) -> Result<Arc<Image>, ImageError> {
+        let text = name.canonical();
+        let unknown = || ImageError::NoSuchImage {
+            reference: name.to_string(),
+        };
+        let newest = self.newest(&text).await.ok_or_else(unknown)?;
+        let id = &newest.pin.id;
+        if let Ok(image) = self.images.resolve(&text)
+            && image.id.to_string() == *id
+        {
+            let status = format!("Status: Image is up to date for {name}");
+            progress.status(None, status);
+            return Ok(image);
+        }
+        let pulled = self.pull(&newest.pin, name, platform, progress).await;
+        let image = pulled.map_err(|error| match error {
+            PeerImageError::Image(error) => error,
+            error => ImageError::PullFailed {
+                peer_error: error.to_string(),
+                source: Box::new(unknown()),
+            },
+        })?;
+        let status = format!("Status: Downloaded newer image for {name}");
+        progress.status(None, status);
+        // An image that was here already keeps the names that it has.
+        match name.tag() {
+            Some(_) if !image.tags.contains(name) => self.images.tag(id, name).await,
+            _ => Ok(image),
+        }
+    }
+
+    /// Asks the providers for their manifests, the most likely first, until enough have the image.
+    async fn find_sources(&self, providers: Vec<PeerAddress>, id: &ImageId) -> Sources {
+        let requests = providers.into_iter().map(async |node| {
+            let manifest = fetch_manifest(self.membership.peers(), &node, id).await;
+            (node, manifest)
+        });
+        let responses = futures::stream::iter(requests).buffered(MAX_CONCURRENT_REQUESTS);
+        let mut responses = Box::pin(responses);
+        let mut sources = Sources::default();
+        while sources.nodes.len() < MAX_SOURCES
+            && let Some((node, response)) = responses.next().await
+        {
+            match response {
+                Ok(Some(manifest)) => {
+                    sources.nodes.push(node);
+                    sources.manifests.push(manifest);
+                }
+                Ok(None) => {}
+                Err(reason) => {
+                    tracing::debug!(node = %node.node, reason, "cannot ask a node for an image");
+                    sources.error = Some(reason);
+                }
+            }
+        }
+        sources
+    }
+}
+
+fn failed(name: &Reference, reason: String) -> PeerImageError {
+    PeerImageError::Failed {
+        image: name.to_string(),
+        reason,
+    }
+}
+
+/// The name that the image was deployed by, and its digest in the registry.
+fn names(name: &Reference, pin: &ImagePin) -> Vec<Reference> {
+    if name.looks_like_id() {
+        return Vec::new();
+    }
+    let tag = name.tag().and_then(|tag| name.with_tag(tag).ok());
+    let digest = (pin.digest.as_deref())
+        .and_then(|digest| digest.parse().ok())
+        .map(|digest| name.with_digest(digest));
+    tag.into_iter().chain(digest).collect()
+}
+
+/// Asks a node for the manifest of an image; `None` if the node does not have the image.
+async fn fetch_manifest(
+    peers: &Peers,
+    node: &PeerAddress,
+    id: &ImageId,
+) -> Result<Option<PeerManifest>, String> {
+    let request = get(format!("{}{}", serve::BLOBS_PATH, id.hex()));
+    let exchange = async {
+        let response = peers
+            .request_within(node, request, RESPONSE_TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())?;
+        match response.status() {
+            StatusCode::OK => {}
+            StatusCode::NOT_FOUND => return Ok(None),
+            status => return Err(format!("{} answered {status}", node.address)),
+        }
+        let body = collect(response.into_body(), PeerManifest::MAX_BYTES)
+            .await
+            .map_err(|error| error.to_string())?;
+        let manifest = PeerManifest::parse(&body, id).map_err(|error| error.to_string())?;
+        Ok(Some(manifest))
+    };
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
+    response.unwrap_or_else(|_| Err(format!("{} did not answer in time", node.address)))
+}
+
+fn get(path: String) -> Request<Body> {
+    let mut request = Request::new(Body::empty());
+    // Hex digits and slashes always parse.
+    *request.uri_mut() = path.parse().unwrap_or_default();
+    request
+}
+
+impl ImageProviders for BlobClient {
+    fn open_blob(
+        &self,
+        provider: usize,
+        blob: Digest,
+        offset: u64,
+    ) -> BoxFuture<'_, Result<BlobStream, BlobError>> {
+        async move {
+            let Some(node) = self.nodes.get(provider) else {
+                return Err(BlobError::Failed("there is no such node".to_owned()));
+            };
+            let path = format!("{}{}/{}", serve::BLOBS_PATH, self.image.hex(), blob.hex());
+            let mut request = get(path);
+            if offset > 0
+                && let Ok(range) = HeaderValue::try_from(format!("bytes={offset}-"))
+            {
+                request.headers_mut().insert(RANGE, range);
+            }
+            let response = (self.peers)
+                .request_within(node, request, RESPONSE_TIMEOUT)
+                .await
+                .map_err(|error| BlobError::Failed(error.to_string()))?;
+            match response.status() {
+                StatusCode::OK => Ok(Body::new(response.into_body()).into_data_stream().boxed()),
+                StatusCode::SERVICE_UNAVAILABLE => Err(BlobError::Busy),
+                status => {
+                    let reason = format!("{} answered {status}", node.address);
+                    Err(BlobError::Failed(reason))
+                }
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,167 @@
+//! The DNS server that each container has at 127.0.0.11.
+//!
+//! One process serves all containers ([`process`]), and goes on while the node restarts. The node tells it the names
+//! ([`client`]).
+//!
+//!     container's namespace                    host's namespace
+//!     127.0.0.11:53 ─► server ─► zones: names on the container's networks ─► response
+//!                         └────► upstream: the host's DNS servers ─────────► response
+//!
+//! | module | what it does | pure |
+//! |---|---|---|
+//! | [`zones`] | names and addresses of each network | yes |
+//! | [`responder`] | answers a query from the zones | yes |
+//! | [`server`] | serves the sockets in one container's namespace | |
+//! | [`redirect`] | redirects port 53 to these sockets, so that the container can use the port itself | |
+//! | [`upstream`] | forwards queries to other DNS servers | |
+//! | [`queries`] | counts them | |
+//! | [`resolv_conf`](mod@resolv_conf) | `/etc/resolv.conf`, of the host and of containers | partly |
+//!
+//! The sockets are opened inside the container's namespace. They keep the namespace alive, so [`NameServers::stop`]
+//! must be called when the container has exited.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use scheduler::assignment::AssignedNetwork;
+use scheduler::model::id::{ContainerId, NetworkId};
+use serde::{Deserialize, Serialize};
+use wharfie_sys::namespace::NetworkNamespace;
+
+use queries::QueryCounters;
+use resolv_conf::HostResolvers;
+use server::Server;
+use zones::Zones;
+
+mod client;
+mod process;
+mod queries;
+mod redirect;
+mod resolv_conf;
+mod responder;
+mod server;
+mod upstream;
+mod zones;
+
+pub use client::NameServers;
+pub use process::run;
+pub use queries::Queries;
+pub use resolv_conf::{host_network_resolv_conf, resolv_conf};
+
+/// The `argv[0]` by which the program knows that it is to serve names.
+const PROCESS: &str = "wharfie-dns";
+
+/// True if this process was started to serve names.
+pub fn is_name_server() -> bool {
+    std::env::args_os()
+        .next()
+        .is_some_and(|name| name == PROCESS)
+}
+
+/// The names that one container can resolve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsView {
+    /// The container's networks. The first one that has a name answers.
+    pub networks: Vec<NetworkId>,
+    /// Names that only this container has for others, in lower case: `db` for `shop-db-1`.
+    pub links: BTreeMap<String, String>,
+    /// The container's own names, in lower case. The zones get them only after the managers have learned of its start, and
+    /// databases and brokers look them up before that, to find the address to listen on.
+    #[serde(default)]
+    pub own_names: BTreeMap<String, Vec<IpAddr>>,
+    /// The virtual IPs of the container's service, each with the container's own address.
+    #[serde(default)]
+    pub virtual_addresses: BTreeMap<IpAddr, IpAddr>,
+    pub upstream: Upstream,
+}
+
+/// The servers for names that none of the container's networks has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Upstream {
+    /// The servers in the host's `/etc/resolv.conf`.
+    Host,
+    /// The servers of the service's `dns:`, queried from the host's namespace.
+    Servers(Vec<IpAddr>),
+    /// None, since every network of the container is internal.
+    Disabled,
+}
+
+/// The DNS servers of all containers on this host, in this process.
+struct Dns {
+    zones: RwLock<Arc<Zones>>,
+    servers: Mutex<HashMap<ContainerId, Server>>,
+    host: HostResolvers,
+    queries: QueryCounters,
+}
+
+impl Dns {
+    fn new() -> Arc<Self> {
+        Arc::new(Self {
+            zones: RwLock::default(),
+            servers: Mutex::default(),
+            host: HostResolvers::new("/etc/resolv.conf".into()),
+            queries: QueryCounters::default(),
+        })
+    }
+
+    /// Replaces the zones of all networks.
+    fn update(&self, networks: &[AssignedNetwork]) {
+        let zones = Arc::new(Zones::new(networks));
+        *self.zones.write().unwrap_or_else(PoisonError::into_inner) = zones;
+    }
+
+    /// Serves 127.0.0.11:53 (UDP and TCP) in the network namespace of `pid`.
+    ///
+    /// The loopback interface must be up, so the caller calls `Networks::connect` first. A second call for
+    /// the same container only replaces its view.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DnsError`] when the namespace is gone, or no socket can be opened in it.
+    async fn serve(
+        self: &Arc<Self>,
+        container: &ContainerId,
+        pid: u32,
+        view: DnsView,
+    ) -> Result<(), DnsError> {
+        if let Some(server) = self.servers().get(container) {
+            server.set_view(view);
+            return Ok(());
+        }
+        let failed = |source| DnsError::Listen { pid, source };
+        let namespace = NetworkNamespace::of(pid).map_err(failed)?;
+        let sockets = namespace.run(server::Sockets::bind).await.map_err(failed)?;
+        let server = Server::start(sockets, view, Arc::clone(self));
+        self.servers().insert(container.clone(), server);
+        Ok(())
+    }
+
+    /// Closes the container's sockets; until then they keep its namespace alive.
+    async fn stop(&self, container: &ContainerId) {
+        let server = self.servers().remove(container);
+        if let Some(server) = server {
+            server.stop().await;
+        }
+    }
+
+    fn servers(&self) -> std::sync::MutexGuard<'_, HashMap<ContainerId, Server>> {
+        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn zones(&self) -> Arc<Zones> {
+        Arc::clone(&self.zones.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// An error while starting the DNS server of a container.
+#[derive(Debug, thiserror::Error)]
+pub enum DnsError {
+    #[error("cannot serve DNS on 127.0.0.11:53 in the network namespace of process {pid}")]
+    Listen { pid: u32, source: io::Error },
+}
+
+#[cfg(test)]
+mod tests;

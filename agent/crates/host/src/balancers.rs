@@ -1,0 +1,164 @@
+//! Applies where new connections go: the names, virtual addresses, ingress ports and host names of an assignment.
+//!
+//!     announce ─► DNS ─┬─► ingress ports and host names of this host ─┬─► BalancersApplied
+//!                      └─► virtual addresses: host and containers ────┘
+//!
+//! Only the last assignment counts: one that comes meanwhile is applied next. A container that starts gets the last
+//! one's virtual addresses before its program runs.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use scheduler::assignment::{AssignedNetwork, Assignment, HttpIngress, IngressPort};
+use scheduler::model::id::{ContainerId, NetworkId};
+use tokio::sync::watch;
+use tracing::warn;
+use wharfie_network::{HttpListener, NetworkError};
+use wharfie_node::host::HostEvent;
+use wharfie_sys::error_chain::ErrorChain;
+
+use super::{LinuxHost, has_namespaces};
+
+/// After an error.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// While another program holds a published port.
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Applies each announced assignment until the host is dropped.
+pub(super) async fn run(host: Weak<LinuxHost>, mut announced: watch::Receiver<Arc<Assignment>>) {
+    // Begins with the ports that an earlier process has published, as some may have to be closed.
+    let mut published = host
+        .upgrade()
+        .map_or_else(Vec::new, |host| host.drivers.networks.ingress_ports());
+    while next_assignment(&host, &mut announced).await.is_some() {
+        let assignment = announced.borrow_and_update().clone();
+        let Some(host) = host.upgrade() else { return };
+        let (is_published, is_routed, is_host_balanced, is_balanced) = tokio::join!(
+            host.publish(&mut published, &assignment.published),
+            host.route(&assignment.http),
+            host.balance_host(&assignment.networks),
+            host.balance_all(),
+        );
+        let is_applied = is_published && is_routed && is_host_balanced && is_balanced;
+        if is_applied {
+            let number = assignment.number();
+            let event = HostEvent::BalancersApplied { number };
+            if host.event_tx.send(event).await.is_err() {
+                return;
+            }
+        } else {
+            drop(host);
+            announced.mark_changed();
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits for an assignment, and meanwhile takes the ports that other programs release. `None` if the host is dropped.
+async fn next_assignment(
+    host: &Weak<LinuxHost>,
+    announced: &mut watch::Receiver<Arc<Assignment>>,
+) -> Option<()> {
+    let networks = host.upgrade()?.drivers.networks.clone();
+    loop {
+        let must_retry = !networks.unpublished_ports().is_empty();
+        tokio::select! {
+            changed = announced.changed() => return changed.ok(),
+            () = tokio::time::sleep(PORT_RETRY_INTERVAL), if must_retry => {}
+        }
+        if let Err(error) = networks.retry_unpublished_ports().await {
+            warn!(%error, "cannot publish the ports of services");
+        }
+    }
+}
+
+impl LinuxHost {
+    /// Publishes the ingress ports if they have changed. Returns false after an error.
+    async fn publish(&self, published: &mut Vec<IngressPort>, ports: &[IngressPort]) -> bool {
+        if published == ports && self.drivers.networks.unpublished_ports().is_empty() {
+            return true;
+        }
+        match self.drivers.networks.publish_ingress(ports).await {
+            Ok(()) => {
+                *published = ports.to_vec();
+                true
+            }
+            Err(error) => {
+                warn!(%error, "cannot publish the ports of services; trying again");
+                false
+            }
+        }
+    }
+
+    /// Applies the host names. Returns false after an error.
+    async fn route(&self, http: &HttpIngress) -> bool {
+        let listener = if http.routes.is_empty() {
+            HttpListener::Host
+        } else {
+            HttpListener::Ingress
+        };
+        if let Err(error) = self.drivers.networks.set_http_listener(listener).await {
+            warn!(%error, "cannot update the firewall for the HTTP ingress; trying again");
+            return false;
+        }
+        match self.drivers.http_ingress.apply(http).await {
+            Ok(()) => true,
+            Err(error) => {
+                let error = ErrorChain(&error);
+                warn!(%error, "cannot apply the host names of services; trying again");
+                false
+            }
+        }
+    }
+
+    /// Updates the virtual addresses on the host. Returns false after an error.
+    async fn balance_host(&self, networks: &[AssignedNetwork]) -> bool {
+        let balanced = self.drivers.networks.balance_host(networks).await;
+        if let Err(error) = &balanced {
+            warn!(%error, "cannot update the virtual addresses of services on the host; trying again");
+        }
+        balanced.is_ok()
+    }
+
+    /// Updates the virtual addresses in all running containers. Returns false after an error.
+    async fn balance_all(&self) -> bool {
+        let running: Vec<(ContainerId, u32, Vec<NetworkId>)> = (self.running().iter())
+            .map(|(id, container)| (id.clone(), container.pid, container.networks.clone()))
+            .collect();
+        let balance = |(container, pid, networks): (ContainerId, u32, Vec<NetworkId>)| async move {
+            match self.balance(&container, pid, &networks).await {
+                // A container that has exited meanwhile needs none.
+                Err(error) if has_namespaces(pid) => {
+                    warn!(%container, %error, "cannot update the virtual addresses of services in a container; trying again");
+                    false
+                }
+                Ok(()) | Err(_) => true,
+            }
+        };
+        // Most of the time is waiting for the kernel. The locks limit how many containers are changed at once.
+        let results = join_all(running.into_iter().map(balance)).await;
+        results.into_iter().all(|is_applied| is_applied)
+    }
+
+    /// Loads the last announced virtual addresses into the namespace of a container on these networks.
+    pub(super) async fn balance(
+        &self,
+        container: &ContainerId,
+        pid: u32,
+        networks: &[NetworkId],
+    ) -> Result<(), NetworkError> {
+        let sum: usize = container.as_str().bytes().map(usize::from).sum();
+        let _balancing = self.balance_locks[sum % self.balance_locks.len()]
+            .lock()
+            .await;
+        let announced = self.announced_tx.borrow().clone();
+        let networks: Vec<&AssignedNetwork> = (announced.networks.iter())
+            .filter(|network| networks.contains(&network.id))
+            .collect();
+        self.drivers
+            .networks
+            .balance(container, pid, &networks)
+            .await
+    }
+}

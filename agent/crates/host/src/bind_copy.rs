@@ -1,0 +1,217 @@
+//! Copies of host paths that came with a deployment, for a node that does not have them.
+//!
+//!     containers/<id>/binds/<n>/root    the file or directory
+//!
+//! They are mounted read-only, and removed with the container. The sender packs them (`cli/src/deploy/bind_copy.rs`).
+//! A node that has the path mounts its own files, and warns if they differ from the copy; a container of `run` fails then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use scheduler::assignment::Assignment;
+use scheduler::model::container::{BindCopy, ContainerSpec};
+use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
+use wharfie_node::host::{OpError, Run};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_paths::has_files;
+use wharfie_sys::tasks::blocking;
+
+/// Unpacks the copy of a path, unless the node has the path itself. Returns the place of the copy.
+pub(super) async fn place(
+    spec: &ContainerSpec,
+    configs: &BTreeMap<String, Arc<[u8]>>,
+    path: &str,
+    container: &Path,
+) -> Result<Option<PathBuf>, OpError> {
+    // An earlier container may have left an empty directory: it only counts if this one writes there.
+    let is_written = bind_mounts(spec).any(|mount| mount.path == path && mount.is_writable);
+    if !spec.bind_copies.contains_key(path)
+        || has_files(path)
+        || is_written && Path::new(path).exists()
+    {
+        return Ok(None);
+    }
+    let Some(BindCopy::Content { config, .. }) = spec.bind_copies.get(path) else {
+        return Ok(None);
+    };
+    let content = configs.get(config).cloned().ok_or_else(|| OpError {
+        reason: format!("the copy of {path} has not reached this node: run `wharfie up` again"),
+        exit_code: Some(125),
+    })?;
+    let number = spec.bind_copies.keys().position(|known| known == path);
+    let directory = container
+        .join("binds")
+        .join(number.unwrap_or_default().to_string());
+    let unpacked = blocking(move || unpack(&content, &directory)).await;
+    let root = unpacked.map_err(|error: io::Error| OpError {
+        reason: format!("cannot unpack the copy of {path}: {}", ErrorChain(&error)),
+        exit_code: Some(125),
+    })?;
+    Ok(Some(root))
+}
+
+/// Warnings about the node's own files that a container reads instead of the deployed ones, such as an older checkout of the
+/// project. Files that a container of this node writes are expected to differ.
+///
+/// # Errors
+///
+/// Returns the first difference for a container of `run`: it would have done its work before a user could react.
+pub(super) async fn differences(
+    run: &Run,
+    assignment: &Assignment,
+) -> Result<Vec<String>, OpError> {
+    let is_written = |path: &str| {
+        let specs = (assignment.tasks.iter().chain([&run.task])).map(|task| &task.spec);
+        let mut mounts = specs.flat_map(|spec| bind_mounts(spec));
+        mounts.any(|mount| mount.is_writable && overlaps(&mount.path, path))
+    };
+    let mut warnings = Vec::new();
+    for (path, copy) in &run.task.spec.bind_copies {
+        let BindCopy::Content { config, .. } = copy else {
+            continue;
+        };
+        let Some(content) = run.configs.get(config).filter(|_| !is_written(path)) else {
+            continue;
+        };
+        let (content, own) = (content.clone(), PathBuf::from(path));
+        // Files that cannot be read are not known to be the same.
+        let differs = move || Ok(has_files(&own) && !is_same(&content, &own).unwrap_or(false));
+        if blocking::<_, io::Error>(differs).await? {
+            let host = nix::unistd::gethostname().map_err(io::Error::from)?;
+            warnings.push(format!(
+                "{path} on {0} differs from the deployed content, and takes precedence there: update it, or remove it so that {0} gets a copy",
+                host.display()
+            ));
+        }
+    }
+    match warnings.first() {
+        Some(reason) if run.task.is_standalone => Err(OpError {
+            reason: reason.clone(),
+            exit_code: Some(125),
+        }),
+        Some(_) | None => Ok(warnings),
+    }
+}
+
+/// True if a file or directory has the names, contents and links of a copy. Owners and modes differ between checkouts.
+fn is_same(copy: &[u8], own: &Path) -> io::Result<bool> {
+    let root = fs::canonicalize(own)?;
+    // The entries of its directories that the copy has not had yet.
+    let mut unmatched = BTreeSet::from([root.clone()]);
+    for entry in tar::Archive::new(copy).entries()? {
+        let mut entry = entry?;
+        let mut path = root.clone();
+        path.extend(entry.path()?.iter().skip(1));
+        if !unmatched.remove(&path) {
+            return Ok(false);
+        }
+        let (kind, metadata) = (entry.header().entry_type(), fs::symlink_metadata(&path)?);
+        let is_same = if kind.is_dir() && metadata.is_dir() {
+            for child in fs::read_dir(&path)? {
+                let child = child?;
+                let kind = child.file_type()?;
+                // A copy has no sockets, pipes or devices.
+                if kind.is_file() || kind.is_dir() || kind.is_symlink() {
+                    unmatched.insert(child.path());
+                }
+            }
+            true
+        } else if kind.is_symlink() && metadata.is_symlink() {
+            entry.link_name()?.as_deref() == Some(&fs::read_link(&path)?)
+        } else if kind.is_file() && metadata.is_file() && metadata.len() == entry.size() {
+            let mut content = Vec::new();
+            entry.read_to_end(&mut content)?;
+            content == fs::read(&path)?
+        } else {
+            false
+        };
+        if !is_same {
+            return Ok(false);
+        }
+    }
+    Ok(unmatched.is_empty())
+}
+
+fn unpack(content: &[u8], directory: &Path) -> io::Result<PathBuf> {
+    let root = directory.join("root");
+    // The container is prepared again.
+    if root.exists() {
+        return Ok(root);
+    }
+    let unfinished = directory.with_extension("new");
+    if unfinished.exists() {
+        fs::remove_dir_all(&unfinished)?;
+    }
+    fs::create_dir_all(&unfinished)?;
+    let mut archive = tar::Archive::new(content);
+    archive.set_preserve_permissions(true);
+    archive.set_preserve_ownerships(true);
+    archive.unpack(&unfinished)?;
+    fs::rename(&unfinished, directory)?;
+    Ok(root)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failure_to_unpack_names_the_system_error() {
+        let mut archive = tar::Builder::new(Vec::new());
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        let too_long = "a".repeat(300);
+        archive
+            .append_data(&mut header, too_long, io::empty())
+            .unwrap();
+        let (config, digest) = ("copy".to_owned(), String::new());
+        let configs = BTreeMap::from([(config.clone(), archive.into_inner().unwrap().into())]);
+        let spec = ContainerSpec {
+            bind_copies: [(
+                "/missing/file".to_owned(),
+                BindCopy::Content { config, digest },
+            )]
+            .into(),
+            ..ContainerSpec::default()
+        };
+        let container = tempfile::tempdir().unwrap();
+        let placed = place(&spec, &configs, "/missing/file", container.path()).await;
+        let reason = placed.unwrap_err().reason;
+        assert!(reason.contains("File name too long"), "{reason}");
+    }
+
+    #[test]
+    fn each_difference_from_the_copy_is_found() {
+        let changes: [fn(&Path) -> io::Result<()>; 5] = [
+            |root| fs::write(root.join("sub/file"), "two"),
+            |root| fs::write(root.join("sub/added"), ""),
+            |root| fs::remove_file(root.join("sub/file")),
+            |root| {
+                fs::remove_file(root.join("link"))
+                    .and_then(|()| symlink("other", root.join("link")))
+            },
+            |root| {
+                fs::remove_dir_all(root.join("sub")).and_then(|()| fs::write(root.join("sub"), ""))
+            },
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let directory = tempfile::tempdir().unwrap();
+            let root = directory.path();
+            fs::create_dir(root.join("sub")).unwrap();
+            fs::write(root.join("sub/file"), "one").unwrap();
+            symlink("sub", root.join("link")).unwrap();
+            let mut archive = tar::Builder::new(Vec::new());
+            archive.follow_symlinks(false);
+            archive.append_dir_all("root", root).unwrap();
+            let copy = archive.into_inner().unwrap();
+            assert!(is_same(&copy, root).unwrap());
+            change(root).unwrap();
+            assert!(!is_same(&copy, root).unwrap(), "change {number}");
+        }
+    }
+}

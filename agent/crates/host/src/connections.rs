@@ -1,0 +1,227 @@
+//! Waits until a container accepts connections, and before its stop until they have ended.
+//!
+//! Both are read from the container's own socket tables (`/proc/PID/net/tcp`, see `proc_pid_net(5)`): whatever a
+//! connection came through, a virtual address, a published port or another node, it ends there.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use scheduler::assignment::VirtualAddress;
+use scheduler::model::id::ContainerId;
+use tokio::time::{Instant, sleep, sleep_until};
+use wharfie_image::Image;
+use wharfie_node::host::Run;
+use wharfie_runtime::{Phase, spec};
+use wharfie_sys::tasks;
+
+use super::{LinuxHost, has_namespaces};
+
+/// For a container without a health check to listen. Programs that never do are not delayed for longer.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A small program listens within a few milliseconds. The pause doubles up to [`POLL_INTERVAL`].
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A client may have asked for the container's address or sent its first packet just before the container left the
+/// balancers.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+
+/// Socket states of the kernel (`include/net/tcp_states.h`) in which a client may still wait for data: established,
+/// being accepted, and half closed by either side with unconfirmed data. In all others, both sides are done.
+const OPEN_STATES: [u8; 6] = [0x01, 0x03, 0x04, 0x08, 0x09, 0x0b];
+const LISTEN: u8 = 0x0a;
+
+impl LinuxHost {
+    /// Returns when a container that gets a part of its service's connections listens, or after a moment. Without that,
+    /// it would refuse them while its program starts. A health check tells more: it is not waited for here.
+    pub(super) async fn wait_until_listening(&self, run: &Run, image: &Image, pid: u32) {
+        let spec = &run.task.spec;
+        let has_healthcheck =
+            spec::effective_healthcheck(&Self::image_defaults(image), spec).is_some();
+        let has_ports = !spec.ports.is_empty()
+            || !spec.expose.is_empty()
+            || !image.config.defaults.exposed_ports.is_empty();
+        let mut services = (run.networks.iter()).flat_map(|network| &network.virtual_addresses);
+        // The first container of a service with one replica takes no connections from another one.
+        let is_shared = |service: &VirtualAddress| {
+            let own = run.task.virtual_addresses.get(&service.address);
+            own.is_some_and(|own| {
+                !service.is_single || service.backends.iter().any(|backend| backend != own)
+            })
+        };
+        let is_balanced = run.task.uses_ingress || services.any(is_shared);
+        if has_healthcheck || !has_ports || !is_balanced || run.task.interfaces.is_empty() {
+            return;
+        }
+        let started_at = Instant::now();
+        let mut pause = FIRST_PAUSE;
+        while started_at.elapsed() < LISTEN_TIMEOUT && has_namespaces(pid) {
+            let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
+            if sockets.is_ok_and(|sockets| sockets.is_server) {
+                return;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(POLL_INTERVAL);
+        }
+    }
+
+    /// Returns when the container has had no open connection for a moment, or after `limit`.
+    pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
+        let observed = self.drivers.containers.observe(container).await;
+        let Some(Phase::Running { pid, .. }) = observed.map(|container| container.phase) else {
+            return;
+        };
+        let started_at = Instant::now();
+        let mut quiet_since = None;
+        while started_at.elapsed() < limit {
+            let read_at = Instant::now();
+            let sockets = tasks::spawn_blocking(move || Sockets::of(pid)).await;
+            let Ok(sockets) = sockets else { return };
+            if !sockets.is_server {
+                return;
+            }
+            if sockets.has_clients {
+                quiet_since = None;
+            } else if read_at - *quiet_since.get_or_insert(read_at) >= QUIET_TIME {
+                return;
+            }
+            // Reading takes milliseconds, which do not add to the interval.
+            sleep_until(read_at + POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The TCP sockets of a network namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sockets {
+    /// A socket listens.
+    is_server: bool,
+    /// Others have open connections to a port that is listened on.
+    has_clients: bool,
+}
+
+impl Sockets {
+    /// An exited process has none.
+    fn of(pid: u32) -> Self {
+        let table = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{file}"));
+        Self::read(&(table("tcp").unwrap_or_default() + &table("tcp6").unwrap_or_default()))
+    }
+
+    fn read(tables: &str) -> Self {
+        let sockets: Vec<Socket> = tables.lines().filter_map(Socket::parse).collect();
+        // Each container has a DNS server of ours on its loopback interface.
+        let is_server = |socket: &&Socket| socket.state == LISTEN && !socket.address.is_loopback();
+        let servers = sockets.iter().filter(is_server);
+        let ports: BTreeSet<u16> = servers.map(|socket| socket.port).collect();
+        let is_client = |socket: &Socket| {
+            OPEN_STATES.contains(&socket.state)
+                && ports.contains(&socket.port)
+                // A health check, for example.
+                && !socket.peer.is_loopback()
+        };
+        Self {
+            is_server: !ports.is_empty(),
+            has_clients: sockets.iter().any(is_client),
+        }
+    }
+}
+
+struct Socket {
+    address: IpAddr,
+    port: u16,
+    peer: IpAddr,
+    state: u8,
+}
+
+impl Socket {
+    /// Parses `0: 0200010A:0050 0300010A:A2F4 01 …`: local and remote address with port, and the state.
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split_whitespace().skip(1);
+        let (address, port) = words.next()?.split_once(':')?;
+        let (peer, _) = words.next()?.split_once(':')?;
+        Some(Self {
+            address: parse_address(address)?,
+            port: u16::from_str_radix(port, 16).ok()?,
+            peer: parse_address(peer)?,
+            state: u8::from_str_radix(words.next()?, 16).ok()?,
+        })
+    }
+}
+
+/// The kernel prints addresses as 32-bit words in the processor's byte order.
+fn parse_address(text: &str) -> Option<IpAddr> {
+    let mut octets = Vec::with_capacity(16);
+    for start in (0..text.len()).step_by(8) {
+        let word = u32::from_str_radix(text.get(start..start + 8)?, 16).ok()?;
+        octets.extend(word.to_ne_bytes());
+    }
+    if let Ok(four) = <[u8; 4]>::try_from(octets.as_slice()) {
+        return Some(Ipv4Addr::from(four).into());
+    }
+    let six = <[u8; 16]>::try_from(octets.as_slice()).ok()?;
+    Some(Ipv6Addr::from(six).to_canonical())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(lines: &[&str], expected: &str) {
+        let header = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt";
+        let sockets = Sockets::read(&[&[header], lines].concat().join("\n"));
+        let mut words = Vec::new();
+        words.extend(sockets.is_server.then_some("server"));
+        words.extend(sockets.has_clients.then_some("clients"));
+        assert_eq!(words.join(" "), expected, "{lines:?}");
+    }
+
+    const LISTENS: &str =
+        "   0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0";
+    const LISTENS_ON_IPV6: &str =
+        "   0: 00000000000000000000000000000000:0050 00000000000000000000000000000000:0000 0A 0";
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn only_connections_of_others_to_a_server_count() {
+        let connection =
+            |peer: &str, state: &str| format!("  1: 0200010A:0050 {peer}:A2F4 {state} 0");
+        check(&[], "");
+        check(&["  0: 0B00007F:0035 00000000:0000 0A 0"], "");
+        check(&[LISTENS], "server");
+        check(&[LISTENS, &connection("0300010A", "01")], "server clients");
+        check(
+            &[LISTENS_ON_IPV6, &connection("0300010A", "08")],
+            "server clients",
+        );
+        // TIME_WAIT; a health check; the container's own connection to another one.
+        check(&[LISTENS, &connection("0300010A", "06")], "server");
+        check(&[LISTENS, &connection("0100007F", "01")], "server");
+        check(
+            &[LISTENS, "  1: 0200010A:A2F4 0300010A:1538 01 0"],
+            "server",
+        );
+        check(&["  1: 0200010A:A2F4 0300010A:1538 01 0"], "");
+        // ::ffff:127.0.0.1 and fd00::3.
+        let mapped =
+            "  1: 0000000000000000FFFF00000100007F:0050 0000000000000000FFFF00000100007F:A2F4 01 0";
+        let other =
+            "  1: 000000FD000000000000000002000000:0050 000000FD000000000000000003000000:A2F4 01 0";
+        check(&[LISTENS_ON_IPV6, mapped], "server");
+        check(&[LISTENS_ON_IPV6, other], "server clients");
+    }
+
+    #[test]
+    fn damaged_lines_are_skipped() {
+        for line in [
+            "",
+            "0:",
+            "0: 1:2",
+            "0: 00000000:0050 0000:0 01",
+            "0: é:0050 é:0000 0A",
+            "0: 0000000é:1 0000000é:1 0A",
+        ] {
+            check(&[line], "");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Lifecycle hooks: runs `post_start` and `pre_stop` commands inside of the container.
+//!
+//!     start ──► post_start, one after the other ──► running ──► pre_stop ──► stop signal
+//!                  └──one fails──► the container is stopped, and its task has failed
+//!
+//! A marker beside the bundle names the run whose `post_start` commands have finished. Without it, an agent
+//! that adopts the container runs them again.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use scheduler::model::container::Hook;
+use scheduler::model::id::ContainerId;
+use tracing::warn;
+use wharfie_node::host::{Hooks, OpError, Run};
+use wharfie_runtime::{Containers, ExecRequest};
+
+use super::LinuxHost;
+use super::probe::run_inside;
+
+/// The file with the id of the task whose `post_start` commands have all run.
+const MARKER: &str = "post_start";
+
+impl LinuxHost {
+    /// Runs the `post_start` commands.
+    ///
+    /// # Errors
+    ///
+    /// Names the command that failed, with the last line of its output. Later commands are not run.
+    pub(super) async fn post_start(&self, run: &Run) -> Result<(), OpError> {
+        let id = &run.task.container;
+        for hook in &run.task.spec.post_start {
+            run_hook(&self.drivers.containers, id, "post_start", hook, None).await?;
+        }
+        let written = tokio::fs::write(self.marker(id), run.task.id.as_str()).await;
+        if let Err(error) = written {
+            warn!(container = %id, %error, "cannot record that post_start has run: it will run again after a restart of the agent");
+        }
+        Ok(())
+    }
+
+    /// Runs the `pre_stop` commands, for at most `limit` altogether. A failed command prevents neither the
+    /// others nor the stop.
+    pub(super) async fn pre_stop(&self, run: &Run, limit: Option<Duration>) {
+        let id = &run.task.container;
+        let all = async {
+            for hook in &run.task.spec.pre_stop {
+                let containers = &self.drivers.containers;
+                if let Err(error) = run_hook(containers, id, "pre_stop", hook, limit).await {
+                    warn!(container = run.task.name, %error, "a pre_stop command failed; stopping the container anyway");
+                }
+            }
+        };
+        match limit {
+            None => all.await,
+            Some(limit) => {
+                if tokio::time::timeout(limit, all).await.is_err() {
+                    warn!(
+                        container = run.task.name,
+                        "pre_stop timed out; stopping the container now"
+                    );
+                }
+            }
+        }
+    }
+
+    /// The hook state of an adopted container.
+    pub(super) async fn hooks_of_adopted(&self, run: &Run) -> Hooks {
+        let done = tokio::fs::read_to_string(self.marker(&run.task.container)).await;
+        match done {
+            Ok(task) if task == run.task.id.as_str() => Hooks::Idle,
+            Ok(_) | Err(_) => Hooks::after_start_of(&run.task),
+        }
+    }
+
+    fn marker(&self, id: &ContainerId) -> PathBuf {
+        self.drivers.containers.directory(id).join(MARKER)
+    }
+}
+
+/// Runs one command in a container, for at most `limit`. `kind` is the name of the attribute that it comes from.
+///
+/// # Errors
+///
+/// Names the command with its exit code and the last line of its output.
+pub async fn run_hook(
+    containers: &Containers,
+    id: &ContainerId,
+    kind: &str,
+    hook: &Hook,
+    limit: Option<Duration>,
+) -> Result<(), OpError> {
+    let (ended, output) = run_inside(containers, id, request(hook), limit).await;
+    let failure = match ended {
+        Ok(Some(0)) => return Ok(()),
+        Ok(Some(code)) => format!("exited with code {code}"),
+        Ok(None) => "timed out".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let output = String::from_utf8_lossy(&output);
+    let last_line = (output.lines().rev().map(str::trim))
+        .find(|line| !line.is_empty())
+        .map(|line| format!(": {line}"))
+        .unwrap_or_default();
+    Err(OpError {
+        reason: format!(
+            "{kind} command `{}` {failure}{last_line}",
+            hook.command.join(" ")
+        ),
+        exit_code: None,
+    })
+}
+
+fn request(hook: &Hook) -> ExecRequest {
+    let variable = |(name, value): (&String, &Option<String>)| match value {
+        Some(value) => format!("{name}={value}"),
+        None => name.clone(),
+    };
+    ExecRequest {
+        args: hook.command.clone(),
+        env: hook.environment.iter().map(variable).collect(),
+        working_dir: hook.working_dir.clone(),
+        user: hook.user.clone(),
+        privileged: hook.privileged,
+        ..ExecRequest::default()
+    }
+}

@@ -1,0 +1,389 @@
+//! Executes the node's operations with the drivers. The drivers do not know each other; only this module
+//! combines them.
+//!
+//! | file | operations |
+//! |---|---|
+//! | [`prepare`] | image, volumes, secrets, `/etc` files → bundle |
+//! | [`run`] | create, connect, start, adopt, release |
+//! | [`balancers`] | names, virtual addresses and ingress ports of services |
+//! | [`connections`] | when a container accepts connections, and when they have ended |
+//! | [`api_socket`] | the node's socket in containers that mount an engine's |
+//! | [`probe`] | health checks of running containers |
+//! | [`hook`] | commands that accompany a container's life |
+//! | [`share`] | volumes of other containers, files of images |
+//! | [`hosts`] | the text of `/etc/hosts` (pure) |
+//! | [`reachability`] | probes of the overlay networks |
+//! | [`node_info`] | the description of this machine for its registration |
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+mod api_socket;
+mod balancers;
+mod bind_copy;
+mod connections;
+mod hook;
+mod hosts;
+mod logging;
+pub mod monitoring;
+pub mod node_info;
+mod prepare;
+mod probe;
+pub mod reachability;
+mod run;
+mod share;
+
+pub use api_socket::ApiSockets;
+pub use api_socket::is_docker_socket;
+pub use hook::run_hook;
+pub use share::first_to_mount;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use scheduler::assignment::{AssignedNetwork, Assignment};
+use scheduler::model::container::ContainerDefaults;
+use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::network::is_build_network;
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+use tracing::warn;
+
+use scheduler::model::run::FormerContainer;
+use wharfie_distribution::puller::Puller;
+use wharfie_dns::NameServers;
+use wharfie_image::Images;
+use wharfie_ingress::IngressProcess;
+use wharfie_network::Networks;
+use wharfie_node::host::{
+    AnonymousVolumes, ContainerPhase, Done, Host, HostContainer, HostEvent, Observed, Op, OpError,
+};
+use wharfie_runtime::{Containers, ExitEvent, ObservedContainer, Phase as DriverPhase};
+use wharfie_sys::clock::Clock;
+use wharfie_sys::tasks;
+use wharfie_volume::Volumes;
+use wharfie_volume::secret::Secrets;
+
+/// The drivers of this machine.
+pub struct Drivers {
+    pub containers: Arc<Containers>,
+    pub images: Arc<Images>,
+    pub puller: Arc<Puller>,
+    pub networks: Arc<Networks>,
+    pub dns: Arc<NameServers>,
+    pub http_ingress: Arc<IngressProcess>,
+    pub api_sockets: ApiSockets,
+    pub volumes: Arc<Volumes>,
+    pub secrets: Arc<Secrets>,
+    pub clock: Clock,
+    /// Defaults for settings that a container leaves open.
+    pub defaults: ContainerDefaults,
+    /// The parent of all containers' cgroups.
+    pub cgroup_parent: PathBuf,
+}
+
+/// Events that the node loop has not received yet.
+const EVENT_QUEUE_LEN: usize = 256;
+
+pub struct LinuxHost {
+    drivers: Drivers,
+    event_tx: mpsc::Sender<HostEvent>,
+    /// The running containers that this process has started or adopted.
+    running: Mutex<BTreeMap<ContainerId, RunningContainer>>,
+    /// The last assignment, for [`balancers`].
+    announced_tx: watch::Sender<Arc<Assignment>>,
+    /// Two updates of one container's virtual addresses must not overtake each other. Several containers share a lock.
+    balance_locks: [tokio::sync::Mutex<()>; 16],
+}
+
+/// A running container.
+struct RunningContainer {
+    pid: u32,
+    networks: Vec<scheduler::model::id::NetworkId>,
+    probe: Option<AbortHandle>,
+}
+
+impl LinuxHost {
+    /// Also starts the tasks that report exits and keep service networking up to date.
+    pub fn new(
+        drivers: Drivers,
+        mut exits: mpsc::Receiver<ExitEvent>,
+    ) -> (Arc<Self>, mpsc::Receiver<HostEvent>) {
+        let (event_tx, event_rx) = mpsc::channel(EVENT_QUEUE_LEN);
+        let (announced_tx, announced_rx) = watch::channel(Arc::default());
+        let host = Arc::new(Self {
+            drivers,
+            event_tx: event_tx.clone(),
+            running: Mutex::default(),
+            announced_tx,
+            balance_locks: Default::default(),
+        });
+        tasks::spawn(async move {
+            while let Some(ExitEvent {
+                container,
+                task,
+                exit,
+            }) = exits.recv().await
+            {
+                if event_tx
+                    .send(HostEvent::Ended {
+                        container,
+                        task,
+                        exit,
+                    })
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
+            }
+        });
+        tasks::spawn(balancers::run(Arc::downgrade(&host), announced_rx));
+        let lost = host.drivers.networks.lost_interfaces();
+        tasks::spawn(run::report_lost_interfaces(Arc::downgrade(&host), lost));
+        (host, event_rx)
+    }
+
+    fn running(&self) -> MutexGuard<'_, BTreeMap<ContainerId, RunningContainer>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn signal(&self, container: &ContainerId, signal: Option<&str>) -> Result<(), OpError> {
+        let signal = match signal {
+            Some(text) => wharfie_runtime::spec::parse_signal(text)?,
+            None => self.drivers.containers.stop_signal(container),
+        };
+        self.drivers.containers.unpause_for_stop(container).await;
+        self.drivers
+            .containers
+            .signal(container, signal)
+            .await
+            .map_err(OpError::from)
+    }
+
+    async fn remove(
+        &self,
+        container: &ContainerId,
+        volumes: AnonymousVolumes,
+        former: Option<&FormerContainer>,
+    ) -> Result<Done, OpError> {
+        let drivers = &self.drivers;
+        // First, so that a crash repeats it.
+        let abandoned = match volumes {
+            AnonymousVolumes::Abandon => drivers.volumes.abandon(container).await?,
+            AnonymousVolumes::Keep | AnonymousVolumes::Remove => None,
+        };
+        // A container that was prepared but never started has not been released.
+        drivers.secrets.remove(container).await?;
+        if let Some(former) = former
+            && let Err(error) = drivers.containers.keep_log(former.clone()).await
+        {
+            warn!(%container, %error, "cannot keep the log of a removed container");
+        }
+        drivers.containers.remove(container).await?;
+        if volumes != AnonymousVolumes::Remove {
+            return Ok(abandoned.map_or(Done::Ok, |replica| {
+                Done::Abandoned(replica.name, replica.created_at)
+            }));
+        }
+        let all = drivers.volumes.list().await?;
+        for (name, volume) in all {
+            if volume.is_some_and(|volume| self.is_last_holder(container, &volume))
+                && self.borrower(&name).await?.is_none()
+            {
+                drivers.volumes.remove(&name).await?;
+            }
+        }
+        Ok(Done::Ok)
+    }
+
+    async fn observe_all(&self) -> Result<Observed, OpError> {
+        let drivers = &self.drivers;
+        let mut observed = Observed::default();
+        for container in drivers.containers.list().await? {
+            let id = container.id.clone();
+            let container = self.host_container(container).await;
+            observed.containers.insert(id, container);
+        }
+        let networks = drivers.networks.observe().await?.into_iter();
+        for network in networks.filter(|network| !is_build_network(&network.id)) {
+            observed.networks.insert(network.id, None);
+        }
+        for (name, volume) in drivers.volumes.list().await? {
+            let owner = volume.as_ref().and_then(|volume| volume.anonymous.as_ref());
+            for (holder, _) in volume.iter().flat_map(|volume| volume.holders()) {
+                if let Some(container) = observed.containers.get_mut(holder) {
+                    container.anonymous_volumes = true;
+                }
+            }
+            if let Some(replica) = owner.and_then(|owner| owner.abandoned_by()) {
+                let latest = observed
+                    .abandoned_volumes
+                    .entry(replica.name.clone())
+                    .or_default();
+                *latest = replica.created_at.max(*latest);
+            }
+            observed
+                .volumes
+                .insert(name, volume.map(|volume| volume.spec));
+        }
+        self.release_exited(&observed).await;
+        Ok(observed)
+    }
+
+    async fn host_container(&self, container: ObservedContainer) -> HostContainer {
+        let phase = match container.phase {
+            // The bundle may refer to processes that have ended: prepare it again.
+            DriverPhase::Prepared => ContainerPhase::Unprepared,
+            DriverPhase::Created { .. } => {
+                // It is unknown how far it was connected to its networks.
+                self.kill_unstarted(&container.id).await;
+                ContainerPhase::Unprepared
+            }
+            DriverPhase::Running { started_at, .. } => ContainerPhase::Unadopted { started_at },
+            DriverPhase::Ended(exit) => ContainerPhase::Ended(exit),
+        };
+        HostContainer {
+            image_id: container.image.map(|image| image.id),
+            ..HostContainer::new(container.task, phase)
+        }
+    }
+
+    /// Kills a container that was created but not started, and waits until its shim has exited.
+    async fn kill_unstarted(&self, id: &ContainerId) {
+        if let Err(error) = self.drivers.containers.kill(id).await {
+            warn!(container = %id, %error, "cannot kill a container that was created but not started");
+        }
+        for _ in 0..500 {
+            let container = self.drivers.containers.observe(id).await;
+            if !container
+                .is_some_and(|container| matches!(container.phase, DriverPhase::Created { .. }))
+            {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        warn!(container = %id, "the shim of a killed container does not exit");
+    }
+
+    /// Releases the interfaces, ports and secrets of containers that ended while no agent was running.
+    async fn release_exited(&self, observed: &Observed) {
+        let networks = &self.drivers.networks;
+        let is_own = |id: &ContainerId| !networks.networks_of(id).iter().any(is_build_network);
+        for id in networks.containers().into_iter().filter(is_own) {
+            let alive = observed
+                .containers
+                .get(&id)
+                .is_some_and(|container| container.phase.is_alive());
+            if !alive && let Err(error) = self.drivers.networks.disconnect(&id).await {
+                warn!(container = %id, %error, "cannot disconnect an exited container from its networks");
+            }
+        }
+        for id in self.drivers.secrets.containers() {
+            let alive =
+                (observed.containers.get(&id)).is_some_and(|container| container.phase.is_alive());
+            if !alive && let Err(error) = self.drivers.secrets.remove(&id).await {
+                warn!(container = %id, %error, "cannot delete the secrets of an exited container");
+            }
+        }
+    }
+
+    /// Lowers the MTU of containers that were started before the network had a tunnel.
+    async fn adjust_mtu(&self, network: &AssignedNetwork) {
+        if network.overlay.is_none() {
+            return;
+        }
+        let connected: Vec<(ContainerId, u32)> = (self.running().iter())
+            .filter(|(_, container)| container.networks.contains(&network.id))
+            .map(|(id, container)| (id.clone(), container.pid))
+            .collect();
+        for (container, pid) in connected {
+            if let Err(error) = self.drivers.networks.adjust_mtu(&container, pid).await {
+                warn!(%container, %error, "cannot lower the MTU of a container: its packets may be too large for the tunnel to other nodes");
+            }
+        }
+    }
+
+    async fn remove_network(&self, id: &scheduler::model::id::NetworkId) -> Result<(), OpError> {
+        self.drivers
+            .networks
+            .remove(id)
+            .await
+            .map_err(OpError::from)
+    }
+}
+
+impl Host for LinuxHost {
+    async fn observe(&self) -> Result<Observed, OpError> {
+        self.observe_all().await
+    }
+
+    async fn execute(&self, op: &Op) -> Result<Done, OpError> {
+        let drivers = &self.drivers;
+        match op {
+            Op::EnsureNetwork(network) => {
+                drivers.networks.ensure(network).await?;
+                self.adjust_mtu(network).await;
+            }
+            Op::RemoveNetwork(id) => self.remove_network(id).await?,
+            Op::EnsureVolume(spec) => {
+                drivers.volumes.ensure(spec, drivers.clock.now()).await?;
+            }
+            Op::RemoveVolume(name) => {
+                if let Some(user) = self.borrower(name).await? {
+                    return Err(OpError {
+                        reason: format!("volume is in use - [{user}]"),
+                        exit_code: None,
+                    });
+                }
+                drivers.volumes.remove(name).await?;
+            }
+            Op::Prepare(run) => return self.prepare(run).await,
+            Op::Start(run) => return self.start(run).await,
+            Op::Adopt(run) => return self.adopt(run).await,
+            Op::Reconnect(run) => self.reconnect(run).await?,
+            Op::PostStart(run) => self.post_start(run).await?,
+            Op::PreStop { run, limit } => {
+                drivers
+                    .containers
+                    .unpause_for_stop(&run.task.container)
+                    .await;
+                self.pre_stop(run, *limit).await;
+            }
+            Op::Drain { container, limit } => self.drain(container, *limit).await,
+            Op::Signal { container, signal } => self.signal(container, signal.as_deref()).await?,
+            Op::Kill(container) => {
+                drivers.containers.kill(container).await?;
+            }
+            Op::Release(container) => self.release(container).await?,
+            Op::Remove {
+                container,
+                volumes,
+                former,
+            } => return self.remove(container, *volumes, former.as_deref()).await,
+        }
+        Ok(Done::Ok)
+    }
+
+    async fn announce(&self, assignment: &Arc<Assignment>) {
+        self.drivers.dns.update(&assignment.networks).await;
+        self.announced_tx.send_replace(assignment.clone());
+    }
+}
+
+/// True if the process is alive. An exited process has left its namespaces, even as a zombie.
+fn has_namespaces(pid: u32) -> bool {
+    std::fs::metadata(format!("/proc/{pid}/ns/net")).is_ok()
+}
+
+fn health_event(
+    container: &ContainerId,
+    task: &TaskId,
+    health: scheduler::model::task::Health,
+) -> HostEvent {
+    HostEvent::Health {
+        container: container.clone(),
+        task: task.clone(),
+        health,
+    }
+}

@@ -1,0 +1,91 @@
+//! Measures this node and its containers: for Prometheus, for `stats --since`, and for views.
+//!
+//!     cgroups, /proc ─► sampler ─┬─ latest sample ─► exporter ─┬─► `GET /metrics` on the API's sockets
+//!                                │    state, raft, DNS, … ─┘   └─► `metrics-addr`
+//!                                └─► history, on disk ─► `GET /x/history`
+//!
+//! A scrape measures no container and walks no directory: it shows the latest sample, which was taken a moment before.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`sampler`], [`schedule`] | measures all containers regularly; when that is (pure) |
+//! | [`host_usage`] | the use of this host and of the node's process |
+//! | [`volume_sizes`] | counts the bytes of volumes, slowly |
+//! | [`exporter`], [`page`] | collects the metrics, and writes them (pure); a new metric starts there |
+//! | [`exposition`] | the text formats of Prometheus (pure) |
+//! | [`server`] | serves them on a TCP port |
+//! | [`history`] | the last 24 hours |
+
+mod exporter;
+mod exposition;
+pub mod history;
+pub mod host_health;
+mod host_usage;
+mod page;
+mod sampler;
+mod schedule;
+mod server;
+mod volume_sizes;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use scheduler::compose::settings::MetricsSettings;
+use scheduler::model::id::NodeId;
+use wharfie_cluster::manager::ManagerHandle;
+
+use crate::Drivers;
+
+pub use self::exporter::Exporter;
+pub use self::exposition::TextFormat;
+use self::history::History;
+use self::sampler::Sampler;
+use self::volume_sizes::VolumeSizes;
+
+/// The parts that measure, and those that the API shows.
+pub struct Monitoring {
+    pub exporter: Arc<Exporter>,
+    pub history: Arc<History>,
+    sampler: Arc<Sampler>,
+    volume_sizes: Arc<VolumeSizes>,
+}
+
+impl Monitoring {
+    /// Measures nothing before [`Self::run`].
+    pub fn new(node: NodeId, manager: ManagerHandle, drivers: &Drivers, data_root: &Path) -> Self {
+        let history = Arc::new(History::new(&data_root.join("history")));
+        let sampler = Arc::new(Sampler::new(
+            node.clone(),
+            manager.clone(),
+            drivers,
+            history.clone(),
+        ));
+        let volume_sizes = Arc::new(VolumeSizes::new(drivers.volumes.clone()));
+        let exporter = Arc::new(Exporter {
+            node,
+            manager,
+            images: drivers.images.clone(),
+            dns: drivers.dns.clone(),
+            http_ingress: drivers.http_ingress.clone(),
+            sampler: sampler.clone(),
+            volume_sizes: volume_sizes.clone(),
+            data_root: data_root.to_owned(),
+            started_at: wharfie_sys::clock::wall_time(),
+        });
+        Self {
+            exporter,
+            history,
+            sampler,
+            volume_sizes,
+        }
+    }
+
+    /// Never returns.
+    pub async fn run(self, settings: MetricsSettings) {
+        tokio::join!(
+            self.sampler.run(),
+            self.volume_sizes.run(),
+            server::run(self.exporter, settings),
+        );
+    }
+}

@@ -1,0 +1,151 @@
+//! The use of resources in the last 24 hours, on disk.
+//!
+//!     sample ─► difference to an earlier one ─┬─ every 10 to 15 s ─► DATA/history/fine      one hour
+//!                                             └─ every minute ─────► DATA/history/minutes   24 hours
+//!
+//! A line for each interval, written once a minute and never synced. A container takes some 60 bytes of each line: twenty
+//! take 2 MB together. There are at most 120 MB; with more than a thousand containers the history is shorter. A restart
+//! of the node costs the interval in which it falls, a crash a minute, a damaged line only itself.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`interval`] | the difference of two samples, as a line (pure) |
+//! | [`series`] | lines as points of equal distance (pure) |
+
+mod interval;
+mod series;
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use scheduler::model::time::Timestamp;
+use wharfie_sys::rolling_log::{LogLimits, RollingLog};
+
+pub use self::interval::ResourceUse;
+pub use self::series::SeriesQuery;
+pub use self::series::{ContainerSeries, HostPoint, NodeSeries, Point};
+
+use self::interval::Interval;
+use self::series::Collector;
+use super::sampler::Sample;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(60 * 60);
+
+/// Intervals of one length.
+struct Resolution {
+    /// A little less than the time between samples, which varies.
+    min_interval: Duration,
+    kept: Duration,
+    log: RollingLog,
+    /// The start of the current interval.
+    last: Option<Arc<Sample>>,
+}
+
+impl Resolution {
+    /// Returns true if an interval has ended.
+    fn record(&mut self, sample: &Arc<Sample>) -> bool {
+        let interval = match &self.last {
+            Some(last) => {
+                let elapsed = sample.taken.saturating_duration_since(last.taken);
+                if elapsed < self.min_interval {
+                    return false;
+                }
+                Some(Interval::between(last, sample))
+            }
+            None => None,
+        };
+        let line = interval.as_ref().map(serde_json::to_vec);
+        // An interval always has a JSON form.
+        if let Some(Ok(line)) = line {
+            self.log.push(&line);
+        }
+        self.last = Some(sample.clone());
+        interval.is_some()
+    }
+}
+
+/// The finer resolution first.
+pub struct History(Mutex<[Resolution; 2]>);
+
+impl History {
+    /// Creates nothing before the first minute is over.
+    pub(crate) fn new(directory: &Path) -> Self {
+        let fine = Resolution {
+            min_interval: Duration::from_secs(10),
+            kept: HOUR,
+            log: RollingLog::new(
+                directory.join("fine"),
+                LogLimits {
+                    files: 7,
+                    file_bytes: 3 << 20,
+                    file_duration: 10 * MINUTE,
+                },
+            ),
+            last: None,
+        };
+        let minutes = Resolution {
+            min_interval: Duration::from_secs(55),
+            kept: 24 * HOUR,
+            log: RollingLog::new(
+                directory.join("minutes"),
+                LogLimits {
+                    files: 25,
+                    file_bytes: 4 << 20,
+                    file_duration: HOUR,
+                },
+            ),
+            last: None,
+        };
+        Self(Mutex::new([fine, minutes]))
+    }
+
+    /// Adds a sample. Once a minute, what has come together is written.
+    pub(super) fn record(&self, sample: &Arc<Sample>) {
+        let mut resolutions = self.resolutions();
+        let [fine, minutes] = &mut *resolutions;
+        fine.record(sample);
+        if minutes.record(sample) {
+            flush(&mut *resolutions, sample.at);
+        }
+    }
+
+    /// Writes what has come together since the last minute, before the node ends.
+    pub fn flush(&self, now: Timestamp) {
+        flush(&mut *self.resolutions(), now);
+    }
+
+    /// Reads from the disk, which may take a second for a day of a thousand containers.
+    pub fn read(&self, query: &SeriesQuery, now: Timestamp) -> NodeSeries {
+        let mut resolutions = self.resolutions();
+        flush(&mut *resolutions, now);
+        let mut collector = Collector::new(query);
+        let age = now.since(query.since);
+        let last = resolutions.len() - 1;
+        let fits = resolutions
+            .iter()
+            .position(|resolution| age <= resolution.kept);
+        let log = &resolutions[fits.unwrap_or(last)].log;
+        if let Err(error) = log.read(query.since, |line| collector.add_line(line)) {
+            tracing::warn!(%error, "cannot read the history of this node's containers");
+        }
+        collector.finish()
+    }
+
+    fn resolutions(&self) -> MutexGuard<'_, [Resolution; 2]> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A full disk costs history only.
+fn flush(resolutions: &mut [Resolution], now: Timestamp) {
+    for resolution in resolutions {
+        if let Err(error) = resolution.log.flush(now) {
+            tracing::debug!(%error, "cannot write the history of this node's containers");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

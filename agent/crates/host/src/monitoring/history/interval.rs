@@ -1,0 +1,156 @@
+//! The use of resources between two samples, as a line of JSON. Pure.
+//!
+//!     {"at":1766278390,"seconds":60,"host":[1210,3865470566],"containers":[["shop","web","shop-web-1",[12,8388608,0,0,0,0]]]}
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use wharfie_network::ContainerTraffic;
+use wharfie_runtime::Usage;
+use wharfie_sys::time_format::unix_seconds;
+
+use crate::monitoring::host_usage::HostUsage;
+use crate::monitoring::sampler::{ContainerSample, Sample};
+
+/// The resources that a container has used in an interval. As JSON, an array in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[u64; 6]", into = "[u64; 6]")]
+pub struct ResourceUse {
+    /// Thousandths of a CPU, on average.
+    pub cpu_millis: u64,
+    /// Bytes at the end of the interval; the highest number of several intervals.
+    pub memory: u64,
+    /// Bytes in this interval.
+    pub received: u64,
+    pub sent: u64,
+    pub read: u64,
+    pub written: u64,
+}
+
+impl From<[u64; 6]> for ResourceUse {
+    fn from([cpu_millis, memory, received, sent, read, written]: [u64; 6]) -> Self {
+        Self {
+            cpu_millis,
+            memory,
+            received,
+            sent,
+            read,
+            written,
+        }
+    }
+}
+
+impl From<ResourceUse> for [u64; 6] {
+    fn from(usage: ResourceUse) -> Self {
+        let ResourceUse {
+            cpu_millis,
+            memory,
+            received,
+            sent,
+            read,
+            written,
+        } = usage;
+        [cpu_millis, memory, received, sent, read, written]
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Interval<'a> {
+    /// Its end, in seconds since the epoch.
+    pub(super) at: u64,
+    pub(super) seconds: u64,
+    /// Thousandths of a CPU, and bytes of memory.
+    pub(super) host: (u64, u64),
+    #[serde(borrow)]
+    pub(super) containers: Vec<ContainerInterval<'a>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ContainerInterval<'a>(
+    /// The stack; empty without one.
+    #[serde(borrow)]
+    pub(super) Cow<'a, str>,
+    /// The service.
+    #[serde(borrow)]
+    pub(super) Cow<'a, str>,
+    /// The container.
+    #[serde(borrow)]
+    pub(super) Cow<'a, str>,
+    pub(super) ResourceUse,
+);
+
+/// Counters of a container since its start.
+struct Counters {
+    usage: Usage,
+    traffic: ContainerTraffic,
+}
+
+impl Counters {
+    fn of(sample: &ContainerSample) -> Self {
+        Self {
+            usage: sample.usage,
+            traffic: sample.traffic.unwrap_or_default(),
+        }
+    }
+}
+
+impl<'a> Interval<'a> {
+    pub(super) fn between(before: &Sample, after: &'a Sample) -> Self {
+        let nanos = after
+            .taken
+            .saturating_duration_since(before.taken)
+            .as_nanos();
+        let nanos = u64::try_from(nanos).unwrap_or(u64::MAX).max(1);
+        let cpu_millis = |used: u64| {
+            let millis = u128::from(used) * 1000 / u128::from(nanos);
+            u64::try_from(millis).unwrap_or(u64::MAX)
+        };
+        let containers = after.containers.values().filter_map(|container| {
+            let start = start_of_interval(before, container)?;
+            let end = Counters::of(container);
+            let usage = ResourceUse {
+                cpu_millis: cpu_millis(end.usage.cpu_nanos.saturating_sub(start.usage.cpu_nanos)),
+                memory: end.usage.memory,
+                received: (end.traffic.received).saturating_sub(start.traffic.received),
+                sent: end.traffic.sent.saturating_sub(start.traffic.sent),
+                read: end.usage.io_read.saturating_sub(start.usage.io_read),
+                written: (end.usage.io_written).saturating_sub(start.usage.io_written),
+            };
+            let service = &container.service;
+            Some(ContainerInterval(
+                service.stack.as_deref().unwrap_or_default().into(),
+                service.spec.name.as_str().into(),
+                container.task.name.as_str().into(),
+                usage,
+            ))
+        });
+        let HostUsage {
+            cpu_nanos, memory, ..
+        } = after.host;
+        let host_cpu = cpu_nanos.saturating_sub(before.host.cpu_nanos);
+        Self {
+            at: unix_seconds(after.at),
+            seconds: nanos.div_ceil(1_000_000_000),
+            host: (cpu_millis(host_cpu), memory),
+            containers: containers.collect(),
+        }
+    }
+}
+
+/// The counters of a container when the interval began: zero if it has started since. `None` if they are not known, as
+/// after a restart of the node.
+fn start_of_interval(before: &Sample, container: &ContainerSample) -> Option<Counters> {
+    let task = &container.task;
+    let known = before.containers.get(&task.container);
+    if let Some(known) = known.filter(|known| known.task.id == task.id) {
+        return Some(Counters::of(known));
+    }
+    let has_started_since = task
+        .status
+        .started_at
+        .is_some_and(|start| start >= before.at);
+    has_started_since.then(|| Counters {
+        usage: Usage::default(),
+        traffic: ContainerTraffic::default(),
+    })
+}

@@ -1,0 +1,483 @@
+//! Writes the metrics of a node from what the [`exporter`](super::exporter) has collected. Pure.
+//!
+//! A metric is named after Prometheus' conventions, with its unit, and has a row in `docs/monitoring.md`, which a test
+//! checks. Labels are names that users have chosen, never ids: a container and the one that replaces it are one series.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use scheduler::assignment::build::spec_of;
+use scheduler::control_plane::{RaftProgress, RaftStatus};
+use scheduler::model::id::NodeId;
+use scheduler::model::node::{Node, NodeState};
+use scheduler::model::rollout::RolloutPhase;
+use scheduler::model::service::Service;
+use scheduler::model::task::{HealthStatus, Task, TaskState};
+use scheduler::model::time::Timestamp;
+use scheduler::raft::raft_id;
+use scheduler::reconcile::slot;
+use scheduler::state::State;
+use wharfie_dns::Queries;
+use wharfie_ingress::{DURATION_BOUNDS, ServiceRequests};
+
+use super::exposition::MetricType::{Counter, Gauge, Histogram};
+use super::exposition::{Labels, PageWriter, TextFormat};
+use super::host_usage::{DiskUsage, ProcessUsage};
+use super::sampler::{ContainerSample, Sample};
+
+/// For the lines of a container, and for all others: a page is written without copying it.
+const BYTES_OF_CONTAINER: usize = 2048;
+const BYTES_OF_OTHERS: usize = 32 * 1024;
+
+/// Everything that a page shows.
+pub(super) struct Facts<'a> {
+    pub(super) node: &'a NodeId,
+    pub(super) state: Arc<State>,
+    pub(super) sample: Arc<Sample>,
+    /// `None` on a worker.
+    pub(super) raft: Option<RaftFacts>,
+    /// `None` if no container needs names.
+    pub(super) queries: Option<Queries>,
+    pub(super) requests: Vec<ServiceRequests>,
+    pub(super) images: ImageFacts,
+    pub(super) volumes: BTreeMap<String, u64>,
+    pub(super) process: ProcessUsage,
+    pub(super) process_started_at: Timestamp,
+    pub(super) disk: DiskUsage,
+}
+
+pub(super) struct RaftFacts {
+    pub(super) status: Arc<RaftStatus>,
+    pub(super) progress: RaftProgress,
+}
+
+pub(super) struct ImageFacts {
+    pub(super) count: usize,
+    /// Unpacked.
+    pub(super) bytes: u64,
+}
+
+pub(super) fn write(facts: &Facts<'_>, format: TextFormat) -> String {
+    let containers = containers(&facts.state, facts.node, &facts.sample);
+    let capacity = BYTES_OF_OTHERS + BYTES_OF_CONTAINER * containers.len();
+    let mut page = PageWriter::new(format, capacity);
+    write_node(&mut page, facts);
+    write_containers(&mut page, &containers);
+    write_usage(&mut page, &containers);
+    write_storage(&mut page, facts);
+    write_requests(&mut page, facts);
+    if let Some(raft) = &facts.raft {
+        write_raft(&mut page, &facts.state, raft);
+        // Only the leader: sums over all nodes count each service once.
+        if raft.status.is_leader {
+            write_cluster(&mut page, &facts.state);
+        }
+    }
+    page.finish()
+}
+
+/// The container of a name. While one replaces another, both have it: then the newest that runs.
+struct Container<'a> {
+    labels: Labels,
+    task: &'a Task,
+    memory_limit: Option<u64>,
+    /// `None` if it does not run, or has only just started.
+    sample: Option<&'a ContainerSample>,
+}
+
+fn containers<'a>(state: &'a State, node: &NodeId, sample: &'a Sample) -> Vec<Container<'a>> {
+    let mut by_name: BTreeMap<&str, &Task> = BTreeMap::new();
+    let is_running = |task: &Task| task.status.state == TaskState::Running;
+    for task in state.node_tasks(node).rev() {
+        let known = by_name.entry(&task.name).or_insert(task);
+        if is_running(task) && !is_running(known) {
+            *known = task;
+        }
+    }
+    let container = |task: &'a Task| {
+        let (stack, service) = names(state.service_of(task)?);
+        let spec = spec_of(state, task)?;
+        let sample = sample.containers.get(&task.container);
+        Some(Container {
+            labels: Labels::new([
+                ("container", task.name.as_str()),
+                ("stack", stack),
+                ("service", service),
+            ]),
+            task,
+            memory_limit: spec.container.resources.memory_limit,
+            sample: sample.filter(|sample| sample.task.id == task.id),
+        })
+    };
+    by_name.into_values().filter_map(container).collect()
+}
+
+fn names(service: &Service) -> (&str, &str) {
+    let stack = service.stack.as_deref().unwrap_or_default();
+    (stack, &service.spec.name)
+}
+
+fn seconds(nanos: u64) -> f64 {
+    nanos as f64 / 1e9
+}
+
+fn write_node(page: &mut PageWriter, facts: &Facts<'_>) {
+    let none = Labels::default();
+    let mut write = |kind, name, help: &str, value: f64| {
+        page.metric(kind, name, help);
+        page.sample(&none, value);
+    };
+    let process = &facts.process;
+    write(
+        Counter,
+        "process_cpu_seconds_total",
+        "CPU time of the node's process.",
+        process.cpu.as_secs_f64(),
+    );
+    write(
+        Gauge,
+        "process_resident_memory_bytes",
+        "Memory of the node's process.",
+        process.resident_memory as f64,
+    );
+    write(
+        Gauge,
+        "process_virtual_memory_bytes",
+        "Address space of the node's process.",
+        process.virtual_memory as f64,
+    );
+    write(
+        Gauge,
+        "process_open_fds",
+        "Open files of the node's process.",
+        process.open_files as f64,
+    );
+    write(
+        Gauge,
+        "process_max_fds",
+        "Limit of the open files.",
+        process.max_open_files as f64,
+    );
+    write(
+        Gauge,
+        "process_start_time_seconds",
+        "Start of the node's process, since the epoch.",
+        seconds(facts.process_started_at.as_nanos()),
+    );
+    let host = &facts.sample.host;
+    write(
+        Counter,
+        "wharfie_host_cpu_seconds_total",
+        "Time that the CPUs of the host were busy.",
+        seconds(host.cpu_nanos),
+    );
+    write(
+        Gauge,
+        "wharfie_host_memory_used_bytes",
+        "Memory in use on the host, without caches.",
+        host.memory as f64,
+    );
+    write(
+        Gauge,
+        "wharfie_host_memory_capacity_bytes",
+        "Memory of the host.",
+        host.memory_capacity as f64,
+    );
+    write(
+        Gauge,
+        "wharfie_data_free_bytes",
+        "Free space for images, volumes and logs.",
+        facts.disk.free as f64,
+    );
+    write(
+        Gauge,
+        "wharfie_data_capacity_bytes",
+        "Size of the file system of the data root.",
+        facts.disk.capacity as f64,
+    );
+    let version = Labels::new([("version", env!("CARGO_PKG_VERSION"))]);
+    page.metric(Gauge, "wharfie_build_info", "Always 1.");
+    page.sample(&version, 1);
+}
+
+fn write_containers(page: &mut PageWriter, containers: &[Container<'_>]) {
+    let mut write = |kind, name, help: &str, value: &dyn Fn(&Container<'_>) -> Option<f64>| {
+        page.metric(kind, name, help);
+        for container in containers {
+            if let Some(value) = value(container) {
+                page.sample(&container.labels, value);
+            }
+        }
+    };
+    let bool = |is_true| f64::from(u8::from(is_true));
+    write(
+        Gauge,
+        "wharfie_container_running",
+        "1 if the container runs.",
+        &|container| Some(bool(container.task.status.state == TaskState::Running)),
+    );
+    write(
+        Gauge,
+        "wharfie_container_healthy",
+        "1 if the last health checks have succeeded.",
+        &|container| {
+            let health = container.task.status.health.as_ref()?;
+            Some(bool(health.status == HealthStatus::Healthy))
+        },
+    );
+    write(
+        Counter,
+        "wharfie_container_restarts_total",
+        "Restarts by the restart policy.",
+        &|container| Some(f64::from(container.task.restarts)),
+    );
+    write(
+        Gauge,
+        "wharfie_container_start_time_seconds",
+        "Last start of the container, since the epoch.",
+        &|container| {
+            let started_at = container.task.status.started_at?;
+            Some(seconds(started_at.as_nanos()))
+        },
+    );
+    write(
+        Gauge,
+        "wharfie_container_memory_limit_bytes",
+        "Memory that the container may use.",
+        &|container| Some(container.memory_limit? as f64),
+    );
+}
+
+fn write_usage(page: &mut PageWriter, containers: &[Container<'_>]) {
+    let mut write = |kind, name, help: &str, value: &dyn Fn(&ContainerSample) -> Option<f64>| {
+        page.metric(kind, name, help);
+        for container in containers {
+            if let Some(value) = container.sample.and_then(value) {
+                page.sample(&container.labels, value);
+            }
+        }
+    };
+    write(
+        Counter,
+        "wharfie_container_cpu_seconds_total",
+        "CPU time of the container.",
+        &|sample| Some(seconds(sample.usage.cpu_nanos)),
+    );
+    write(
+        Counter,
+        "wharfie_container_cpu_throttled_seconds_total",
+        "Time that the CPU limit made the container wait.",
+        &|sample| Some(seconds(sample.usage.throttled_nanos)),
+    );
+    write(
+        Gauge,
+        "wharfie_container_memory_bytes",
+        "Memory of the container, without the cache that could be dropped.",
+        &|sample| Some(sample.usage.memory as f64),
+    );
+    write(
+        Gauge,
+        "wharfie_container_processes",
+        "Processes and threads of the container.",
+        &|sample| Some(sample.usage.processes as f64),
+    );
+    write(
+        Counter,
+        "wharfie_container_network_received_bytes_total",
+        "Bytes that the container has received.",
+        &|sample| Some(sample.traffic?.received as f64),
+    );
+    write(
+        Counter,
+        "wharfie_container_network_sent_bytes_total",
+        "Bytes that the container has sent.",
+        &|sample| Some(sample.traffic?.sent as f64),
+    );
+    write(
+        Counter,
+        "wharfie_container_block_read_bytes_total",
+        "Bytes that the container has read from disks.",
+        &|sample| Some(sample.usage.io_read as f64),
+    );
+    write(
+        Counter,
+        "wharfie_container_block_written_bytes_total",
+        "Bytes that the container has written to disks.",
+        &|sample| Some(sample.usage.io_written as f64),
+    );
+}
+
+fn write_storage(page: &mut PageWriter, facts: &Facts<'_>) {
+    page.metric(Gauge, "wharfie_images", "Images on this node.");
+    page.sample(&Labels::default(), facts.images.count);
+    page.metric(
+        Gauge,
+        "wharfie_images_size_bytes",
+        "Size of the unpacked layers of all images.",
+    );
+    page.sample(&Labels::default(), facts.images.bytes);
+    page.metric(
+        Gauge,
+        "wharfie_volume_size_bytes",
+        "Size of a named volume, counted every ten minutes at most.",
+    );
+    for (name, size) in &facts.volumes {
+        page.sample(&Labels::new([("volume", name.as_str())]), size);
+    }
+}
+
+fn write_requests(page: &mut PageWriter, facts: &Facts<'_>) {
+    if let Some(queries) = &facts.queries {
+        page.metric(
+            Counter,
+            "wharfie_dns_queries_total",
+            "Names that containers have looked up.",
+        );
+        let by_result = [
+            ("own", queries.own),
+            ("forwarded", queries.forwarded),
+            ("failed", queries.failed),
+        ];
+        for (result, count) in by_result {
+            page.sample(&Labels::new([("result", result)]), count);
+        }
+    }
+    if facts.requests.is_empty() {
+        return;
+    }
+    page.metric(
+        Counter,
+        "wharfie_ingress_requests_total",
+        "Answered requests to host names of services.",
+    );
+    for requests in &facts.requests {
+        let classes = ["1xx", "2xx", "3xx", "4xx", "5xx"];
+        for (class, count) in classes.into_iter().zip(requests.by_status) {
+            let labels = Labels::new([
+                ("stack", &*requests.stack),
+                ("service", &*requests.service),
+                ("code", class),
+            ]);
+            page.sample(&labels, count);
+        }
+    }
+    page.metric(
+        Histogram,
+        "wharfie_ingress_request_duration_seconds",
+        "Time from the head of a request to the end of its answer.",
+    );
+    for requests in &facts.requests {
+        let names = [("stack", &*requests.stack), ("service", &*requests.service)];
+        let (labels, counts) = (Labels::new(names), &requests.by_duration);
+        page.histogram(&labels, &DURATION_BOUNDS, counts, requests.seconds);
+    }
+}
+
+fn write_raft(page: &mut PageWriter, state: &State, raft: &RaftFacts) {
+    let RaftFacts { status, progress } = raft;
+    let none = Labels::default();
+    let mut write = |name, help: &str, value: u64| {
+        page.metric(Gauge, name, help);
+        page.sample(&none, value);
+    };
+    write(
+        "wharfie_raft_term",
+        "Number of elections that the managers know of.",
+        status.term,
+    );
+    write(
+        "wharfie_raft_commit_index",
+        "Last log entry that a majority of the managers has.",
+        progress.committed,
+    );
+    write(
+        "wharfie_raft_leader",
+        "1 if this manager leads.",
+        u64::from(status.is_leader),
+    );
+    write(
+        "wharfie_raft_has_leader",
+        "1 if this manager knows a leader: 0 is a lost quorum.",
+        u64::from(status.leader.is_some()),
+    );
+    if !status.is_leader {
+        return;
+    }
+    page.metric(
+        Gauge,
+        "wharfie_raft_peer_lag_entries",
+        "Log entries that another manager has not confirmed yet.",
+    );
+    for (name, lag) in by_host_name(state, |node| progress.lag.get(&raft_id(&node.id)).copied()) {
+        page.sample(&Labels::new([("node", name)]), lag);
+    }
+}
+
+/// A value for each node, the highest for those with one host name.
+fn by_host_name(state: &State, value: impl Fn(&Node) -> Option<u64>) -> BTreeMap<&str, u64> {
+    let mut values = BTreeMap::new();
+    for node in state.nodes.values() {
+        if let Some(value) = value(node) {
+            let known = values.entry(node.name()).or_insert(value);
+            *known = value.max(*known);
+        }
+    }
+    values
+}
+
+fn write_cluster(page: &mut PageWriter, state: &State) {
+    page.metric(Gauge, "wharfie_node_down", "1 if the node does not answer.");
+    let is_down = |node: &Node| Some(u64::from(node.state() != NodeState::Ready));
+    for (name, is_down) in by_host_name(state, is_down) {
+        page.sample(&Labels::new([("node", name)]), is_down);
+    }
+    let is_shown = |service: &&Arc<Service>| {
+        service.removal.is_none() && !service.is_standalone() && !service.is_job()
+    };
+    let services: Vec<(Labels, &Service)> = (state.services.values().filter(is_shown))
+        .map(|service| {
+            let (stack, name) = names(service);
+            let labels = Labels::new([("stack", stack), ("service", name)]);
+            (labels, service.as_ref())
+        })
+        .collect();
+    let mut write = |name, help: &str, value: &dyn Fn(&Service) -> usize| {
+        page.metric(Gauge, name, help);
+        for (labels, service) in &services {
+            page.sample(labels, value(service));
+        }
+    };
+    write(
+        "wharfie_service_replicas_wanted",
+        "Containers that the service should have.",
+        &|service| slot::active(state, service).len(),
+    );
+    write(
+        "wharfie_service_replicas_running",
+        "Containers that run, and are healthy if they have a health check.",
+        &|service| {
+            let tasks = state.service_tasks(&service.id);
+            let known = tasks.filter(|task| !state.is_status_stale(task));
+            known.filter(|task| slot::is_serving(task)).count()
+        },
+    );
+    write(
+        "wharfie_service_rollout_in_progress",
+        "1 while containers are being replaced by those of another version.",
+        &|service| {
+            let is_replacing = matches!(
+                service.rollout.phase,
+                RolloutPhase::Updating | RolloutPhase::RollingBack
+            );
+            usize::from(is_replacing)
+        },
+    );
+    write(
+        "wharfie_service_rollout_paused",
+        "1 if an update has stopped before its end, and waits for a decision.",
+        &|service| usize::from(service.rollout.is_paused()),
+    );
+}
+
+#[cfg(test)]
+mod tests;

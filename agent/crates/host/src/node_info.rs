@@ -1,0 +1,212 @@
+//! Describes this node for its registration: hostname, hardware, resources, routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use scheduler::model::node::NodeDescription;
+use thiserror::Error;
+use tokio::sync::watch;
+use wharfie_sys::routes;
+
+/// A node that creates a network refreshes its own routes at once; this is for networks of other nodes.
+const ROUTES_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The generic resources of a machine, which services may reserve: `--node-generic-resource`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GenericResources {
+    pub counted: BTreeMap<String, u64>,
+    pub named: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// An invalid description of generic resources.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ResourcesError {
+    #[error("`{text}` is not KIND=COUNT or KIND=NAME")]
+    Form { text: String },
+    #[error("`{kind}` is given with a count and with names, or twice with a count")]
+    Mixed { kind: String },
+}
+
+impl GenericResources {
+    /// Parses `gpu=2`, or `gpu=UUID1,gpu=UUID2`, like dockerd.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ResourcesError`] for anything else, and for a kind with both.
+    pub fn parse<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, ResourcesError> {
+        let mut resources = Self::default();
+        for text in texts.into_iter().flat_map(|text| text.split(',')) {
+            let form = || ResourcesError::Form { text: text.into() };
+            let (kind, value) = text.trim().split_once('=').ok_or_else(form)?;
+            if kind.is_empty() || value.is_empty() {
+                return Err(form());
+            }
+            let is_new = match value.parse::<u64>() {
+                Ok(count) => {
+                    let before = resources.counted.insert(kind.to_owned(), count);
+                    before.is_none() && !resources.named.contains_key(kind)
+                }
+                Err(_) => {
+                    let names = resources.named.entry(kind.to_owned()).or_default();
+                    names.insert(value.to_owned());
+                    !resources.counted.contains_key(kind)
+                }
+            };
+            if !is_new {
+                return Err(ResourcesError::Mixed { kind: kind.into() });
+            }
+        }
+        Ok(resources)
+    }
+}
+
+/// The current description of this node. The host's routes change while it runs, as with a VPN, and subnets of new
+/// networks must not overlap with them.
+pub struct OwnDescription(watch::Sender<NodeDescription>);
+
+impl OwnDescription {
+    pub fn new(description: NodeDescription) -> Self {
+        Self(watch::Sender::new(description))
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<NodeDescription> {
+        self.0.subscribe()
+    }
+
+    pub fn set_wireguard_key(&self, key: String) {
+        self.0
+            .send_modify(|description| description.wireguard_key = key);
+    }
+
+    /// Reads the host's routes again, and returns them.
+    pub fn refresh_routes(&self) -> Vec<Ipv4Net> {
+        let routes = host_routes();
+        self.0.send_if_modified(|description| {
+            let has_changed = description.host_routes != routes;
+            description.host_routes.clone_from(&routes);
+            has_changed
+        });
+        routes
+    }
+
+    /// Refreshes the routes regularly.
+    pub async fn watch_routes(&self) {
+        loop {
+            tokio::time::sleep(ROUTES_INTERVAL).await;
+            self.refresh_routes();
+        }
+    }
+}
+
+/// The host's own routes to private addresses, which subnets of new networks must avoid.
+fn host_routes() -> Vec<Ipv4Net> {
+    let mut routes = routes::host_routes();
+    routes.retain(|route| is_private(&route.network) && !is_own_bridge(&route.interface));
+    // A bridge that was deleted meanwhile could not be recognized any more.
+    let remaining = routes::host_routes();
+    routes.retain(|route| remaining.contains(route));
+    routes.into_iter().map(|route| route.network).collect()
+}
+
+/// Describes this machine. Values that cannot be read keep their defaults.
+pub fn detect(
+    engine_labels: &BTreeMap<String, String>,
+    resources: &GenericResources,
+) -> NodeDescription {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    NodeDescription {
+        hostname: read("/proc/sys/kernel/hostname").trim().to_owned(),
+        architecture: architecture().to_owned(),
+        os: "linux".to_owned(),
+        engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+        cpu_millis: std::thread::available_parallelism().map_or(1, usize::from) as u64 * 1000,
+        memory: memory(&read("/proc/meminfo")),
+        engine_labels: engine_labels.clone(),
+        generic_resources: resources.counted.clone(),
+        named_resources: resources.named.clone(),
+        host_routes: host_routes(),
+        // The daemon's settings and the session add them.
+        address_pools: Vec::new(),
+        ca: String::new(),
+        ui_url: String::new(),
+        wireguard_key: String::new(),
+        preserves_client_ip: wharfie_network::preserves_client_ip(),
+    }
+}
+
+/// The architecture by its name in Go, which images use.
+fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+/// Parses the total memory from `/proc/meminfo` (proc_meminfo(5)), in bytes.
+fn memory(text: &str) -> u64 {
+    let kibibytes = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))
+        .and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
+    kibibytes.unwrap_or(0) * 1024
+}
+
+/// Subnets are chosen among private addresses (RFC 1918). A router may have a million other routes.
+fn is_private(route: &Ipv4Net) -> bool {
+    let private = [
+        ([10, 0, 0, 0], 8),
+        ([172, 16, 0, 0], 12),
+        ([192, 168, 0, 0], 16),
+    ];
+    private.into_iter().any(|(network, length)| {
+        let private = Ipv4Net::new(network.into(), length);
+        private.is_ok_and(|private| private.contains(route) || route.contains(&private))
+    })
+}
+
+fn is_own_bridge(interface: &str) -> bool {
+    // `/sys` may show another network namespace, so that only bridges with a name of the user's choice depend on it.
+    let id = interface.strip_prefix("wh-");
+    let alias =
+        || std::fs::read_to_string(Path::new("/sys/class/net").join(interface).join("ifalias"));
+    id.is_some_and(|id| id.len() == 11 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        || alias().is_ok_and(|alias| alias.starts_with("wharfie"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_is_counted_or_has_names() {
+        let check = |texts: &[&str], expected: &str| {
+            let text = match GenericResources::parse(texts.iter().copied()) {
+                Ok(resources) => format!("{:?} {:?}", resources.counted, resources.named),
+                Err(error) => error.to_string(),
+            };
+            assert_eq!(text, expected);
+        };
+        check(&[], "{} {}");
+        check(&["gpu=2", "fpga=1"], r#"{"fpga": 1, "gpu": 2} {}"#);
+        check(&["gpu=b,gpu=a"], r#"{} {"gpu": {"a", "b"}}"#);
+        check(&["gpu=b", "gpu=a"], r#"{} {"gpu": {"a", "b"}}"#);
+        let mixed = "`gpu` is given with a count and with names, or twice with a count";
+        check(&["gpu=2,gpu=a"], mixed);
+        check(&["gpu=a,gpu=2"], mixed);
+        check(&["gpu=1,gpu=2"], mixed);
+        check(&["gpu"], "`gpu` is not KIND=COUNT or KIND=NAME");
+        check(&["=1"], "`=1` is not KIND=COUNT or KIND=NAME");
+    }
+
+    #[test]
+    fn memory_is_read_in_bytes() {
+        assert_eq!(
+            memory("MemTotal:       24500000 kB\nMemFree: 1 kB\n"),
+            24_500_000 * 1024
+        );
+        assert_eq!(memory("nonsense"), 0);
+    }
+}

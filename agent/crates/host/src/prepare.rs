@@ -1,0 +1,749 @@
+//! Prepares a container: pulls its image, sets up volumes, secrets and `/etc` files, and writes the OCI bundle.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use scheduler::model::container::{
+    BlockLimit, ContainerSpec, Device, FileGrant, Mount, MountSource, NamespaceMode, NetworkMode,
+    RenderedContent,
+};
+use scheduler::model::id::ContainerId;
+use scheduler::model::stack::current_name;
+use wharfie_distribution::puller::ImageRequest;
+use wharfie_image::{Credentials, Image, Platform};
+use wharfie_node::host::{Done, OpError, Run};
+use wharfie_runtime::capability::CapabilitySet;
+use wharfie_runtime::cdi::{CdiMount, CdiRegistry, ContainerEdits, DeviceNode};
+use wharfie_runtime::cgroup_parent;
+use wharfie_runtime::oci::{Hook, Hooks};
+use wharfie_runtime::spec;
+use wharfie_runtime::spec::{
+    DiskLimit, EtcFiles, ImageDefaults, Namespace, Namespaces, ResolvedMount, ResolvedSource,
+    SpecInput,
+};
+use wharfie_runtime::user;
+use wharfie_runtime::user::{UserFiles, layers};
+use wharfie_runtime::{Bundle, ContainerImage, Containers, Phase, Stdin, device};
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::host_network;
+use wharfie_sys::tasks;
+use wharfie_volume::Replica;
+use wharfie_volume::secret::SecretFile;
+
+use super::{LinuxHost, bind_copy, hosts, logging};
+
+impl LinuxHost {
+    pub(super) async fn prepare(&self, run: &Run) -> Result<Done, OpError> {
+        let spec = &run.task.spec;
+        let platform = platform(spec.platform.as_deref())?;
+        let login = run
+            .login
+            .as_ref()
+            .map(|login| Credentials::from_header(login.reveal()))
+            .transpose()?;
+        let image = match self.own_image(&run.task.container).await {
+            // A container keeps its image as long as it exists, as in Docker, even if the image's name is gone.
+            Some(image) => image,
+            None => {
+                let image_request = ImageRequest {
+                    login: login.as_ref(),
+                    ..ImageRequest::of(spec, platform.as_ref())
+                };
+                let fetched = self.drivers.puller.ensure(image_request).await;
+                fetched.map_err(|error| OpError {
+                    reason: ErrorChain(&error).to_string(),
+                    exit_code: Some(125),
+                })?
+            }
+        };
+        let replica = (!run.task.is_standalone).then(|| Replica {
+            name: run.task.name.clone(),
+            created_at: run.task.container_created_at,
+        });
+        let mut has_taken_over = match &replica {
+            Some(replica) if run.task.adopts_volumes || has_anonymous_volumes(spec, &image) => {
+                self.recover_volumes(run, replica).await?
+            }
+            Some(_) | None => false,
+        };
+        self.write_bundle(run, &image).await?;
+        has_taken_over |= self.take_over_volumes(run).await?;
+        has_taken_over |= self.record_mounts_by_name(run).await?;
+        let anonymous_volumes = has_taken_over || has_anonymous_volumes(spec, &image);
+        if let Some(replica) = replica.filter(|_| anonymous_volumes) {
+            (self
+                .drivers
+                .volumes
+                .set_replica(&run.task.container, replica))
+            .await?;
+        }
+        Ok(Done::Prepared {
+            image_id: image.id.to_string(),
+            anonymous_volumes,
+        })
+    }
+
+    /// Gives a container the abandoned volumes of its name, if they are newer than its own or it has to adopt them. Returns
+    /// true if it has anonymous volumes.
+    async fn recover_volumes(&self, run: &Run, replica: &Replica) -> Result<bool, OpError> {
+        let (task, name) = (&run.task, &replica.name);
+        let newer_than = (!task.adopts_volumes).then_some(replica.created_at);
+        let volumes = &self.drivers.volumes;
+        let has_any = volumes.recover(&task.container, name, newer_than).await?;
+        if task.adopts_volumes && !has_any {
+            return Err(OpError {
+                reason: format!(
+                    "this node has no anonymous volumes of {name}: adopt them on another node, or start without them with `wharfie volume discard {name}`"
+                ),
+                exit_code: Some(125),
+            });
+        }
+        if task.had_anonymous_volumes && !has_any && !self.take_over_volumes(run).await? {
+            return Err(OpError {
+                reason: format!(
+                    "the anonymous volumes of {name} have left this node since the backup: start the node that has them, or run `wharfie up --force-recreate --renew-anon-volumes` to start without them"
+                ),
+                exit_code: Some(125),
+            });
+        }
+        Ok(has_any)
+    }
+
+    /// Gives a container the anonymous volumes of the one that it replaces. Returns true if there are any.
+    async fn take_over_volumes(&self, run: &Run) -> Result<bool, OpError> {
+        let Some(replaced) = &run.task.replaces else {
+            return Ok(false);
+        };
+        let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
+        Ok(volumes
+            .take_over(&run.task.container, replaced, now)
+            .await?)
+    }
+
+    /// The settings of the image that apply to the container.
+    pub(super) fn image_defaults(image: &Image) -> ImageDefaults {
+        let defaults = image.config.defaults.clone();
+        ImageDefaults {
+            user: defaults.user,
+            env: defaults.env,
+            entrypoint: defaults.entrypoint.unwrap_or_default(),
+            cmd: defaults.cmd.unwrap_or_default(),
+            working_dir: defaults.working_dir,
+            stop_signal: defaults.stop_signal,
+            healthcheck: defaults.healthcheck,
+            shell: defaults.shell.unwrap_or_default(),
+        }
+    }
+
+    /// Writes the bundle. Called again before the start of a container that joins another one's namespaces.
+    pub(super) async fn write_bundle(&self, run: &Run, image: &Image) -> Result<(), OpError> {
+        let run = &self.complete(run);
+        let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
+        let defaults = Self::image_defaults(image);
+        let layers = drivers.images.layers(image);
+        let accounts = UserFiles::from_layers(&layers);
+        let wanted = spec::effective_user(&defaults, spec);
+        let mut user = user::resolve(wanted, &spec.group_add, &accounts)?;
+        let vendor = vendor_devices(spec).await?;
+        user.groups.extend(&vendor.additional_gids);
+        let mut mounts = self.volumes(run, image, &layers).await?;
+        self.share(id, &mounts).await?;
+        mounts.extend(self.files(run).await?);
+        mounts.extend(vendor.mounts.iter().map(vendor_mount));
+        let hostname = hostname(run, &drivers.containers);
+        let input = SpecInput {
+            container: spec,
+            image: &defaults,
+            user,
+            etc: etc_files(run, &hostname, &drivers.containers).await?,
+            hostname,
+            mounts,
+            namespaces: self.namespaces(run).await?,
+            devices: devices(run, &vendor)?,
+            device_env: vendor.env,
+            disks: disks(spec)?,
+            cgroup_path: cgroup(&drivers.cgroup_parent, spec.cgroup_parent.as_deref(), id).await,
+            host_capabilities: CapabilitySet::of_this_process()?,
+            host_open_files: spec::own_open_files()?,
+            terminal_size: spec.console_size,
+        };
+        let stop_signal = spec::stop_signal(&defaults, spec)?;
+        let layers_root = drivers.images.layers_root();
+        let mounted_layers = (input.mounts.iter())
+            .flat_map(|mount| match &mount.source {
+                ResolvedSource::Host { path, .. } => std::slice::from_ref(path),
+                ResolvedSource::Layers(parts) | ResolvedSource::Overlay { layers: parts, .. } => {
+                    parts.as_slice()
+                }
+                ResolvedSource::Tmpfs { .. } | ResolvedSource::Link(_) => &[],
+            })
+            .filter_map(|part| layer_of(&layers_root, part));
+        let built = spec::build(&input)?;
+        let assignment = self.announced_tx.borrow().clone();
+        let mut warnings = built.warnings;
+        warnings.extend(drivers.api_sockets.notice(&spec.mounts));
+        warnings.extend(bind_copy::differences(run, &assignment).await?);
+        let mut spec_of_bundle = built.spec;
+        spec::remap_users(
+            &mut spec_of_bundle,
+            spec,
+            drivers.defaults.user_remap.as_ref(),
+        )?;
+        spec_of_bundle.hooks = vendor_hooks(&vendor.hooks);
+        let bundle = Bundle {
+            spec: spec_of_bundle,
+            image: Some(ContainerImage {
+                id: image.id.to_string(),
+                name: spec.image.clone(),
+            }),
+            layers,
+            mounted_layers: mounted_layers.collect(),
+            warnings,
+            stop_signal,
+            init: spec.init,
+            log: logging::options(&run.task, image)?,
+            stdin: if !spec.stdin_open {
+                Stdin::Closed
+            } else if spec.stdin_once {
+                Stdin::OpenOnce
+            } else {
+                Stdin::Open
+            },
+        };
+        drivers
+            .containers
+            .prepare(id, bundle)
+            .await
+            .map_err(OpError::from)
+    }
+
+    /// Resolves mounts to their sources on this host. New volumes are filled from the image.
+    async fn volumes(
+        &self,
+        run: &Run,
+        image: &Image,
+        layers: &[PathBuf],
+    ) -> Result<Vec<ResolvedMount>, OpError> {
+        let mut mounts = Vec::new();
+        for mount in &run.task.spec.mounts {
+            if self.drivers.api_sockets.is_meant(mount) {
+                let wanted = self.drivers.api_sockets.mounts(&mount.target);
+                // Several paths may lead to the socket.
+                let is_new = |wanted: &ResolvedMount| !mounts.contains(wanted);
+                let new: Vec<ResolvedMount> = wanted.into_iter().filter(is_new).collect();
+                mounts.extend(new);
+                continue;
+            }
+            let mut is_copy = false;
+            let source = match &mount.source {
+                MountSource::Volume {
+                    name,
+                    no_copy,
+                    subpath,
+                } => {
+                    let fill = (!no_copy).then_some(layers);
+                    self.volume(run, name, subpath.as_deref(), fill, &mount.target)
+                        .await?
+                }
+                MountSource::Anonymous { no_copy } => {
+                    let fill = (!no_copy).then_some(layers);
+                    self.anonymous(run, fill, &mount.target).await?
+                }
+                MountSource::Image { image, subpath } => {
+                    self.image_files(run, image, subpath.as_deref()).await?
+                }
+                MountSource::Bind {
+                    path,
+                    create,
+                    propagation,
+                    recursive,
+                    writable_below,
+                } => {
+                    let own = self.drivers.containers.directory(&run.task.container);
+                    let copy = bind_copy::place(&run.task.spec, &run.configs, path, &own).await?;
+                    is_copy = copy.is_some();
+                    if copy.is_none() {
+                        check_not_vanished(run, path).await?;
+                        let of_image = layers::locate(layers, Path::new(&mount.target));
+                        let is_file = of_image.first().is_some_and(|part| part.is_file());
+                        bind_source(Path::new(path), *create, &mount.target, is_file).await?;
+                    }
+                    ResolvedSource::Host {
+                        path: copy.unwrap_or_else(|| path.into()),
+                        recursive: *recursive,
+                        writable_below: *writable_below,
+                        propagation: propagation.clone(),
+                    }
+                }
+                MountSource::Tmpfs {
+                    size,
+                    mode,
+                    uid,
+                    gid,
+                    options,
+                } => ResolvedSource::Tmpfs {
+                    size: *size,
+                    mode: *mode,
+                    uid: *uid,
+                    gid: *gid,
+                    options: options.clone(),
+                },
+            };
+            let of_image = matches!(mount.source, MountSource::Image { .. });
+            mounts.push(ResolvedMount {
+                target: mount.target.clone(),
+                // A write to a copy would be lost with the container.
+                read_only: mount.read_only || of_image || is_copy,
+                source,
+            });
+        }
+        mounts.extend(self.shared(run, &mounts).await?);
+        for target in &image.config.defaults.volumes {
+            // `VOLUME data` means `/data`, as for Docker.
+            let target = spec::normalize_path(target);
+            if mounts
+                .iter()
+                .all(|mount| spec::normalize_path(&mount.target) != target)
+            {
+                let target = target.display().to_string();
+                let source = self.anonymous(run, Some(layers), &target).await?;
+                mounts.push(ResolvedMount {
+                    target,
+                    read_only: false,
+                    source,
+                });
+            }
+        }
+        Ok(mounts)
+    }
+
+    async fn volume(
+        &self,
+        run: &Run,
+        name: &str,
+        subpath: Option<&str>,
+        fill: Option<&[PathBuf]>,
+        target: &str,
+    ) -> Result<ResolvedSource, OpError> {
+        let volumes = &self.drivers.volumes;
+        if let Some(spec) = run
+            .volumes
+            .iter()
+            .find(|spec| spec.name == name && !spec.external)
+        {
+            volumes.ensure(spec, self.drivers.clock.now()).await?;
+        }
+        self.attach(name, subpath, fill, target).await
+    }
+
+    async fn anonymous(
+        &self,
+        run: &Run,
+        fill: Option<&[PathBuf]>,
+        target: &str,
+    ) -> Result<ResolvedSource, OpError> {
+        let (id, replaces) = (&run.task.container, run.task.replaces.as_ref());
+        for container in std::iter::once(id).chain(replaces) {
+            self.restore_anonymous_volume(container, target).await?;
+        }
+        let now = self.drivers.clock.now();
+        let name = self
+            .drivers
+            .volumes
+            .anonymous(id, target, replaces, now)
+            .await?;
+        self.attach(&name, None, fill, target).await
+    }
+
+    async fn attach(
+        &self,
+        name: &str,
+        subpath: Option<&str>,
+        fill: Option<&[PathBuf]>,
+        target: &str,
+    ) -> Result<ResolvedSource, OpError> {
+        let volumes = &self.drivers.volumes;
+        let path = volumes.attach(name, subpath).await?;
+        if let Some(layers) = fill {
+            volumes.populate(name, layers, target).await?;
+        }
+        Ok(ResolvedSource::Host {
+            path,
+            recursive: true,
+            writable_below: false,
+            propagation: None,
+        })
+    }
+
+    /// Mounts secrets and configs, which are files on a tmpfs.
+    async fn files(&self, run: &Run) -> Result<Vec<ResolvedMount>, OpError> {
+        let spec = &run.task.spec;
+        let mut grants: Vec<(&FileGrant, SecretFile)> = Vec::new();
+        for (kind, granted, contents) in [
+            ("secret", &spec.secrets, &run.secrets),
+            ("config", &spec.configs, &run.configs),
+        ] {
+            for grant in granted {
+                let failed = |reason: String| OpError {
+                    reason: format!("{kind} `{}` {reason}", current_name(&grant.source)),
+                    exit_code: Some(125),
+                };
+                let content = match &grant.rendered {
+                    Some(RenderedContent::Content(content)) => content.reveal().to_vec(),
+                    Some(RenderedContent::Failed(reason)) => {
+                        return Err(failed(format!("cannot be rendered: {reason}")));
+                    }
+                    None => (contents.get(&grant.source))
+                        .ok_or_else(|| failed("does not exist".to_owned()))?
+                        .to_vec(),
+                };
+                let file = SecretFile {
+                    content,
+                    uid: grant.uid,
+                    gid: grant.gid,
+                    mode: grant.mode,
+                };
+                grants.push((grant, file));
+            }
+        }
+        if grants.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (grants, files): (Vec<_>, Vec<_>) = grants.into_iter().unzip();
+        let paths = self
+            .drivers
+            .secrets
+            .prepare(&run.task.container, &files)
+            .await?;
+        Ok((grants.into_iter().zip(paths))
+            .map(|(grant, path)| ResolvedMount {
+                target: grant.target.clone(),
+                read_only: true,
+                source: ResolvedSource::Host {
+                    path,
+                    recursive: false,
+                    writable_below: false,
+                    propagation: None,
+                },
+            })
+            .collect())
+    }
+
+    async fn namespaces(&self, run: &Run) -> Result<Namespaces, OpError> {
+        let spec = &run.task.spec;
+        let network = match &spec.network {
+            NetworkMode::Attached(_) | NetworkMode::None => Namespace::Private,
+            NetworkMode::Host => Namespace::Host,
+            NetworkMode::Container(_) | NetworkMode::Service(_) => {
+                self.joined(run, "network", "net").await
+            }
+        };
+        let ipc = self.namespace(run, &spec.ipc, "ipc", "ipc").await;
+        let shm = match (&spec.ipc, &ipc) {
+            (NamespaceMode::Host, _) => Some(PathBuf::from("/dev/shm")),
+            (_, Namespace::Join(path)) => shm_beside(path),
+            (_, Namespace::Host | Namespace::Private) => None,
+        };
+        Ok(Namespaces {
+            network,
+            pid: self.namespace(run, &spec.pid, "pid", "pid").await,
+            ipc,
+            uts: self.namespace(run, &spec.uts, "uts", "uts").await,
+            cgroup: self.namespace(run, &spec.cgroup, "cgroup", "cgroup").await,
+            shm,
+        })
+    }
+
+    async fn namespace(&self, run: &Run, mode: &NamespaceMode, key: &str, file: &str) -> Namespace {
+        match mode {
+            NamespaceMode::Private | NamespaceMode::Shareable => Namespace::Private,
+            NamespaceMode::Host => Namespace::Host,
+            NamespaceMode::Container(_) | NamespaceMode::Service(_) => {
+                self.joined(run, key, file).await
+            }
+        }
+    }
+
+    /// The other container's namespace. As long as that one does not run, a private one: the bundle is written
+    /// again right before the start, which waits for the other container.
+    async fn joined(&self, run: &Run, key: &str, file: &str) -> Namespace {
+        let Some(other) = run.task.joins.get(key) else {
+            return Namespace::Private;
+        };
+        match self
+            .drivers
+            .containers
+            .observe(other)
+            .await
+            .map(|container| container.phase)
+        {
+            Some(Phase::Running { pid, .. }) => {
+                Namespace::Join(format!("/proc/{pid}/ns/{file}").into())
+            }
+            _ => Namespace::Private,
+        }
+    }
+}
+
+/// Refuses to create the source of a bind mount again that has held data.
+async fn check_not_vanished(run: &Run, source: &str) -> Result<(), OpError> {
+    if !run.task.existing_paths.contains(source) || tokio::fs::try_exists(source).await? {
+        return Ok(());
+    }
+    Err(OpError {
+        reason: format!(
+            "bind source path {source} no longer exists: restore its files, or create an empty directory"
+        ),
+        exit_code: Some(125),
+    })
+}
+
+/// True if the container has a volume without a name, by its definition or by its image.
+fn has_anonymous_volumes(spec: &ContainerSpec, image: &Image) -> bool {
+    let is_anonymous = |mount: &Mount| matches!(mount.source, MountSource::Anonymous { .. });
+    let is_mounted = |target: &String| {
+        let target = spec::normalize_path(target);
+        let mut mounts = spec.mounts.iter();
+        mounts.any(|mount| spec::normalize_path(&mount.target) == target)
+    };
+    let mut of_image = image.config.defaults.volumes.iter();
+    spec.mounts.iter().any(is_anonymous) || of_image.any(|target| !is_mounted(target))
+}
+
+/// The layer directory that contains a path.
+fn layer_of(layers_root: &Path, path: &Path) -> Option<PathBuf> {
+    let name = path.strip_prefix(layers_root).ok()?.iter().next()?;
+    Some(layers_root.join(name))
+}
+
+/// The `/dev/shm` of the process that owns an IPC namespace (`/proc/PID/ns/ipc`): containers that share one
+/// also share the other.
+fn shm_beside(namespace: &Path) -> Option<PathBuf> {
+    Some(namespace.parent()?.parent()?.join("root/dev/shm"))
+}
+
+fn platform(text: Option<&str>) -> Result<Option<Platform>, OpError> {
+    let Some(text) = text else { return Ok(None) };
+    let platform = text.parse::<Platform>()?;
+    Ok(Some(platform))
+}
+
+/// As in Docker: the user's choice, the host's name for containers on the host's network, otherwise the
+/// container's short id.
+///
+/// A container that joins another one's network namespace shares its hostname, `/etc/hosts` and
+/// `/etc/resolv.conf`.
+pub(super) fn hostname(run: &Run, containers: &Containers) -> String {
+    let spec = &run.task.spec;
+    let joined = run.task.joins.get("network");
+    let shared = joined.and_then(|other| {
+        std::fs::read_to_string(containers.directory(other).join("hostname")).ok()
+    });
+    if let Some(shared) = shared.filter(|_| spec.hostname.is_none()) {
+        return shared.trim().to_owned();
+    }
+    match &spec.hostname {
+        Some(name) => name.clone(),
+        None if matches!(spec.network, NetworkMode::Host) => nix::unistd::gethostname()
+            .map_or_else(
+                |_| "localhost".into(),
+                |name| name.to_string_lossy().into_owned(),
+            ),
+        None => run.task.container.short().to_owned(),
+    }
+}
+
+pub(super) async fn etc_files(
+    run: &Run,
+    hostname: &str,
+    containers: &Containers,
+) -> Result<EtcFiles, OpError> {
+    let spec = &run.task.spec;
+    if let Some(other) = run.task.joins.get("network") {
+        let shared = containers.directory(other);
+        if shared.join("hosts").exists() {
+            return Ok(EtcFiles {
+                hosts: Some(shared.join("hosts")),
+                hostname: Some(shared.join("hostname")),
+                resolv_conf: Some(shared.join("resolv.conf")),
+            });
+        }
+    }
+    let directory = &containers.directory(&run.task.container);
+    let host_network = matches!(spec.network, NetworkMode::Host);
+    let (hosts_text, resolv) = if host_network {
+        let resolv = host_network::resolv_conf(read_or_empty("/etc/resolv.conf").await);
+        (
+            hosts::on_host_network(read_or_empty("/etc/hosts").await, &spec.extra_hosts),
+            wharfie_dns::host_network_resolv_conf(&resolv, spec),
+        )
+    } else {
+        let own: Vec<_> = run
+            .task
+            .interfaces
+            .iter()
+            .flat_map(|interface| interface.addresses())
+            .collect();
+        let gateway = run.networks.first().map(|network| network.gateway);
+        let extra = &spec.extra_hosts;
+        let hosts = hosts::hosts(hostname, spec.domainname.as_deref(), &own, extra, gateway);
+        (
+            hosts,
+            wharfie_dns::resolv_conf(&spec.dns_search, &spec.dns_options),
+        )
+    };
+    let files = EtcFiles {
+        hosts: Some(directory.join("hosts")),
+        hostname: Some(directory.join("hostname")),
+        resolv_conf: Some(directory.join("resolv.conf")),
+    };
+    let paths = [&files.hosts, &files.hostname, &files.resolv_conf];
+    let texts = [hosts_text, format!("{hostname}\n"), resolv];
+    let contents: Vec<(PathBuf, String)> =
+        (paths.into_iter().flatten().cloned()).zip(texts).collect();
+    tasks::blocking(move || {
+        (contents.iter()).try_for_each(|(path, text)| {
+            write_if_changed(path, text).map_err(|error| OpError {
+                reason: format!("cannot write {}: {error}", path.display()),
+                exit_code: None,
+            })
+        })
+    })
+    .await?;
+    Ok(files)
+}
+
+/// Leaves a file alone that has this text: ext4 sends a truncated file to the disk as soon as it is closed.
+fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
+    if std::fs::read(path).is_ok_and(|current| current == text.as_bytes()) {
+        return Ok(());
+    }
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
+    std::fs::write(path, text)
+}
+
+async fn read_or_empty(path: &str) -> String {
+    tokio::fs::read_to_string(path).await.unwrap_or_default()
+}
+
+/// Checks that the source of a bind mount exists. A missing directory is created if `create` is set.
+async fn bind_source(
+    path: &Path,
+    create: bool,
+    target: &str,
+    covers_file: bool,
+) -> Result<(), OpError> {
+    if tokio::fs::try_exists(path).await.unwrap_or(false) {
+        return Ok(());
+    }
+    let shown = path.display();
+    let reason = if covers_file && create {
+        format!(
+            "bind source path {shown} does not exist, and {target} is a file in the image: create the source first"
+        )
+    } else if create {
+        match tokio::fs::create_dir_all(path).await {
+            Ok(()) => return Ok(()),
+            Err(error) => format!("cannot create {shown}: {error}"),
+        }
+    } else {
+        format!("bind source path does not exist: {shown}")
+    };
+    Err(OpError {
+        reason,
+        exit_code: Some(125),
+    })
+}
+
+fn devices(run: &Run, vendor: &ContainerEdits) -> Result<Vec<device::GrantedDevice>, OpError> {
+    let spec = &run.task.spec;
+    if spec.privileged {
+        return device::host_devices().map_err(OpError::from);
+    }
+    let mut granted = Vec::new();
+    let nodes: Vec<Device> = vendor.device_nodes.iter().map(vendor_node).collect();
+    for device in spec.devices.iter().chain(&nodes) {
+        granted.extend(device::resolve(device)?);
+    }
+    Ok(granted)
+}
+
+async fn vendor_devices(spec: &ContainerSpec) -> Result<ContainerEdits, OpError> {
+    if spec.vendor_devices.is_empty() {
+        return Ok(ContainerEdits::default());
+    }
+    let names = spec.vendor_devices.clone();
+    let edits = tasks::spawn_blocking(move || CdiRegistry::of_host().edits(&names)).await?;
+    edits.map_err(|error| OpError {
+        exit_code: Some(125),
+        ..OpError::from(error)
+    })
+}
+
+fn vendor_hooks(hooks: &[wharfie_runtime::cdi::CdiHook]) -> Option<Hooks> {
+    let hook = |vendor: &wharfie_runtime::cdi::CdiHook| Hook {
+        path: vendor.path.clone(),
+        args: vendor.args.clone(),
+        env: vendor.env.clone(),
+        timeout: vendor.timeout,
+    };
+    (!hooks.is_empty()).then(|| Hooks {
+        create_container: hooks.iter().map(hook).collect(),
+    })
+}
+
+fn vendor_node(node: &DeviceNode) -> Device {
+    let source = if node.host_path.is_empty() {
+        &node.path
+    } else {
+        &node.host_path
+    };
+    Device {
+        source: source.clone(),
+        target: node.path.clone(),
+        permissions: node.permissions.clone(),
+    }
+}
+
+fn vendor_mount(mount: &CdiMount) -> ResolvedMount {
+    let has = |option: &str| mount.options.iter().any(|set| set == option);
+    ResolvedMount {
+        target: mount.container_path.clone(),
+        read_only: has("ro"),
+        source: ResolvedSource::Host {
+            path: mount.host_path.clone().into(),
+            recursive: has("rbind"),
+            writable_below: false,
+            propagation: None,
+        },
+    }
+}
+
+/// The block devices with I/O limits, by device number.
+fn disks(spec: &ContainerSpec) -> Result<Vec<DiskLimit>, OpError> {
+    let limits = spec.resources.block_devices.iter();
+    let disk = |limit: &BlockLimit| {
+        let (major, minor) =
+            device::disk_number(Path::new(&limit.path)).map_err(|error| OpError {
+                exit_code: Some(125),
+                ..OpError::from(error)
+            })?;
+        Ok(DiskLimit {
+            major,
+            minor,
+            kind: limit.kind,
+            amount: limit.amount,
+        })
+    };
+    limits.map(disk).collect()
+}
+
+async fn cgroup(parent: &Path, chosen: Option<&str>, id: &ContainerId) -> PathBuf {
+    let parent = match chosen {
+        Some(chosen) => cgroup_parent::resolve(chosen).await,
+        None => parent.to_owned(),
+    };
+    parent.join(id.as_str())
+}

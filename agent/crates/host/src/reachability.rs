@@ -1,0 +1,228 @@
+//! Probes the overlay networks: do containers here reach those on other nodes?
+//!
+//!     assignment ─► [`probes`] ─► [`PeerHealth::next_round`] ─► a few probes each 5 s ─► [`PeerHealth::record`] ─┐
+//!                                                             report, if the unreachable peers have changed ◄───┘
+//!
+//! Managers see each node, but only two nodes can tell if they see each other. A probe takes the way of the containers'
+//! packets: from the network namespace of a container here, over bridge and tunnel, it opens a TCP connection to the
+//! discard port of a container there that serves. Refused or accepted, the way is good. A probe does not show that
+//! large packets pass or that a program answers there, and a container that drops such packets itself looks
+//! unreachable.
+//!
+//! No container is moved because of a failed probe: it does not tell which of the two nodes is at fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use scheduler::assignment::{AssignedNetwork, Assignment};
+use scheduler::model::id::ContainerId;
+use scheduler::model::task::DesiredState;
+use scheduler::task_report::Report;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval};
+use wharfie_node::{ManagerLink, SessionReport};
+use wharfie_runtime::Containers;
+use wharfie_sys::namespace::NetworkNamespace;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// TCP sends a lost packet again after a second.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// In a cluster of a hundred nodes each has its turn every minute or so.
+const PEERS_PER_ROUND: usize = 8;
+/// Peers of a round that did not answer the last time; the others need their turn as well.
+const RETRIES_PER_ROUND: usize = PEERS_PER_ROUND / 2;
+/// Failed probes in a row after which a peer counts as unreachable. By then the managers have noticed
+/// which containers went down with their node.
+const UNREACHABLE_AFTER: u32 = 3;
+/// RFC 863. No program listens there, so that the kernel itself refuses the connection.
+const DISCARD_PORT: u16 = 9;
+
+/// One connection attempt: from a container here to an address on another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Probe {
+    from: ContainerId,
+    to: IpAddr,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProbeResult {
+    Reached,
+    Lost,
+}
+
+/// The results so far. A peer is identified by the address of its tunnel.
+#[derive(Debug, Default)]
+struct PeerHealth {
+    /// Failed probes in a row; peers that answer are not in it.
+    failures: BTreeMap<IpAddr, u32>,
+    /// The peer that had its turn last.
+    last_probed: Option<IpAddr>,
+}
+
+impl PeerHealth {
+    /// Chooses the peers to probe now, and forgets those that share no network with this node any more.
+    fn next_round(&mut self, peers: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        self.failures.retain(|peer, _| peers.contains(peer));
+        let mut round: BTreeSet<IpAddr> = self
+            .failures
+            .keys()
+            .copied()
+            .take(RETRIES_PER_ROUND)
+            .collect();
+        let last = self.last_probed;
+        let (before, after): (Vec<&IpAddr>, Vec<&IpAddr>) =
+            (peers.iter()).partition(|peer| last.is_some_and(|last| **peer <= last));
+        for peer in after.into_iter().chain(before) {
+            if round.len() == PEERS_PER_ROUND {
+                break;
+            }
+            round.insert(*peer);
+            self.last_probed = Some(*peer);
+        }
+        round
+    }
+
+    fn record(&mut self, peer: IpAddr, result: ProbeResult) {
+        match result {
+            ProbeResult::Reached => {
+                self.failures.remove(&peer);
+            }
+            ProbeResult::Lost => {
+                let failures = self.failures.entry(peer).or_default();
+                *failures = failures.saturating_add(1);
+            }
+        }
+    }
+
+    fn unreachable_peers(&self) -> BTreeSet<IpAddr> {
+        self.failures
+            .iter()
+            .filter(|(_, failures)| **failures >= UNREACHABLE_AFTER)
+            .map(|(peer, _)| *peer)
+            .collect()
+    }
+}
+
+/// All possible probes, by peer.
+fn probes(assignment: &Assignment) -> BTreeMap<IpAddr, Vec<Probe>> {
+    let mut probes: BTreeMap<IpAddr, Vec<Probe>> = BTreeMap::new();
+    for network in &assignment.networks {
+        if !network.inter_container {
+            continue;
+        }
+        let (Some(overlay), Some(from)) =
+            (&network.overlay, running_container_on(assignment, network))
+        else {
+            continue;
+        };
+        let serving: BTreeSet<IpAddr> = network.names.values().flatten().copied().collect();
+        for remote in &overlay.remote {
+            if serving.contains(&remote.address) {
+                probes.entry(remote.node).or_default().push(Probe {
+                    from: from.clone(),
+                    to: remote.address,
+                });
+            }
+        }
+    }
+    probes
+}
+
+fn running_container_on<'a>(
+    assignment: &'a Assignment,
+    network: &AssignedNetwork,
+) -> Option<&'a ContainerId> {
+    let is_attached = |task: &scheduler::assignment::AssignedTask| {
+        let mut interfaces = task.interfaces.iter();
+        interfaces.any(|interface| interface.network == network.id)
+    };
+    assignment
+        .tasks
+        .iter()
+        .find(|task| task.desired == DesiredState::Running && is_attached(task))
+        .map(|task| &task.container)
+}
+
+/// The probe loop's ends of its channels, and the driver that knows the containers' processes.
+pub struct ProbeChannels {
+    pub assignment_rx: watch::Receiver<Arc<Assignment>>,
+    pub manager_link_rx: watch::Receiver<ManagerLink>,
+    pub report_tx: mpsc::Sender<SessionReport>,
+    pub containers: Arc<Containers>,
+}
+
+/// Probes peers until the node loop has ended, and reports changes of the set of unreachable ones.
+pub async fn run(mut channels: ProbeChannels) {
+    let mut health = PeerHealth::default();
+    let mut rounds = interval(PROBE_INTERVAL);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reported = None;
+    for round in 0.. {
+        tokio::select! {
+            _ = rounds.tick() => probe_peers(&mut health, &channels, round).await,
+            changed = channels.manager_link_rx.changed() => if changed.is_err() {
+                return;
+            },
+        }
+        let ManagerLink::Connected { session } = *channels.manager_link_rx.borrow_and_update()
+        else {
+            continue;
+        };
+        let current = (session, health.unreachable_peers());
+        if reported.as_ref() == Some(&current) {
+            continue;
+        }
+        let report = Report {
+            unreachable_peers: Some(current.1.clone()),
+            ..Report::default()
+        };
+        let report = SessionReport { session, report };
+        if channels.report_tx.send(report).await.is_err() {
+            return;
+        }
+        reported = Some(current);
+    }
+}
+
+async fn probe_peers(health: &mut PeerHealth, channels: &ProbeChannels, round: usize) {
+    let probes = probes(&channels.assignment_rx.borrow().clone());
+    let peers = health.next_round(&probes.keys().copied().collect());
+    let attempts = peers.iter().filter_map(|peer| {
+        // A different container each time: one of them may drop packets for reasons of its own.
+        let probes = probes.get(peer)?;
+        let probe = probes.get(round % probes.len())?;
+        Some(async move { (*peer, connect(&channels.containers, probe).await) })
+    });
+    for (peer, result) in join_all(attempts).await {
+        if let Some(result) = result {
+            health.record(peer, result);
+        }
+    }
+}
+
+/// `None` if the probe was not possible, as with a container that does not run yet.
+async fn connect(containers: &Containers, probe: &Probe) -> Option<ProbeResult> {
+    let pids = containers.pids(&probe.from).await.ok()?;
+    let namespace = NetworkNamespace::of(*pids.first()?).ok()?;
+    if namespace.is_ours().ok()? {
+        return None;
+    }
+    let to = SocketAddr::new(probe.to, DISCARD_PORT);
+    let connect = move || TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).map(drop);
+    match namespace.run(connect).await.map_err(|error| error.kind()) {
+        Ok(()) | Err(ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
+            Some(ProbeResult::Reached)
+        }
+        Err(ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+            Some(ProbeResult::Lost)
+        }
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,464 @@
+//! Starts, adopts and releases containers: creates the process, connects it, and later frees its ports,
+//! addresses and secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Weak};
+
+use scheduler::assignment::{AssignedNetwork, AssignedTask};
+use scheduler::model::container::{NamespaceMode, NetworkMode, PublishedPort};
+use scheduler::model::id::{ContainerId, NetworkId};
+use scheduler::model::task::Health;
+use scheduler::model::time::Timestamp;
+use tokio::sync::watch;
+use tracing::warn;
+use wharfie_dns::{DnsView, Upstream};
+use wharfie_image::Image;
+use wharfie_network::{BoundPort, Endpoint};
+use wharfie_node::host::{Done, Hooks, HostEvent, NamespaceIds, OpError, Run};
+use wharfie_runtime::health::{HealthMonitor, HealthRecord};
+use wharfie_runtime::spec;
+use wharfie_runtime::spec::ImageDefaults;
+use wharfie_runtime::{ContainerError, Phase};
+
+use super::prepare::{etc_files, hostname};
+use super::{LinuxHost, RunningContainer, has_namespaces};
+
+/// Reports containers that have lost an interface, until the host is dropped.
+pub(super) async fn report_lost_interfaces(host: Weak<LinuxHost>, mut lost: watch::Receiver<()>) {
+    while lost.changed().await.is_ok() {
+        let Some(host) = host.upgrade() else { return };
+        let running: Vec<ContainerId> = host.running().keys().cloned().collect();
+        for container in running {
+            host.report_missing_interfaces(&container).await;
+        }
+    }
+}
+
+/// Refuses a start without the container whose namespace is shared. Restarts and `run --no-deps` wait for no dependency.
+fn check_joins(run: &Run) -> Result<(), OpError> {
+    let spec = &run.task.spec;
+    let is_shared = |mode: &NamespaceMode| {
+        matches!(
+            mode,
+            NamespaceMode::Container(_) | NamespaceMode::Service(_)
+        )
+    };
+    let shares_network = matches!(
+        spec.network,
+        NetworkMode::Container(_) | NetworkMode::Service(_)
+    );
+    for (kind, shares) in [
+        ("network", shares_network),
+        ("pid", is_shared(&spec.pid)),
+        ("ipc", is_shared(&spec.ipc)),
+    ] {
+        if shares && !run.task.joins.contains_key(kind) {
+            return Err(OpError {
+                reason: format!("the container whose {kind} namespace it shares does not exist"),
+                exit_code: Some(125),
+            });
+        }
+    }
+    Ok(())
+}
+
+impl LinuxHost {
+    pub(super) async fn start(&self, run: &Run) -> Result<Done, OpError> {
+        let task = &run.task;
+        check_joins(run)?;
+        let image = self.image(run).await?;
+        if !task.joins.is_empty() {
+            self.write_bundle(run, &image).await?;
+        } else {
+            // Its own addresses may have changed since it was prepared.
+            let containers = &self.drivers.containers;
+            etc_files(&self.complete(run), &hostname(run, containers), containers).await?;
+        }
+        let defaults = Self::image_defaults(&image);
+        let created = self
+            .drivers
+            .containers
+            .create(&task.container, &task.id)
+            .await;
+        let pid = created.map_err(|error| start_error(&error))?.pid;
+        let started = self.connect_and_open(run, pid).await;
+        match started {
+            Ok((started_at, ports)) => {
+                let warnings = self.drivers.containers.warnings(&task.container);
+                for warning in &warnings {
+                    warn!(
+                        container = task.name,
+                        warning, "a setting of the container means something else on this host"
+                    );
+                }
+                self.forget_health(&task.container).await;
+                let health = self.register(run, &defaults, pid, started_at, None);
+                self.balance_again(run, pid).await;
+                self.wait_until_listening(run, &image, pid).await;
+                Ok(Done::Started {
+                    pid,
+                    started_at,
+                    ports,
+                    health,
+                    hooks: Hooks::after_start_of(task),
+                    namespaces: namespaces_of(pid),
+                    networks: self.networks_of(&task.container),
+                    warnings,
+                })
+            }
+            Err(error) => {
+                // Cleans up after the failed start, and returns the original error.
+                let _ = self.drivers.containers.kill(&task.container).await;
+                let _ = self.release(&task.container).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Fills settings that the user left open with this host's defaults.
+    pub(super) fn complete(&self, run: &Run) -> Run {
+        let mut task = AssignedTask::clone(&run.task);
+        task.spec = Arc::new(self.drivers.defaults.complete(&task.spec));
+        Run {
+            task: Arc::new(task),
+            ..run.clone()
+        }
+    }
+
+    async fn connect_and_open(
+        &self,
+        run: &Run,
+        pid: u32,
+    ) -> Result<(Timestamp, BTreeMap<String, u16>), OpError> {
+        let id = &run.task.container;
+        let ports = match self.connect(run, pid).await {
+            Ok(ports) => ports,
+            // The container's process has exited during its setup, so connecting has failed. The reason is what
+            // `start` returns.
+            Err(error) if !has_namespaces(pid) => {
+                let started = self.drivers.containers.start(id).await;
+                return Err(started.map_or_else(|cause| start_error(&cause), |_| error));
+            }
+            Err(error) => return Err(error),
+        };
+        let started = self
+            .drivers
+            .containers
+            .start(id)
+            .await
+            .map_err(|error| start_error(&error))?;
+        Ok((started, ports))
+    }
+
+    /// Connects a container to its networks, and serves its DNS. Returns the bound ports.
+    async fn connect(&self, run: &Run, pid: u32) -> Result<BTreeMap<String, u16>, OpError> {
+        let id = &run.task.container;
+        let mut ports = BTreeMap::new();
+        if has_own_network(&run.task.spec.network) {
+            let endpoints: Vec<Endpoint<'_>> = (run.task.interfaces.iter())
+                .zip(&run.networks)
+                .map(|(interface, network)| Endpoint { interface, network })
+                .collect();
+            let (mut ingress, own) = ports_of(&run.task);
+            // This node does not publish a port while an old container of the service binds it.
+            let announced = self.announced_tx.borrow().clone();
+            ingress.retain(|port| {
+                (announced.published.iter()).any(|published| {
+                    port.ingress_port() == Some(published.port)
+                        && port.protocol == published.protocol
+                })
+            });
+            let networks = &self.drivers.networks;
+            networks.wait_for_ports(id, &ingress, &own).await;
+            networks.check_ports_free(&ingress).await?;
+            let connected = networks.connect(id, pid, &endpoints, &own).await;
+            ports = bound(&own, &connected?.ports);
+            self.serve_names(run, pid).await?;
+        }
+        Ok(ports)
+    }
+
+    fn networks_of(&self, container: &ContainerId) -> BTreeSet<NetworkId> {
+        let networks = self.drivers.networks.networks_of(container);
+        networks.into_iter().collect()
+    }
+
+    /// Gives a running container exactly the interfaces of its assignment. Those that stay are not touched.
+    pub(super) async fn reconnect(&self, run: &Run) -> Result<(), OpError> {
+        let id = &run.task.container;
+        let pid = self.running().get(id).map(|container| container.pid);
+        // It may have exited, which is reported by an event.
+        let Some(pid) = pid.filter(|pid| has_namespaces(*pid)) else {
+            return Ok(());
+        };
+        let connected = self.connect(run, pid).await;
+        if connected.is_err() {
+            // It works on its other networks nevertheless.
+            self.serve_names(run, pid).await?;
+        }
+        if let Some(container) = self.running().get_mut(id) {
+            container.networks = ids(&run.networks);
+        }
+        self.balance_again(run, pid).await;
+        self.report_missing_interfaces(id).await;
+        connected.map(drop)
+    }
+
+    /// Tells the node which networks a container has interfaces on, if it lacks one.
+    async fn report_missing_interfaces(&self, id: &ContainerId) {
+        let Some(wanted) = self
+            .running()
+            .get(id)
+            .map(|running| running.networks.clone())
+        else {
+            return;
+        };
+        let networks = self.networks_of(id);
+        if wanted.iter().all(|network| networks.contains(network)) {
+            return;
+        }
+        let container = id.clone();
+        let event = HostEvent::InterfacesMissing {
+            container,
+            networks,
+        };
+        // The receiver lives as long as the process.
+        let _ = self.event_tx.send(event).await;
+    }
+
+    async fn serve_names(&self, run: &Run, pid: u32) -> Result<(), OpError> {
+        let id = &run.task.container;
+        let view = DnsView {
+            networks: ids(&run.networks),
+            links: (run.task.spec.links.iter())
+                .map(|(alias, name)| (alias.to_lowercase(), name.to_lowercase()))
+                .collect(),
+            own_names: own_names(run),
+            virtual_addresses: run.task.virtual_addresses.clone(),
+            upstream: upstream(&self.complete(run)),
+        };
+        self.drivers.dns.serve(id, pid, view).await?;
+        (self.balance(id, pid, &ids(&run.networks)).await).map_err(OpError::from)
+    }
+
+    /// Applies what was announced between the container's connection and its registration.
+    async fn balance_again(&self, run: &Run, pid: u32) {
+        if has_own_network(&run.task.spec.network)
+            && let Err(error) = self
+                .balance(&run.task.container, pid, &ids(&run.networks))
+                .await
+            && has_namespaces(pid)
+        {
+            warn!(container = run.task.name, %error, "cannot update the virtual addresses of services in a container");
+        }
+    }
+
+    /// Adopts a container that an earlier agent process has started.
+    pub(super) async fn adopt(&self, run: &Run) -> Result<Done, OpError> {
+        let id = &run.task.container;
+        let phase = self
+            .drivers
+            .containers
+            .observe(id)
+            .await
+            .map(|container| container.phase);
+        let Some(Phase::Running { pid, started_at }) = phase else {
+            // The container has exited, which is reported by an event.
+            return Ok(Done::Ok);
+        };
+        let mut ports = BTreeMap::new();
+        if has_own_network(&run.task.spec.network) {
+            let adopted = self.drivers.networks.adopt(id).await;
+            ports = match adopted? {
+                Some(adopted) => {
+                    self.serve_names(run, pid).await?;
+                    bound(&run.task.spec.ports, &adopted.ports)
+                }
+                // The record of its interfaces is lost: connect it again.
+                None => self.connect(run, pid).await?,
+            };
+        }
+        let defaults = match self.image(run).await {
+            Ok(image) => Self::image_defaults(&image),
+            // A missing image does not affect the running container.
+            Err(error) => {
+                warn!(container = run.task.name, %error, "cannot read the image of a running container: a health check of the image is not run");
+                ImageDefaults::default()
+            }
+        };
+        let last = self.last_health(id).await;
+        let health = self.register(run, &defaults, pid, started_at, last);
+        self.balance_again(run, pid).await;
+        Ok(Done::Started {
+            pid,
+            started_at,
+            ports,
+            health,
+            hooks: self.hooks_of_adopted(run).await,
+            namespaces: namespaces_of(pid),
+            networks: self.networks_of(id),
+            warnings: self.drivers.containers.warnings(id),
+        })
+    }
+
+    /// Registers a running container, and starts its health check.
+    fn register(
+        &self,
+        run: &Run,
+        defaults: &ImageDefaults,
+        pid: u32,
+        started_at: Timestamp,
+        last: Option<HealthRecord>,
+    ) -> Option<Health> {
+        let watched = spec::effective_healthcheck(defaults, &run.task.spec).map(|check| {
+            let monitor = HealthMonitor::new(check, started_at);
+            match last {
+                Some(last) => self.watch_health(run, monitor.resume(&last.health), last.probes),
+                None => self.watch_health(run, monitor, Vec::new()),
+            }
+        });
+        let (probe, health) = watched.unzip();
+        let container = RunningContainer {
+            pid,
+            networks: ids(&run.networks),
+            probe,
+        };
+        if let Some(RunningContainer {
+            probe: Some(probe), ..
+        }) = self.running().insert(run.task.container.clone(), container)
+        {
+            probe.abort();
+        }
+        health
+    }
+
+    /// Releases what an exited container holds. Idempotent, and continues after an error.
+    pub(super) async fn release(&self, container: &ContainerId) -> Result<(), OpError> {
+        if let Some(RunningContainer {
+            probe: Some(probe), ..
+        }) = self.running().remove(container)
+        {
+            probe.abort();
+        }
+        self.drivers.dns.stop(container).await;
+        let disconnected = self.drivers.networks.disconnect(container).await;
+        let wiped = self.drivers.secrets.remove(container).await;
+        disconnected?;
+        wiped.map_err(OpError::from)
+    }
+
+    /// The image that the container was prepared from, even if its name refers to another one by now.
+    async fn image(&self, run: &Run) -> Result<Arc<Image>, OpError> {
+        let found = match self.own_image(&run.task.container).await {
+            Some(image) => return Ok(image),
+            // The container's record is damaged.
+            None => match &run.task.spec.pin {
+                Some(pin) => self.drivers.images.resolve(&pin.id),
+                None => self.drivers.images.resolve(&run.task.spec.image),
+            },
+        };
+        found.map_err(OpError::from)
+    }
+
+    /// The image of a container that was prepared before, if the image still exists.
+    pub(super) async fn own_image(&self, container: &ContainerId) -> Option<Arc<Image>> {
+        let image = self.drivers.containers.observe(container).await?.image?;
+        self.drivers.images.resolve(&image.id).ok()
+    }
+}
+
+/// The inode numbers of the namespaces that containers can share; empty for an exited process, which has left
+/// them.
+fn namespaces_of(pid: u32) -> NamespaceIds {
+    let kinds = [("network", "net"), ("pid", "pid"), ("ipc", "ipc")];
+    let number = |file: &str| {
+        let namespace = std::fs::metadata(format!("/proc/{pid}/ns/{file}"));
+        namespace.ok().map(|namespace| namespace.ino())
+    };
+    (kinds.into_iter())
+        .filter_map(|(kind, file)| Some((kind, number(file)?)))
+        .collect()
+}
+
+fn has_own_network(mode: &NetworkMode) -> bool {
+    match mode {
+        NetworkMode::Attached(_) | NetworkMode::None => true,
+        NetworkMode::Host | NetworkMode::Container(_) | NetworkMode::Service(_) => false,
+    }
+}
+
+fn ids(networks: &[Arc<AssignedNetwork>]) -> Vec<NetworkId> {
+    networks.iter().map(|network| network.id.clone()).collect()
+}
+
+/// The names of a container with its addresses; as in the zones, the first network that has a name counts.
+fn own_names(run: &Run) -> BTreeMap<String, Vec<IpAddr>> {
+    let task = &run.task;
+    let mut names = BTreeMap::new();
+    let NetworkMode::Attached(attachments) = &task.spec.network else {
+        return names;
+    };
+    let on_all_networks = [&task.name, &task.service];
+    for (interface, network) in task.interfaces.iter().zip(&run.networks) {
+        let aliases = (attachments.iter())
+            .filter(|attachment| attachment.network == network.name)
+            .flat_map(|attachment| &attachment.aliases);
+        for name in on_all_networks
+            .into_iter()
+            .chain(&task.spec.hostname)
+            .chain(aliases)
+        {
+            let addresses = || interface.addresses().collect();
+            names.entry(name.to_lowercase()).or_insert_with(addresses);
+        }
+    }
+    names
+}
+
+fn upstream(run: &Run) -> Upstream {
+    if run.networks.iter().all(|network| network.internal) {
+        return Upstream::Disabled;
+    }
+    match run.task.spec.dns.as_slice() {
+        [] => Upstream::Host,
+        servers => Upstream::Servers(servers.to_vec()),
+    }
+}
+
+/// The host port of each published port.
+fn bound(published: &[PublishedPort], ports: &[BoundPort]) -> BTreeMap<String, u16> {
+    let host_port = |wanted: &PublishedPort| {
+        let is_meant = |bound: &&BoundPort| {
+            let in_range = |(first, last): (u16, u16)| (first..=last).contains(&bound.port);
+            let is_same_ip = match wanted.host_ip {
+                Some(ip) => ip == bound.host_ip,
+                None => bound.host_ip.is_unspecified(),
+            };
+            (bound.target, bound.protocol) == (wanted.target, wanted.protocol)
+                && is_same_ip
+                && wanted.published.is_none_or(in_range)
+        };
+        Some((wanted.key(), ports.iter().find(is_meant)?.port))
+    };
+    published.iter().filter_map(host_port).collect()
+}
+
+fn start_error(error: &ContainerError) -> OpError {
+    let exit_code = match error {
+        ContainerError::Start { code, .. } => Some(*code),
+        _ => None,
+    };
+    OpError {
+        exit_code,
+        ..OpError::from(error)
+    }
+}
+
+/// Splits the published ports into ingress ports, which every node answers on for the whole service, and the
+/// container's own ones.
+fn ports_of(task: &AssignedTask) -> (Vec<PublishedPort>, Vec<PublishedPort>) {
+    let ports = task.spec.ports.iter().cloned();
+    ports.partition(|port| task.uses_ingress && port.is_ingress())
+}

@@ -1,0 +1,217 @@
+//! Mounts that belong to other objects: volumes of another container (`volumes_from`, or an anonymous volume by its name),
+//! and files of an image.
+//!
+//! Each container's volumes and bind mounts are recorded beside its bundle, so that other containers can mount
+//! them, and the next one can take them over. The records also tell whether a volume is still borrowed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Component, Path};
+
+use scheduler::model::container::MountSource;
+use scheduler::model::id::ContainerId;
+use scheduler::model::task::DesiredState;
+use scheduler::model::volume::is_generated_name;
+use scheduler::reconcile::slot;
+use wharfie_distribution::puller::ImageRequest;
+use wharfie_node::host::{OpError, Run};
+use wharfie_runtime::Containers;
+use wharfie_runtime::spec::{ResolvedMount, ResolvedSource, normalize_path};
+use wharfie_runtime::user::layers;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_volume::{MountByName, StoredVolume};
+
+use super::LinuxHost;
+
+/// The volumes of a container, in its directory.
+const VOLUMES: &str = "volumes.json";
+
+/// The first of these containers whose recorded mounts include a path of the host, or something below it.
+pub async fn first_to_mount(
+    containers: &Containers,
+    candidates: Vec<ContainerId>,
+    source: &Path,
+) -> io::Result<Option<ContainerId>> {
+    let is_below = |mount: &ResolvedMount| matches!(&mount.source, ResolvedSource::Host { path, .. } if path.starts_with(source));
+    for id in candidates {
+        if read_mounts(containers, &id).await?.iter().any(is_below) {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Vec<ResolvedMount>> {
+    match tokio::fs::read(containers.directory(id).join(VOLUMES)).await {
+        Ok(text) => Ok(serde_json::from_slice(&text)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+impl LinuxHost {
+    /// Records the mounts that other containers can share.
+    pub(super) async fn share(
+        &self,
+        id: &ContainerId,
+        mounts: &[ResolvedMount],
+    ) -> Result<(), OpError> {
+        let is_shared = |mount: &&ResolvedMount| {
+            matches!(
+                mount.source,
+                ResolvedSource::Host { .. } | ResolvedSource::Link(_)
+            )
+        };
+        let shared: Vec<_> = mounts.iter().filter(is_shared).collect();
+        let directory = self.drivers.containers.directory(id);
+        let text = serde_json::to_vec(&shared)?;
+        let written = match tokio::fs::create_dir_all(&directory).await {
+            Ok(()) => tokio::fs::write(directory.join(VOLUMES), text).await,
+            Err(error) => Err(error),
+        };
+        written.map_err(OpError::from)
+    }
+
+    /// The recorded mounts of a container; none if it is not prepared yet.
+    async fn recorded_mounts(&self, id: &ContainerId) -> Result<Vec<ResolvedMount>, OpError> {
+        Ok(read_mounts(&self.drivers.containers, id).await?)
+    }
+
+    /// A container of this node that has the volume through `volumes_from`, and is to stay.
+    pub(super) async fn borrower(&self, volume: &str) -> io::Result<Option<ContainerId>> {
+        let assignment = self.announced_tx.borrow().clone();
+        let others = (assignment.tasks.iter())
+            .filter(|task| task.desired != DesiredState::Remove)
+            .filter(|task| !task.spec.volumes_from.is_empty());
+        let others = others.map(|task| task.container.clone()).collect();
+        let data = self.drivers.volumes.data_path(volume);
+        first_to_mount(&self.drivers.containers, others, &data).await
+    }
+
+    /// True if the container owns the anonymous volume, and no other container that uses it is to stay.
+    pub(super) fn is_last_holder(&self, id: &ContainerId, volume: &StoredVolume) -> bool {
+        let assignment = self.announced_tx.borrow();
+        let mut others = (assignment.tasks.iter())
+            .filter(|task| task.desired != DesiredState::Remove && task.container != *id);
+        (volume.anonymous.as_ref()).is_some_and(|owner| owner.container == *id)
+            && !others.any(|task| {
+                volume
+                    .holders()
+                    .any(|(holder, _)| *holder == task.container)
+                    || slot::volumes(&task.spec).any(|name| name == volume.spec.name)
+            })
+    }
+
+    /// Records the anonymous volumes that a container mounts by their names. Returns true if there are any.
+    pub(super) async fn record_mounts_by_name(&self, run: &Run) -> Result<bool, OpError> {
+        let mut has_any = false;
+        for mount in &run.task.spec.mounts {
+            if let MountSource::Volume { name, .. } = &mount.source
+                && is_generated_name(name)
+            {
+                let mount = MountByName {
+                    container: run.task.container.clone(),
+                    target: mount.target.clone(),
+                };
+                has_any |= self.drivers.volumes.record_mount(name, mount).await?;
+            }
+        }
+        Ok(has_any)
+    }
+
+    /// Gives a container the anonymous volume back that it has mounted by its generated name, as Docker Compose does it with
+    /// those of a container that it recreates. A volume that the cluster knows by this name stays a named one.
+    pub(super) async fn restore_anonymous_volume(
+        &self,
+        id: &ContainerId,
+        target: &str,
+    ) -> Result<(), OpError> {
+        // A damaged record is written anew with the bundle.
+        let mounts = self.recorded_mounts(id).await.unwrap_or_default();
+        let wanted = normalize_path(target);
+        let mount = (mounts.iter()).find(|mount| normalize_path(&mount.target) == wanted);
+        let Some(ResolvedSource::Host { path, .. }) = mount.map(|mount| &mount.source) else {
+            return Ok(());
+        };
+        let volumes = &self.drivers.volumes;
+        let Some(name) = volumes.name_of(path).filter(|name| is_generated_name(name)) else {
+            return Ok(());
+        };
+        let assignment = self.announced_tx.borrow().clone();
+        let mut named = assignment.volumes.iter();
+        if !named.any(|volume| volume.spec.name == name) {
+            let now = self.drivers.clock.now();
+            volumes.make_anonymous(&name, id, target, now).await?;
+        }
+        Ok(())
+    }
+
+    /// The mounts of other containers (`volumes_from`), except at paths where this one has its own.
+    ///
+    /// A container that is not prepared yet has no mounts. The bundle is written again right before the start,
+    /// which waits for the other container.
+    pub(super) async fn shared(
+        &self,
+        run: &Run,
+        own: &[ResolvedMount],
+    ) -> Result<Vec<ResolvedMount>, OpError> {
+        let target = |mount: &ResolvedMount| mount.target.trim_end_matches('/').to_owned();
+        let mut taken: BTreeSet<String> = own.iter().map(target).collect();
+        let mut mounted = Vec::new();
+        for from in &run.task.spec.volumes_from {
+            let Some(other) = run.task.joins.get(&from.key()) else {
+                continue;
+            };
+            for mount in self.recorded_mounts(other).await? {
+                if taken.insert(target(&mount)) {
+                    mounted.push(ResolvedMount {
+                        read_only: mount.read_only || from.read_only,
+                        ..mount
+                    });
+                }
+            }
+        }
+        Ok(mounted)
+    }
+
+    /// Mounts the files of an image, or of a directory in it.
+    pub(super) async fn image_files(
+        &self,
+        run: &Run,
+        name: &str,
+        subpath: Option<&str>,
+    ) -> Result<ResolvedSource, OpError> {
+        let error = |reason: String| OpError {
+            reason,
+            exit_code: Some(125),
+        };
+        let puller = &self.drivers.puller;
+        let spec = run.task.spec.of_mounted_image(name);
+        let image = puller.ensure(ImageRequest::of(&spec, None)).await;
+        let image = image.map_err(|source| error(ErrorChain(&source).to_string()))?;
+        let layers = self.drivers.images.layers(&image);
+        let path = Path::new(subpath.unwrap_or_default());
+        let is_inside =
+            |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
+        if !path.components().all(is_inside) {
+            return Err(error(format!(
+                "`{}` is not a path inside of image {name}",
+                path.display()
+            )));
+        }
+        let parts = layers::locate(&layers, path);
+        match parts.as_slice() {
+            [] => Err(error(format!(
+                "image {name} has nothing at `{}`",
+                path.display()
+            ))),
+            [only] => Ok(ResolvedSource::Host {
+                path: only.clone(),
+                recursive: false,
+                writable_below: false,
+                propagation: None,
+            }),
+            _ => Ok(ResolvedSource::Layers(parts)),
+        }
+    }
+}

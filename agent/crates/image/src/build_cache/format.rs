@@ -1,0 +1,355 @@
+//! BuildKit's form of a build cache: layers, and records that say which step has made them.
+//!
+//!     records: key of a step ─► its uppermost layer ─parent─► … ─► the lowest one
+//!
+//! A cache of this node has two records for a step. One has the step's whole key as its digest, and no inputs; BuildKit reads
+//! it as a step that no build has. The other has BuildKit's key ([`records`](super::records)).
+//!
+//! Pure. Source: moby/buildkit, `cache/remotecache/v1/types`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::super::{CachedStep, CachedSteps, Digest};
+use super::records::{Link, Record, Records};
+
+/// The media type of a [`CacheConfig`].
+pub(super) const CACHE_CONFIG: &str = "application/vnd.buildkit.cacheconfig.v0";
+/// No image has more layers.
+const MAX_CHAIN_LEN: usize = 500;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct CacheConfig {
+    #[serde(default)]
+    layers: Vec<CacheLayer>,
+    #[serde(default)]
+    pub(super) records: Vec<CacheRecord>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct CacheLayer {
+    blob: Digest,
+    /// The number of the layer below; -1 for the lowest one. Go leaves a zero out.
+    #[serde(default)]
+    parent: i64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct CacheRecord {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    layers: Vec<CacheResult>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    chains: Vec<ChainedResult>,
+    #[serde(default)]
+    digest: String,
+    /// Go writes `null` for an input without links.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    inputs: Vec<Option<Vec<Link>>>,
+}
+
+/// A layer with all below it.
+#[derive(Debug, Serialize, Deserialize)]
+struct CacheResult {
+    layer: i64,
+    #[serde(rename = "createdAt")]
+    created_at: String,
+}
+
+/// Single layers, the lowest first.
+#[derive(Debug, Serialize, Deserialize)]
+struct ChainedResult {
+    layers: Vec<i64>,
+    #[serde(rename = "createdAt")]
+    created_at: String,
+}
+
+/// A defect of a cache.
+#[derive(Debug, Error)]
+pub enum FormatError {
+    #[error("it names layer {0}, which it does not have")]
+    MissingLayer(i64),
+    #[error("its layers lie on each other in a circle")]
+    Circle,
+}
+
+impl CacheConfig {
+    /// Describes records. `blobs` has the blob of each layer; a result with another layer is left out.
+    pub(super) fn new(records: &Records, blobs: &BTreeMap<Digest, Digest>) -> Self {
+        let mut layers = Vec::new();
+        let mut known: BTreeMap<(Digest, i64), i64> = BTreeMap::new();
+        let mut describe = |step: &CachedStep| {
+            let mut parent = -1;
+            let chain: Option<Vec<&Digest>> =
+                step.diff_ids.iter().map(|layer| blobs.get(layer)).collect();
+            for &blob in chain? {
+                parent = *known.entry((blob, parent)).or_insert_with(|| {
+                    layers.push(CacheLayer { blob, parent });
+                    index(layers.len() - 1)
+                });
+            }
+            (parent >= 0).then(|| CacheResult {
+                layer: parent,
+                created_at: created_at(step),
+            })
+        };
+        let records = (records.0.iter())
+            .map(|record| CacheRecord {
+                layers: Vec::from_iter(record.result.as_ref().and_then(&mut describe)),
+                ..CacheRecord::without_result(record)
+            })
+            .collect();
+        Self { layers, records }
+    }
+
+    /// The cache within an image, whose layers are those of the image.
+    pub(super) fn of_image(records: Vec<CacheRecord>, blobs: &[Digest]) -> Self {
+        let layers = blobs.iter().zip(-1..);
+        let layers = layers.map(|(blob, parent)| CacheLayer {
+            blob: *blob,
+            parent,
+        });
+        Self {
+            layers: layers.collect(),
+            records,
+        }
+    }
+
+    /// `diff_ids` has the layer in each blob; a result with another blob is left out.
+    pub(super) fn records(
+        &self,
+        diff_ids: &BTreeMap<Digest, Digest>,
+    ) -> Result<Records, FormatError> {
+        let read = |record: &CacheRecord| {
+            Ok(Record {
+                digest: record.digest.clone(),
+                inputs: (record.inputs.iter())
+                    .map(|links| links.clone().unwrap_or_default())
+                    .collect(),
+                result: self.result(record, diff_ids)?,
+            })
+        };
+        self.records
+            .iter()
+            .map(read)
+            .collect::<Result<_, _>>()
+            .map(Records)
+    }
+
+    fn result(
+        &self,
+        record: &CacheRecord,
+        diff_ids: &BTreeMap<Digest, Digest>,
+    ) -> Result<Option<CachedStep>, FormatError> {
+        let mut results = Vec::new();
+        for result in &record.layers {
+            results.push((self.chain(result.layer)?, &result.created_at));
+        }
+        for result in &record.chains {
+            let blobs = (result.layers.iter()).map(|layer| Ok(self.layer(*layer)?.blob));
+            results.push((blobs.collect::<Result<_, _>>()?, &result.created_at));
+        }
+        Ok(results.into_iter().rev().find_map(|(blobs, created)| {
+            created.parse::<jiff::Timestamp>().ok()?;
+            Some(CachedStep {
+                diff_ids: (blobs.iter().map(|blob| diff_ids.get(blob).copied()))
+                    .collect::<Option<_>>()?,
+                created: created.clone(),
+            })
+        }))
+    }
+
+    fn layer(&self, number: i64) -> Result<&CacheLayer, FormatError> {
+        let layer = usize::try_from(number).ok();
+        let layer = layer.and_then(|number| self.layers.get(number));
+        layer.ok_or(FormatError::MissingLayer(number))
+    }
+
+    /// The blobs from the lowest one up to this layer.
+    fn chain(&self, uppermost: i64) -> Result<Vec<Digest>, FormatError> {
+        let (mut chain, mut next) = (Vec::new(), uppermost);
+        while next != -1 {
+            let layer = self.layer(next)?;
+            chain.push(layer.blob);
+            next = layer.parent;
+            if chain.len() > MAX_CHAIN_LEN {
+                return Err(FormatError::Circle);
+            }
+        }
+        chain.reverse();
+        Ok(chain)
+    }
+}
+
+impl CacheRecord {
+    fn without_result(record: &Record) -> Self {
+        Self {
+            layers: Vec::new(),
+            chains: Vec::new(),
+            digest: record.digest.clone(),
+            inputs: record.inputs.iter().cloned().map(Some).collect(),
+        }
+    }
+}
+
+impl Records {
+    /// The records of steps with this node's keys.
+    pub fn of_steps(steps: &CachedSteps) -> Self {
+        let record = |(key, step): (&String, &CachedStep)| Record {
+            digest: format!("sha256:{key}"),
+            inputs: Vec::new(),
+            result: Some(step.clone()),
+        };
+        Self(steps.iter().map(record).collect())
+    }
+
+    /// The results that may have a key of this node.
+    pub(super) fn steps(&self) -> CachedSteps {
+        let without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
+        let step = |record: &Record| {
+            Some((
+                record.digest.strip_prefix("sha256:")?.to_owned(),
+                record.result.clone()?,
+            ))
+        };
+        without_inputs.filter_map(step).collect()
+    }
+
+    /// True if this result is also stored under a key of wharfie, which has therefore exported it.
+    pub fn has_own_key(&self, result: &CachedStep) -> bool {
+        let mut without_inputs = self.0.iter().filter(|record| record.inputs.is_empty());
+        without_inputs.any(|record| record.result.as_ref() == Some(result))
+    }
+
+    /// Forgets the results that have a layer beside those of an image. Their records stay: others link to them.
+    pub fn keep_results_in(&mut self, image: &[Digest]) {
+        for record in &mut self.0 {
+            record
+                .result
+                .take_if(|step| !step.diff_ids.iter().all(|layer| image.contains(layer)));
+        }
+    }
+}
+
+/// The records with the results that consist of an image's layers, to be stored in its config.
+pub(super) fn inline_records(records: &Records, image: &[Digest]) -> Vec<CacheRecord> {
+    let position = |layer: &Digest| image.iter().position(|known| known == layer).map(index);
+    let describe = |record: &Record| {
+        let mut described = CacheRecord::without_result(record);
+        let Some(step) = record
+            .result
+            .as_ref()
+            .filter(|step| !step.diff_ids.is_empty())
+        else {
+            return described;
+        };
+        let created_at = created_at(step);
+        if image.starts_with(&step.diff_ids) {
+            let layer = index(step.diff_ids.len() - 1);
+            described.layers.push(CacheResult { layer, created_at });
+        } else if let Some(layers) = step.diff_ids.iter().map(position).collect() {
+            described.chains.push(ChainedResult { layers, created_at });
+        }
+        described
+    };
+    records.0.iter().map(describe).collect()
+}
+
+fn index(number: usize) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// Go refuses an empty time.
+fn created_at(step: &CachedStep) -> String {
+    if step.created.is_empty() {
+        "1970-01-01T00:00:00Z".to_owned()
+    } else {
+        step.created.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Layers are single letters; a blob is the upper case of its layer.
+    fn digest(letter: char) -> Digest {
+        Digest::of(letter.to_string().as_bytes())
+    }
+
+    fn step(layers: &str) -> CachedStep {
+        CachedStep {
+            diff_ids: layers.chars().map(digest).collect(),
+            created: "2026-01-02T03:04:05Z".into(),
+        }
+    }
+
+    fn steps(all: &[(&str, &str)]) -> CachedSteps {
+        let of = |(key, layers): &(&str, &str)| ((*key).to_owned(), step(layers));
+        all.iter().map(of).collect()
+    }
+
+    #[test]
+    fn steps_come_back_with_their_layers() {
+        let all = steps(&[
+            ("1", "a"),
+            ("2", "ab"),
+            ("3", "aba"),
+            ("4", "c"),
+            ("5", "ax"),
+        ]);
+        let blobs = "abc"
+            .chars()
+            .map(|l| (digest(l), digest(l.to_ascii_uppercase())));
+        let blobs: BTreeMap<Digest, Digest> = blobs.collect();
+        let config = CacheConfig::new(&Records::of_steps(&all), &blobs);
+        assert_eq!(config.layers.len(), 4);
+        let text = serde_json::to_string(&config).unwrap();
+        let config: CacheConfig = serde_json::from_str(&text).unwrap();
+        let diff_ids = blobs.iter().map(|(layer, blob)| (*blob, *layer)).collect();
+        let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "aba"), ("4", "c")]);
+        assert_eq!(config.records(&diff_ids).unwrap().steps(), expected);
+    }
+
+    #[test]
+    fn an_image_has_the_steps_of_its_own_layers() {
+        let all = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("4", "d"), ("5", "b")]);
+        let image: Vec<Digest> = "abc".chars().map(digest).collect();
+        let records = inline_records(&Records::of_steps(&all), &image);
+        let config = CacheConfig::of_image(records, &image);
+        let same = image.iter().map(|layer| (*layer, *layer)).collect();
+        let expected = steps(&[("1", "a"), ("2", "ab"), ("3", "c"), ("5", "b")]);
+        assert_eq!(config.records(&same).unwrap().steps(), expected);
+    }
+
+    #[test]
+    fn records_of_buildkit_are_read_and_broken_ones_refused() {
+        let read = |text: &str| {
+            let text = text.replace("BLOB", &digest('A').to_string());
+            let config: CacheConfig = serde_json::from_str(&text).unwrap();
+            let diff_ids = BTreeMap::from([(digest('A'), digest('a'))]);
+            config
+                .records(&diff_ids)
+                .map(|records| records.steps().len())
+        };
+        let layers = r#""layers":[{"blob":"BLOB","parent":-1}]"#;
+        let foreign = r#""records":[{"digest":"sha256:1"},{"digest":"random:2"},{"layers":[{"layer":0,"createdAt":"2026-01-02T03:04:05.1+02:00"}],"digest":"sha256:3","inputs":[[{"selector":"s","link":0}]]}]"#;
+        assert_eq!(read(&format!("{{{layers},{foreign}}}")).unwrap(), 0);
+        assert_eq!(read("{}").unwrap(), 0);
+        let one = |layers: &str, number: i64, time: &str| {
+            let result = format!(r#"{{"layer":{number},"createdAt":"{time}"}}"#);
+            let record = format!(r#"{{"digest":"sha256:1","layers":[{result}]}}"#);
+            read(&format!(r#"{{{layers},"records":[{record}]}}"#))
+        };
+        let time = "2026-01-02T03:04:05Z";
+        assert_eq!(one(layers, 0, time).unwrap(), 1);
+        assert_eq!(one(layers, 0, "today").unwrap(), 0);
+        assert!(matches!(
+            one(layers, 7, time),
+            Err(FormatError::MissingLayer(7))
+        ));
+        let circle = r#""layers":[{"blob":"BLOB"}]"#;
+        assert!(matches!(one(circle, 0, time), Err(FormatError::Circle)));
+    }
+}

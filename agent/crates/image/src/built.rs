@@ -1,0 +1,298 @@
+//! Images that are made on this host: layers from directories, and configs from a builder.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::dockerfile::image::ImageDocument;
+use wharfie_sys::tasks::blocking;
+
+use super::annotations::annotate;
+use super::archive::oci_manifest;
+use super::config::check_layer_count;
+use super::digest::{BackgroundHash, Hashing};
+use super::layer::pack::{pack, pack_new};
+use super::manifest::Descriptor;
+use super::metadata::{LayerRecord, MetadataStore, StepRecord};
+use super::pull::now;
+use super::push::manifest_type;
+use super::store::{StoreError, failed};
+use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
+
+/// The media type of a layer that is not compressed.
+pub(super) const PLAIN_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+/// The oldest ones go first.
+const MAX_CACHED_STEPS: usize = 2000;
+/// Layers that only the cache has.
+const MAX_CACHED_BYTES: u64 = 20 << 30;
+
+pub type LayerRecords = BTreeMap<Digest, LayerRecord>;
+
+/// Results of build steps, by their keys.
+pub type CachedSteps = BTreeMap<String, CachedStep>;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct CachedStep {
+    /// All layers up to that of the step, the lowest first.
+    pub diff_ids: Vec<Digest>,
+    /// RFC 3339.
+    pub created: String,
+}
+
+impl Images {
+    /// Keeps new layers from garbage collection for as long as the guard lives.
+    pub async fn keep_layers(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
+        self.gc_lock.read().await
+    }
+
+    /// The descriptions of layers that images have.
+    pub fn layer_records(&self, diff_ids: &[Digest]) -> LayerRecords {
+        let record = |id: &Digest| Some((*id, self.layer_record(id)?));
+        diff_ids.iter().filter_map(record).collect()
+    }
+
+    /// The bytes of each layer; 0 for one that is not here.
+    pub fn layer_sizes(&self, diff_ids: &[Digest]) -> Vec<u64> {
+        let records = self.layer_records(diff_ids);
+        let size = |id: &Digest| records.get(id).map_or(0, |record| record.size);
+        diff_ids.iter().map(size).collect()
+    }
+
+    /// The type, digest and size of an image's manifest.
+    pub async fn manifest(&self, image: &Image) -> Result<Descriptor, ImageError> {
+        self.describe(image.manifest).await
+    }
+
+    /// The same of what a name leads to, which may be an index.
+    pub async fn manifest_of(&self, name: &str) -> Result<Descriptor, ImageError> {
+        let view = self.view();
+        let resolved = view.metadata.resolve(name)?;
+        let index = resolved
+            .name
+            .and_then(|name| view.metadata.indexes.get(&name)?.manifest);
+        match index {
+            Some(index) => self.describe(index).await,
+            None => self.manifest(&*self.image(&resolved.id)?).await,
+        }
+    }
+
+    async fn describe(&self, digest: Digest) -> Result<Descriptor, ImageError> {
+        let store = self.store.clone();
+        blocking(move || {
+            let body = store.read(&digest)?;
+            Ok(Descriptor {
+                media_type: manifest_type(&body),
+                digest,
+                size: body.len() as u64,
+            })
+        })
+        .await
+    }
+
+    /// The layers that a step has made before, if they still exist.
+    pub fn cached_step(&self, key: &str) -> Option<CachedStep> {
+        let view = self.view();
+        let record = view.metadata.steps.get(key)?;
+        let is_complete = record.diff_ids.iter().all(|layer| self.has_layer(layer));
+        is_complete.then(|| CachedStep {
+            diff_ids: record.diff_ids.clone(),
+            created: record.created.clone(),
+        })
+    }
+
+    /// True if the cache has any step that was made on these layers.
+    pub fn has_step_on(&self, diff_ids: &[Digest]) -> bool {
+        let view = self.view();
+        let mut results = view.metadata.steps.values().map(|step| &step.diff_ids);
+        results.any(|result| {
+            result
+                .split_last()
+                .is_some_and(|(_, lower)| lower == diff_ids)
+        })
+    }
+
+    /// Adds the results of steps to the cache. Those that were used again count as new.
+    /// `layers` describes theirs: other builds and prunes may have removed the descriptions.
+    pub async fn cache_steps(
+        &self,
+        steps: CachedSteps,
+        mut layers: LayerRecords,
+        durability: Durability,
+    ) -> Result<(), ImageError> {
+        let used = now();
+        layers.retain(|layer, _| self.store.has_layer(layer));
+        let add = move |metadata: &mut MetadataStore| {
+            metadata.layers.extend(layers);
+            let records = steps.into_iter();
+            let records = records.map(|(key, CachedStep { diff_ids, created })| {
+                let record = StepRecord {
+                    diff_ids,
+                    created,
+                    used,
+                };
+                (key, record)
+            });
+            metadata.steps.extend(records);
+            while metadata.steps.len() > MAX_CACHED_STEPS
+                || metadata.cached_bytes() > MAX_CACHED_BYTES
+            {
+                let oldest = metadata.steps.iter().min_by_key(|(_, step)| step.used);
+                let Some(oldest) = oldest.map(|(key, _)| key.clone()) else {
+                    break;
+                };
+                metadata.steps.remove(&oldest);
+            }
+            Ok(())
+        };
+        self.update_with(durability, add).await
+    }
+
+    /// The bytes of the layers that only cached steps have.
+    pub fn cached_bytes(&self) -> u64 {
+        self.view().metadata.cached_bytes()
+    }
+
+    /// Removes steps whose last use was at least `age` ago, the oldest first, until `enough` bytes are free. Returns the
+    /// freed bytes.
+    pub async fn prune_steps(&self, age: Duration, enough: u64) -> Result<u64, ImageError> {
+        let prune = |metadata: &mut MetadataStore| {
+            let before = metadata.cached_bytes();
+            // Of one build the last step goes first: it is of no use without those below it.
+            let mut expired: Vec<_> = (metadata.steps.iter())
+                .filter(|(_, step)| now().saturating_sub(step.used) >= age.as_secs())
+                .map(|(key, step)| (step.used, Reverse(step.diff_ids.len()), key.clone()))
+                .collect();
+            expired.sort();
+            for (_, _, key) in expired {
+                if enough <= before && before - metadata.cached_bytes() >= enough {
+                    break;
+                }
+                metadata.steps.remove(&key);
+            }
+            Ok(before - metadata.cached_bytes())
+        };
+        let (layers, blobs) = self.reclaim(prune).await?;
+        Ok(layers + blobs)
+    }
+
+    /// Makes a layer of a directory in the form that overlayfs writes, and moves it into the store. Returns its diff id.
+    /// The `deferred` contents are written meanwhile.
+    ///
+    /// The caller keeps it from garbage collection until an image or the cache has it: see [`Self::keep_layers`].
+    pub async fn add_layer(
+        &self,
+        directory: PathBuf,
+        deferred: DeferredContents,
+    ) -> Result<Digest, ImageError> {
+        let store = self.store.clone();
+        let (diff_id, record) = blocking::<_, ImageError>(move || {
+            // Only its digest is needed now: see `ContentStore::layer_blob`.
+            let packed = pack_new(&directory, deferred, BackgroundHash::default());
+            let hashed = packed.and_then(|(hash, packed)| Ok((hash.finish()?, packed)));
+            let ((digest, bytes), packed) = hashed.map_err(StoreError::NewLayer)?;
+            store.mark_upgraded()?;
+            let path = store.layer_path(&digest);
+            match std::fs::rename(&directory, &path) {
+                // The same files exist already.
+                Err(_) if path.is_dir() => {}
+                Err(error) => return Err(failed("create", &path, error).into()),
+                Ok(()) => {}
+            }
+            let blob = Descriptor {
+                media_type: PLAIN_LAYER.to_owned(),
+                digest,
+                size: bytes,
+            };
+            let record = LayerRecord {
+                blob,
+                compressed: None,
+                size: packed.size,
+                implied: Vec::new(),
+                unportable: packed.unportable,
+            };
+            Ok((digest, record))
+        })
+        .await?;
+        self.pending_layers().insert(diff_id, record);
+        Ok(diff_id)
+    }
+
+    /// Adds an image whose layers are in the store.
+    pub async fn add_built(
+        &self,
+        config: Vec<u8>,
+        diff_ids: Vec<Digest>,
+        layers: LayerRecords,
+        names: Vec<Reference>,
+        annotations: &BTreeMap<String, String>,
+    ) -> Result<Arc<Image>, ImageError> {
+        let unportable = |diff_id: &Digest| layers.get(diff_id)?.unportable.clone();
+        if let Some(reason) = diff_ids.iter().find_map(unportable) {
+            return Err(ImageError::Unportable { reason });
+        }
+        let record = |diff_id: &Digest| Some(layers.get(diff_id)?.blob.clone());
+        let blobs: Option<Vec<Descriptor>> = diff_ids.iter().map(record).collect();
+        let blobs = blobs.ok_or_else(|| ImageError::Interrupted {
+            reason: "a layer was removed".to_owned(),
+        })?;
+        let manifest = annotate(
+            oci_manifest(&config, blobs).to_json(),
+            &serde_json::json!(annotations),
+        );
+        self.add_image_with(config, manifest, diff_ids, layers, names)
+            .await
+    }
+
+    /// Makes an image of a document and the files that a container has written over the document's layers.
+    pub async fn commit(
+        &self,
+        changes: PathBuf,
+        mut document: ImageDocument,
+        names: Vec<Reference>,
+    ) -> Result<Arc<Image>, ImageError> {
+        check_layer_count(document.rootfs.diff_ids.len() + 1)?;
+        let _no_gc = self.gc_lock.read().await;
+        let (store, limits) = (self.store.clone(), self.limits);
+        let (diff_id, record) = blocking::<_, ImageError>(move || {
+            let file = Hashing::new(store.temporary()?);
+            // A container that never ran has written nothing.
+            std::fs::create_dir_all(&changes).map_err(|error| failed("create", &changes, error))?;
+            let packed = pack(&changes, file);
+            let (file, packed) = packed.map_err(|error| failed("pack", &changes, error))?;
+            if let Some(reason) = packed.unportable {
+                return Err(ImageError::Unportable { reason });
+            }
+            let (digest, bytes, file) = file.finish();
+            store.keep(file.into_temp_path(), &digest)?;
+            let path = store.blob_path(&digest);
+            let reader =
+                std::fs::File::open(&path).map_err(|error| failed("read", &path, error))?;
+            let never_cancelled = std::sync::atomic::AtomicBool::new(false);
+            let unpacked = store.unpack(reader, &digest, None, limits, &never_cancelled)?;
+            let blob = Descriptor {
+                media_type: PLAIN_LAYER.to_owned(),
+                digest,
+                size: bytes,
+            };
+            Ok((unpacked.diff_id, LayerRecord::new(blob, unpacked)))
+        })
+        .await?;
+        self.pending_layers().insert(diff_id, record);
+        document.rootfs.diff_ids.push(diff_id.to_string());
+        let diff_ids = document.rootfs.diff_ids.iter().map(|id| id.parse());
+        let diff_ids: Vec<Digest> =
+            diff_ids
+                .collect::<Result<_, _>>()
+                .map_err(|_| ImageError::Interrupted {
+                    reason: "the image has an invalid layer id".to_owned(),
+                })?;
+        let config = serde_json::to_vec(&document).map_err(|error| ImageError::Interrupted {
+            reason: error.to_string(),
+        })?;
+        let layers = self.layer_records(&diff_ids);
+        self.add_built(config, diff_ids, layers, names, &BTreeMap::new())
+            .await
+    }
+}

@@ -1,0 +1,350 @@
+//! Writes an unpacked layer, such as the files that a build step has changed, as a tar archive.
+//!
+//! Equal files give equal bytes: entries are sorted by name, and owners are numbers. PAX records hold what
+//! the header has no room for: extended attributes, fractions of a second, and the exact target of a symlink.
+//! overlayfs' marks for removed files become whiteouts: a character device 0:0 is `.wh.name`, and the attribute
+//! `trusted.overlay.opaque` is `.wh..wh..opq`. Source: OCI image specification, `layer.md`.
+//!
+//! The bytes must stay the same in all versions: the archive of a layer that was made here is not stored, but packed again
+//! for a push, and must then have the digest that the image names.
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read as _, Write};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::{Mode, major, minor};
+use tar::{Builder, EntryType, Header};
+use wharfie_sys::durable;
+use wharfie_sys::xattrs::{self, Xattrs, overlay_opaque};
+
+use super::deferred::DeferredContents;
+use super::tree::{MAX_DEPTH, TOO_DEEP};
+
+/// With so many files, the disk begins to write a new layer while it is packed.
+const WRITEBACK_FILES: u64 = 1000;
+
+/// A summary of the packed files.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Packed {
+    /// Bytes of all files.
+    pub(crate) size: u64,
+    /// Names the first file that unpacking the archive would not reproduce, and the reason.
+    pub(crate) unportable: Option<String>,
+}
+
+/// Returns the writer, and a summary.
+pub(crate) fn pack<W: Write>(directory: &Path, writer: W) -> io::Result<(W, Packed)> {
+    Packer::new(directory, None, writer).finish()
+}
+
+/// Like [`pack`], for files that were just written: it completes them, and lets the disk begin with them.
+pub(crate) fn pack_new<W: Write>(
+    directory: &Path,
+    deferred: DeferredContents,
+    writer: W,
+) -> io::Result<(W, Packed)> {
+    Packer::new(directory, Some(deferred), writer).finish()
+}
+
+struct Packer<'a, W: Write> {
+    root: &'a Path,
+    /// Set for a new layer.
+    deferred: Option<DeferredContents>,
+    files: u64,
+    archive: Builder<W>,
+    /// Files with several names, by device and inode, and the name that was packed first.
+    links: HashMap<(u64, u64), PathBuf>,
+    packed: Packed,
+}
+
+impl<'a, W: Write> Packer<'a, W> {
+    fn new(root: &'a Path, deferred: Option<DeferredContents>, writer: W) -> Self {
+        Self {
+            root,
+            deferred,
+            files: 0,
+            archive: Builder::new(writer),
+            links: HashMap::new(),
+            packed: Packed::default(),
+        }
+    }
+
+    fn finish(mut self) -> io::Result<(W, Packed)> {
+        self.directory(self.root, Path::new(""))?;
+        if self.deferred.is_some_and(|deferred| !deferred.is_empty()) {
+            return Err(io::Error::other("a copied file is missing"));
+        }
+        Ok((self.archive.into_inner()?, self.packed))
+    }
+
+    fn directory(&mut self, path: &Path, name: &Path) -> io::Result<()> {
+        let mut children: Vec<(OsString, bool)> = fs::read_dir(path)?
+            .map(|entry| {
+                entry.and_then(|entry| Ok((entry.file_name(), entry.file_type()?.is_file())))
+            })
+            .collect::<io::Result<_>>()?;
+        children.sort();
+        let directory = File::open(path)?;
+        let is_too_deep = name.iter().count() >= MAX_DEPTH;
+        for (child, is_file) in children {
+            if is_too_deep {
+                self.note_unportable(&name.join(&child), TOO_DEEP);
+            } else if child.as_bytes().starts_with(b".wh.") {
+                let reason = "has the prefix `.wh.`, which marks deleted files in a layer";
+                self.note_unportable(&name.join(&child), reason);
+            }
+            if is_file {
+                // A new time of access would have to be written to the disk as well.
+                let flags = OFlag::O_RDONLY | OFlag::O_NOATIME | OFlag::O_CLOEXEC;
+                let file = openat(&directory, child.as_os_str(), flags, Mode::empty())?;
+                self.file(file.into(), &name.join(&child))?;
+            } else {
+                self.entry(&path.join(&child), &name.join(&child))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Packs anything but a regular file.
+    fn entry(&mut self, path: &Path, name: &Path) -> io::Result<()> {
+        let metadata = fs::symlink_metadata(path)?;
+        let kind = metadata.file_type();
+        if kind.is_char_device() && metadata.rdev() == 0 {
+            return self.whiteout(name, b".wh.");
+        }
+        let mut header = header(&metadata);
+        if kind.is_dir() {
+            header.set_entry_type(EntryType::Directory);
+            self.extended_header(name, &metadata, xattrs::of_path(path)?, None)?;
+            let mut with_slash = name.as_os_str().to_owned().into_vec();
+            with_slash.push(b'/');
+            let name_of_entry = OsString::from_vec(with_slash);
+            self.archive
+                .append_data(&mut header, name_of_entry, io::empty())?;
+            if xattr::get(path, overlay_opaque())?.as_deref() == Some(b"y") {
+                self.whiteout(&name.join("x"), b".wh..wh..opq")?;
+            }
+            return self.directory(path, name);
+        }
+        if self.hard_link(&metadata, name, None)? {
+            return Ok(());
+        }
+        if kind.is_symlink() {
+            header.set_entry_type(EntryType::Symlink);
+            let target = fs::read_link(path)?;
+            let exact = Some(target.as_os_str().as_bytes());
+            let exact = exact.filter(|exact| normalized_target(exact) != *exact);
+            self.extended_header(name, &metadata, xattrs::of_path(path)?, exact)?;
+            return self.archive.append_link(&mut header, name, target);
+        }
+        if kind.is_fifo() {
+            header.set_entry_type(EntryType::Fifo);
+        } else if kind.is_char_device() || kind.is_block_device() {
+            let is_block = kind.is_block_device();
+            header.set_entry_type(if is_block {
+                EntryType::Block
+            } else {
+                EntryType::Char
+            });
+            let number = |number: u64| u32::try_from(number).unwrap_or(0);
+            header.set_device_major(number(major(metadata.rdev())))?;
+            header.set_device_minor(number(minor(metadata.rdev())))?;
+        } else {
+            // A socket is useless without its process.
+            return Ok(());
+        }
+        self.extended_header(name, &metadata, xattrs::of_path(path)?, None)?;
+        self.archive.append_data(&mut header, name, io::empty())
+    }
+
+    /// Writes the PAX records of the next entry, if it needs any.
+    fn extended_header(
+        &mut self,
+        name: &Path,
+        metadata: &Metadata,
+        attributes: Xattrs,
+        link_target: Option<&[u8]>,
+    ) -> io::Result<()> {
+        let mut records = Vec::new();
+        for (key, value) in attributes {
+            match String::from_utf8(key) {
+                Ok(key) if !key.contains('=') => {
+                    records.push((format!("SCHILY.xattr.{key}"), value))
+                }
+                Ok(_) | Err(_) => {
+                    let reason =
+                        "has an extended attribute whose name contains `=` or is not UTF-8";
+                    self.note_unportable(name, reason);
+                }
+            }
+        }
+        records.extend(link_target.map(|target| ("linkpath".to_owned(), target.to_vec())));
+        records.extend(exact_time(metadata).map(|time| ("mtime".to_owned(), time.into_bytes())));
+        let records = records.iter();
+        self.archive
+            .append_pax_extensions(records.map(|(key, value)| (key.as_str(), value.as_slice())))
+    }
+
+    fn note_unportable(&mut self, name: &Path, reason: &str) {
+        let describe = || format!("{:?} {reason}", Path::new("/").join(name));
+        self.packed.unportable.get_or_insert_with(describe);
+    }
+
+    /// Packs a link if another name of the file was packed before. Returns true if it did.
+    fn hard_link(
+        &mut self,
+        metadata: &Metadata,
+        name: &Path,
+        file: Option<&File>,
+    ) -> io::Result<bool> {
+        if metadata.nlink() < 2 {
+            return Ok(false);
+        }
+        let key = (metadata.dev(), metadata.ino());
+        let Some(first) = self.links.get(&key) else {
+            self.links.insert(key, name.to_owned());
+            return Ok(false);
+        };
+        let mut header = header(metadata);
+        header.set_entry_type(EntryType::Link);
+        let first = first.clone();
+        // Docker sets the owner again for each name, which clears the capabilities of the file.
+        let mut attributes = file.map(xattrs::of_file).transpose()?.unwrap_or_default();
+        attributes.retain(|key, _| key == b"security.capability");
+        if !attributes.is_empty() {
+            self.extended_header(name, metadata, attributes, None)?;
+        }
+        self.archive.append_link(&mut header, name, first)?;
+        Ok(true)
+    }
+
+    fn file(&mut self, file: File, name: &Path) -> io::Result<()> {
+        let metadata = file.metadata()?;
+        if self.hard_link(&metadata, name, Some(&file))? {
+            return Ok(());
+        }
+        let (mut header, size) = (header(&metadata), metadata.len());
+        self.packed.size += size;
+        self.files += 1;
+        self.extended_header(name, &metadata, xattrs::of_file(&file)?, None)?;
+        header.set_entry_type(EntryType::Regular);
+        header.set_size(size);
+        if let Some(deferred) = &mut self.deferred {
+            if self.files == WRITEBACK_FILES {
+                durable::start_file_system_writeback(file.try_clone()?);
+            }
+            if let Some(content) = deferred.take(self.root, name) {
+                return self.archive.append_data(&mut header, name, content?);
+            }
+            if size >= durable::WRITEBACK_BYTES {
+                durable::start_writeback(&file);
+            }
+        }
+        self.archive.append_data(&mut header, name, file.take(size))
+    }
+
+    /// An empty file that hides one of the layers below. `prefix` is the whole name for an opaque directory.
+    fn whiteout(&mut self, name: &Path, prefix: &[u8]) -> io::Result<()> {
+        let mut hidden = prefix.to_vec();
+        if prefix == b".wh." {
+            hidden.extend(name.file_name().unwrap_or_default().as_bytes());
+        }
+        let path = name.with_file_name(OsString::from_vec(hidden));
+        let mut header = Header::new_gnu();
+        header.set_entry_type(EntryType::Regular);
+        header.set_mode(0);
+        header.set_size(0);
+        header.set_mtime(0);
+        self.archive.append_data(&mut header, path, io::empty())
+    }
+}
+
+/// The target of a symlink as a header without PAX records has it: the `tar` crate drops repeated slashes and inner dots.
+pub(super) fn normalized_target(target: &[u8]) -> Vec<u8> {
+    let mut header = Header::new_gnu();
+    match header.set_link_name(OsStr::from_bytes(target)) {
+        Ok(()) => header.link_name_bytes().unwrap_or_default().into_owned(),
+        // A long target gets an extension header, and stays as it is.
+        Err(_) => target.to_vec(),
+    }
+}
+
+/// The modification time in decimal seconds; `None` if the header holds it exactly.
+fn exact_time(metadata: &Metadata) -> Option<String> {
+    match (metadata.mtime(), metadata.mtime_nsec()) {
+        (0.., 0) => None,
+        (seconds, 0) => Some(seconds.to_string()),
+        (seconds @ 0.., nanos) => Some(format!("{seconds}.{nanos:09}")),
+        (seconds, nanos) => Some(format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos)),
+    }
+}
+
+fn header(metadata: &Metadata) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_mode(metadata.mode() & 0o7777);
+    header.set_uid(metadata.uid().into());
+    header.set_gid(metadata.gid().into());
+    header.set_mtime(u64::try_from(metadata.mtime()).unwrap_or(0));
+    header.set_size(0);
+    header
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::fcntl::AT_FDCWD;
+    use nix::sys::stat::{SFlag, UtimensatFlags, makedev, mknod, utimensat};
+    use nix::sys::time::TimeSpec;
+
+    use super::*;
+    use crate::digest::Hashing;
+
+    /// If this fails, images that earlier versions have built cannot be pushed any more.
+    #[test]
+    fn the_bytes_are_those_of_earlier_versions() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        let long = format!("d/{}", "n".repeat(150));
+        let long = long.as_str();
+        fs::create_dir(path("d")).unwrap();
+        for name in ["d/file", long] {
+            fs::write(path(name), name).unwrap();
+        }
+        fs::hard_link(path("d/file"), path("second")).unwrap();
+        std::os::unix::fs::symlink("d/file", path("link")).unwrap();
+        let device = |name: &str, kind, device| {
+            mknod(&path(name), kind, Mode::from_bits_truncate(0o600), device).unwrap();
+        };
+        device("removed", SFlag::S_IFCHR, makedev(0, 0));
+        device("null", SFlag::S_IFCHR, makedev(1, 3));
+        device("pipe", SFlag::S_IFIFO, 0);
+        for (name, mode) in [("d/file", 0o4755), (long, 0o644), ("d", 0o1777)] {
+            let mode = std::os::unix::fs::PermissionsExt::from_mode(mode);
+            fs::set_permissions(path(name), mode).unwrap();
+        }
+        std::os::unix::fs::lchown(path("d/file"), Some(5), Some(70_000)).unwrap();
+        xattr::set(path("d"), overlay_opaque(), b"y").unwrap();
+        xattr::set(path("d/file"), "user.dropped", b"").unwrap();
+        let time = TimeSpec::new(1_700_000_000, 5);
+        for name in ["d/file", long, "link", "null", "pipe", "d"] {
+            let flags = UtimensatFlags::NoFollowSymlink;
+            utimensat(AT_FDCWD, &path(name), &time, &time, flags).unwrap();
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        super::super::upgrade::reduce_to_archive(root.path(), None, scratch.path()).unwrap();
+        let (packed, Packed { size, .. }) = pack(root.path(), Hashing::new(io::sink())).unwrap();
+        let (digest, length, _) = packed.finish();
+        assert_eq!(
+            (digest.to_string().as_str(), length, size),
+            (
+                "sha256:8b643ae63d144db486e63b7d7fb856289d77fc90c687a69c2d4b9379d8a0b2bc",
+                7680,
+                158
+            )
+        );
+    }
+}

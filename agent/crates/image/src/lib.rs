@@ -1,0 +1,793 @@
+//! Images: references, registries, and a content store of verified blobs and unpacked layers.
+//!
+//!     registry ─pull─┐
+//!     nodes ─pull────┤                      ┌─► layers/…  directories for overlayfs, one a layer
+//!     tar ─load──────┼─► verify ─► blobs/… ─┤
+//!     rootfs ─import─┘                      └─► images.json  the metadata: images and their names
+//!
+//! | module | what it does | pure |
+//! |---|---|---|
+//! | [`reference`] | `busybox` → `docker.io/library/busybox:latest` | yes |
+//! | [`digest`] | `sha256:…` and hashing streams | yes |
+//! | [`artifact`] | pulls OCI artifacts that are no images | |
+//! | [`build_cache`] | build caches in registries and directories | |
+//! | [`peer`] | pulls images from other nodes, over any transport | |
+//! | [`proof`] | proves that a digest refers to an image | |
+//! | [`index`] | names for images of several platforms | |
+//! | [`hosted`] | the repositories of this node's registry | |
+//! | [`platform`] | selects the image of an index that suits this host best | yes |
+//! | [`config`] | parses an image's config: defaults for its containers | yes |
+//! | [`credentials`] | logins for registries | |
+//! | [`progress`] | progress of a pull, for bars and Docker's JSON lines | |
+//!
+//! No byte is used before its digest was verified. Nothing of an image is executed here, and
+//! no path of a layer is followed outside the directory that the layer is unpacked to.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use tokio::sync::Semaphore;
+use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::tasks::blocking;
+
+pub mod annotations;
+mod archive;
+pub mod artifact;
+mod build_cache;
+mod built;
+pub mod config;
+pub mod credentials;
+pub mod decompress;
+pub mod digest;
+pub mod error;
+pub mod hosted;
+mod index;
+mod layer;
+mod login;
+mod manifest;
+mod metadata;
+pub mod peer;
+pub mod platform;
+pub mod progress;
+mod proof;
+mod pull;
+mod push;
+mod recovery;
+pub mod reference;
+mod registry;
+mod store;
+mod upgrade;
+mod usage;
+
+pub use archive::{ArchiveError, SaveOptions};
+pub use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
+pub use built::{CachedStep, CachedSteps, LayerRecords};
+pub use config::{ExecutionParameters, ImageConfig};
+pub use credentials::Credentials;
+pub use digest::Digest;
+pub use error::{ErrorKind, ImageError};
+pub use index::Attestation;
+pub use layer::LayerError;
+pub use layer::deferred::DeferredContents;
+pub use manifest::ManifestError;
+pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerPullError, PeerSources};
+pub use platform::Platform;
+pub use progress::{LayerState, Progress, ProgressEvent, ProgressReader};
+pub use proof::DigestProof;
+pub use push::Pushed;
+pub use reference::{Reference, ReferenceError};
+pub use registry::{RegistryError, RegistryHosts};
+pub use registry::{ThroughputGuard, client as http_client};
+pub use store::StoreError;
+
+use layer::LayerLimits;
+pub use manifest::Descriptor;
+use metadata::{LayerRecord, MetadataStore};
+use store::ContentStore;
+
+/// The digest of an image's config blob; it covers, through the config, all layers.
+pub type ImageId = Digest;
+
+/// An image that is complete in the store.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Image {
+    pub id: ImageId,
+    /// Names with a tag, in order.
+    pub tags: Vec<Reference>,
+    /// Names with the digest that the image has in a registry (Docker's `RepoDigests`).
+    pub digests: Vec<Reference>,
+    pub config: Arc<ImageConfig>,
+    /// The unparsed config blob, with the fields that [`ImageConfig`] leaves out.
+    pub config_json: Arc<[u8]>,
+    /// The manifest that the image came with, or the one that was generated for it.
+    pub manifest: Digest,
+    /// Bytes of all layers, unpacked.
+    pub size: u64,
+    /// The time of the last pull, load, import or tag: seconds since the Unix epoch.
+    pub updated: u64,
+}
+
+/// Layers of all pulls together, as dockerd's `max-concurrent-downloads`.
+const MAX_CONCURRENT_DOWNLOADS: usize = 3;
+/// Each one keeps two threads busy.
+const MAX_CONCURRENT_UNPACKS: usize = 2;
+/// The pause before the second attempt of a request to a registry; it doubles with each further one.
+const INITIAL_RETRY_BACKOFF: Duration = Duration::from_millis(500);
+
+/// The images below one root directory.
+pub struct Images {
+    store: Arc<ContentStore>,
+    limits: LayerLimits,
+    retry_backoff: Duration,
+    /// The committed metadata. Replaced as a whole, so that readers never wait for a writer.
+    view: RwLock<Arc<MetadataView>>,
+    /// Unpacked layers that no committed image has yet.
+    pending_layers: Mutex<BTreeMap<Digest, LayerRecord>>,
+    /// Held by the one writer of the metadata.
+    update_lock: tokio::sync::Mutex<()>,
+    /// Held for reading while content is added, and for writing by the garbage collector.
+    gc_lock: tokio::sync::RwLock<()>,
+    used: Arc<UsedImages>,
+    layer_locks: Mutex<HashMap<Digest, std::sync::Weak<tokio::sync::Mutex<()>>>>,
+    pulls: Mutex<Vec<InFlight>>,
+    downloads: Semaphore,
+    unpacks: Semaphore,
+    client: Mutex<Option<reqwest::Client>>,
+    registry_hosts: RegistryHosts,
+}
+
+/// A consistent view of the metadata, with the configs of its images parsed.
+#[derive(Default)]
+struct MetadataView {
+    metadata: MetadataStore,
+    images: BTreeMap<ImageId, Arc<Image>>,
+}
+
+type PullOutcome = Result<Arc<Image>, Arc<ImageError>>;
+
+/// A pull in progress, which later callers join.
+struct InFlight {
+    reference: Reference,
+    options: PullOptions,
+    /// A reader, since readers end only when all writers are dropped.
+    progress: ProgressReader,
+    outcome: WeakShared<BoxFuture<'static, PullOutcome>>,
+}
+
+/// The time at which a change of the metadata is written to disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    Now,
+    /// Until then it may get lost.
+    WithNextUpdate,
+}
+
+/// Options of a pull.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PullOptions {
+    /// This host's when absent.
+    pub platform: Option<Platform>,
+    pub credentials: Credentials,
+    /// The pull fails if the name leads to another image than this one.
+    pub expected: Option<ImageId>,
+}
+
+/// The image that a name stands for in its registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteImage {
+    /// The image for one platform.
+    pub id: ImageId,
+    /// The index of all platforms, or the manifest if there is no index.
+    pub digest: Digest,
+    /// The media type and the bytes of that document, if a registry has sent it.
+    pub document: Option<(String, u64)>,
+    /// `80/tcp`.
+    pub exposed_ports: BTreeSet<String>,
+    pub platforms: Vec<Platform>,
+}
+
+/// Options of `docker import`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ImportOptions {
+    pub reference: Option<Reference>,
+    /// Lines of a Dockerfile: `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`, `LABEL`, `USER`, `VOLUME`, `WORKDIR`, `STOPSIGNAL`.
+    pub changes: Vec<String>,
+    pub message: String,
+    /// This host's when absent.
+    pub platform: Option<Platform>,
+}
+
+/// An image that was loaded from an archive.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LoadedImage {
+    pub image: Arc<Image>,
+    /// The names that it had in the archive.
+    pub tags: Vec<Reference>,
+}
+
+/// One effect of [`Images::remove`] or [`Images::prune`], as Docker reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Removed {
+    /// A name.
+    Untagged(String),
+    /// An image by its id, or a layer by its diff id.
+    Deleted(Digest),
+}
+
+/// The image of a container on this host, and all layers that the container needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsedImage {
+    /// `sha256:…`
+    pub id: String,
+    /// The image name in the container's spec.
+    pub name: String,
+    /// Directories, of this image and of others that the container mounts.
+    pub layers: Vec<PathBuf>,
+}
+
+/// Lists the images of all containers on this host, or returns why it cannot.
+pub type UsedImages = Box<dyn Fn() -> Result<Vec<UsedImage>, String> + Send + Sync>;
+
+/// The use of an image by containers; the caller of [`Images::remove`] knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ContainerUse {
+    Unused,
+    /// Short id or name of a container that could be started again.
+    Stopped {
+        container: String,
+    },
+    Running {
+        container: String,
+    },
+}
+
+/// The `force` option of `docker image rm`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// Fails if a container uses the image, or names of several repositories lead to it.
+    Careful,
+    /// Removes all names. The content goes as well, unless a container uses it.
+    Forced,
+}
+
+/// The images that a prune removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Prune {
+    /// Images without a tag that no container uses.
+    Dangling,
+    /// All images that no container uses.
+    Unused,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pruned {
+    pub removed: Vec<Removed>,
+    /// Bytes.
+    pub reclaimed: u64,
+}
+
+/// Bytes on disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    /// Unpacked layers, each counted once.
+    pub layers: u64,
+    /// Blobs as downloaded, mostly compressed.
+    pub blobs: u64,
+}
+
+impl Images {
+    /// Opens or creates the store below `root`, repairs damaged content, and collects what an
+    /// interrupted process left behind.
+    ///
+    /// One process at a time may have a store open. Layers that are in `used` are never removed.
+    pub async fn open(
+        root: &Path,
+        registry_hosts: RegistryHosts,
+        used: UsedImages,
+    ) -> Result<Arc<Self>, ImageError> {
+        Self::open_with(
+            root,
+            registry_hosts,
+            used,
+            LayerLimits::default(),
+            INITIAL_RETRY_BACKOFF,
+        )
+        .await
+    }
+
+    async fn open_with(
+        root: &Path,
+        registry_hosts: RegistryHosts,
+        used: UsedImages,
+        limits: LayerLimits,
+        retry_backoff: Duration,
+    ) -> Result<Arc<Self>, ImageError> {
+        let root = root.to_owned();
+        let used = Arc::new(used);
+        let used_images = used.clone();
+        let (store, view) = blocking::<_, ImageError>(move || {
+            let (store, metadata) = ContentStore::open(&root)?;
+            let mut metadata = match metadata {
+                Some(metadata) => metadata,
+                None => recover(&store, &used_images().unwrap_or_default()),
+            };
+            store.restore_layers(&mut metadata, limits);
+            proof::remove_unproven_names(&store, &mut metadata);
+            upgrade::run(&store, &mut metadata);
+            let view = MetadataView::new(&store, metadata, &MetadataView::default());
+            store.gc(&view.metadata, used_layers(&used_images).as_ref());
+            Ok((store, view))
+        })
+        .await?;
+        Ok(Arc::new(Self {
+            store: Arc::new(store),
+            limits,
+            retry_backoff,
+            view: RwLock::new(Arc::new(view)),
+            pending_layers: Mutex::default(),
+            update_lock: tokio::sync::Mutex::default(),
+            gc_lock: tokio::sync::RwLock::default(),
+            used,
+            layer_locks: Mutex::default(),
+            pulls: Mutex::default(),
+            downloads: Semaphore::new(MAX_CONCURRENT_DOWNLOADS),
+            unpacks: Semaphore::new(MAX_CONCURRENT_UNPACKS),
+            client: Mutex::default(),
+            registry_hosts,
+        }))
+    }
+
+    /// Finds an image by name, by `name@sha256:…`, by id, or by the beginning of its id.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError::NoSuchImage`], [`ImageError::AmbiguousId`], [`ImageError::Reference`].
+    pub fn resolve(&self, reference: &str) -> Result<Arc<Image>, ImageError> {
+        let resolved = self.view().metadata.resolve(reference)?;
+        self.image(&resolved.id)
+    }
+
+    /// All images, the newest first. Of a name for several platforms, that for this host is listed.
+    pub fn list(&self) -> Vec<Arc<Image>> {
+        let view = self.view();
+        let parts = view.metadata.parts();
+        let images = view
+            .images
+            .values()
+            .filter(|image| !parts.contains(&image.id));
+        let mut images: Vec<_> = images.cloned().collect();
+        images.sort_by(|a, b| {
+            b.config
+                .created
+                .cmp(&a.config.created)
+                .then(a.id.cmp(&b.id))
+        });
+        images
+    }
+
+    /// The directories of the unpacked layers, the uppermost first, in the order of overlayfs' `lowerdir`.
+    ///
+    /// All lie directly in [`Images::layers_root`] under names of 26 characters, so that 127 of them fit
+    /// into one mount when they are given relative to it.
+    pub fn layers(&self, image: &Image) -> Vec<PathBuf> {
+        self.layer_paths(&image.config.diff_ids)
+    }
+
+    /// The directories of layers that are given from the lowest to the uppermost one.
+    ///
+    /// overlayfs takes each directory only once. Equal layers are common, for example the empty ones of `WORKDIR`. Only
+    /// the uppermost counts: it covers all that the others have.
+    pub fn layer_paths(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
+        let mut known = BTreeSet::new();
+        let layers = diff_ids.iter().rev().filter(|id| known.insert(**id));
+        layers.map(|id| self.store.layer_path(id)).collect()
+    }
+
+    /// The directory that all layers lie in.
+    pub fn layers_root(&self) -> PathBuf {
+        self.store.layers_root()
+    }
+
+    /// Pulls an image, or the layers of it that are missing here, from its registry.
+    ///
+    /// Callers that pull the same at the same time share one pull; it is cancelled when the last of them is.
+    pub async fn pull(
+        self: &Arc<Self>,
+        reference: &Reference,
+        options: PullOptions,
+        progress: &Progress,
+    ) -> Result<Arc<Image>, ImageError> {
+        let (outcome, reader) = self.join_or_start(reference, options, progress);
+        let outcome = match reader {
+            None => outcome.await,
+            Some(reader) => {
+                let forward = progress.forward(reader);
+                tokio::pin!(forward);
+                tokio::select! {
+                    outcome = outcome.clone() => outcome,
+                    () = &mut forward => outcome.await,
+                }
+            }
+        };
+        outcome.map_err(|error| Arc::try_unwrap(error).unwrap_or_else(ImageError::Shared))
+    }
+
+    /// Returns the pull in flight with the same options and a reader of its progress, or a new pull.
+    fn join_or_start(
+        self: &Arc<Self>,
+        reference: &Reference,
+        options: PullOptions,
+        progress: &Progress,
+    ) -> (
+        Shared<BoxFuture<'static, PullOutcome>>,
+        Option<ProgressReader>,
+    ) {
+        let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
+        pulls.retain(|pull| {
+            pull.outcome
+                .upgrade()
+                .is_some_and(|outcome| outcome.peek().is_none())
+        });
+        let same = pulls
+            .iter()
+            .find(|pull| pull.reference == *reference && pull.options == options);
+        if let Some((pull, outcome)) = same.and_then(|pull| Some((pull, pull.outcome.upgrade()?))) {
+            return (outcome, Some(pull.progress.clone()));
+        }
+        let images = self.clone();
+        let (name, pull_options, writer) = (reference.clone(), options.clone(), progress.clone());
+        let pull = async move {
+            let pulled = images.pull_once(&name, &pull_options, &writer).await;
+            pulled.map_err(Arc::new)
+        };
+        let outcome = pull.boxed().shared();
+        if let Some(weak) = outcome.downgrade() {
+            let (reference, progress) = (reference.clone(), progress.reader());
+            pulls.push(InFlight {
+                reference,
+                options,
+                progress,
+                outcome: weak,
+            });
+        }
+        (outcome, None)
+    }
+
+    /// Gives an image one more name. If another image had that name, it loses it.
+    pub async fn tag(&self, source: &str, target: &Reference) -> Result<Arc<Image>, ImageError> {
+        let source = self.view().metadata.resolve(source)?;
+        let id = source.id;
+        let Some(name) = target.tag().and_then(|tag| target.with_tag(tag).ok()) else {
+            return Err(ImageError::DigestTag {
+                reference: target.to_string(),
+            });
+        };
+        self.update(move |metadata| match metadata.images.get_mut(&id) {
+            Some(image) => {
+                image.updated = pull::now();
+                match source.name.and_then(|source| metadata.indexes.get(&source)) {
+                    Some(index) => metadata.set_index(name, id, index.clone()),
+                    None => metadata.set_name(name, id),
+                }
+                Ok(())
+            }
+            None => Err(ImageError::NoSuchImage {
+                reference: id.to_string(),
+            }),
+        })
+        .await?;
+        self.image(&id)
+    }
+
+    /// Removes a name, and with the last name the image.
+    ///
+    /// `used_by` is called only if the image itself would be deleted.
+    pub async fn remove(
+        &self,
+        reference: &str,
+        removal: Removal,
+        used_by: impl Fn(&ImageId) -> ContainerUse,
+    ) -> Result<Vec<Removed>, ImageError> {
+        let remove = |metadata: &mut MetadataStore| metadata.remove(reference, removal, &used_by);
+        let (removed, _) = self.reclaim(remove).await?;
+        Ok(removed)
+    }
+
+    /// Removes those of the `selected` images that no container uses.
+    pub async fn prune(
+        &self,
+        which: Prune,
+        selected: &BTreeSet<ImageId>,
+        used_by: impl Fn(&ImageId) -> ContainerUse,
+    ) -> Result<Pruned, ImageError> {
+        let before = self.disk_usage().layers;
+        let (removed, blobs) = self
+            .reclaim(|metadata| {
+                let mut removed = Vec::new();
+                let parts = metadata.parts();
+                let all = metadata.images.keys().filter(|id| !parts.contains(id));
+                let all: Vec<ImageId> = all.copied().collect();
+                for id in all.into_iter().filter(|id| selected.contains(id)) {
+                    let names = metadata.names_of(&id);
+                    let is_dangling = !names.iter().any(|name| name.tag().is_some());
+                    if (is_dangling || which == Prune::Unused)
+                        && used_by(&id) == ContainerUse::Unused
+                    {
+                        removed.extend(metadata.prune(id, &used_by));
+                    }
+                }
+                metadata.prune_artifacts();
+                Ok(removed)
+            })
+            .await?;
+        let layers = before.saturating_sub(self.disk_usage().layers);
+        Ok(Pruned {
+            removed,
+            reclaimed: blobs + layers,
+        })
+    }
+
+    pub fn disk_usage(&self) -> DiskUsage {
+        DiskUsage {
+            layers: self.layer_bytes(),
+            blobs: self.store.blobs().values().sum(),
+        }
+    }
+
+    /// The bytes that are available on the store's file system.
+    pub fn free_space(&self) -> Result<u64, ImageError> {
+        let path = self.layers_root();
+        let disk = nix::sys::statvfs::statvfs(&path);
+        let disk = disk.map_err(|errno| store::failed("measure", &path, errno.into()))?;
+        Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
+    }
+
+    /// The size of all unpacked layers, from memory.
+    pub fn layer_bytes(&self) -> u64 {
+        let view = self.view();
+        let layers = view.metadata.layers_in_use();
+        let records = (layers.iter()).filter_map(|layer| view.metadata.layers.get(layer));
+        records.map(|layer| layer.size).sum()
+    }
+
+    fn view(&self) -> Arc<MetadataView> {
+        self.view
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn image(&self, id: &ImageId) -> Result<Arc<Image>, ImageError> {
+        let image = self.view().images.get(id).cloned();
+        image.ok_or_else(|| ImageError::NoSuchImage {
+            reference: id.to_string(),
+        })
+    }
+
+    /// True if the store has a layer with its description.
+    pub fn has_layer(&self, diff_id: &Digest) -> bool {
+        self.layer_record(diff_id).is_some() && self.store.has_layer(diff_id)
+    }
+
+    /// The blob that a layer of this store was unpacked from.
+    fn blob_of(&self, diff_id: &Digest) -> Option<Descriptor> {
+        Some(self.layer_record(diff_id)?.blob)
+    }
+
+    /// The description of a layer. An update adds it to the view before it removes the pending one, so in this order
+    /// it is always found.
+    fn layer_record(&self, diff_id: &Digest) -> Option<LayerRecord> {
+        let pending = self.pending_layers().get(diff_id).cloned();
+        pending.or_else(|| self.view().metadata.layers.get(diff_id).cloned())
+    }
+
+    fn pending_layers(&self) -> MutexGuard<'_, BTreeMap<Digest, LayerRecord>> {
+        self.pending_layers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn layer_lock(&self, diff_id: &Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self
+            .layer_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = locks.get(diff_id).and_then(std::sync::Weak::upgrade) {
+            return lock;
+        }
+        let lock = Arc::new(tokio::sync::Mutex::default());
+        locks.insert(*diff_id, Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Updates the metadata: on disk first, then for readers.
+    async fn update<T>(
+        &self,
+        change: impl FnOnce(&mut MetadataStore) -> Result<T, ImageError>,
+    ) -> Result<T, ImageError> {
+        self.update_with(Durability::Now, change).await
+    }
+
+    async fn update_with<T>(
+        &self,
+        durability: Durability,
+        change: impl FnOnce(&mut MetadataStore) -> Result<T, ImageError>,
+    ) -> Result<T, ImageError> {
+        let _only_writer = self.update_lock.lock().await;
+        let old = self.view();
+        let mut metadata = old.metadata.clone();
+        metadata.layers.extend(self.pending_layers().clone());
+        let outcome = change(&mut metadata)?;
+        let store = self.store.clone();
+        let new = blocking::<_, ImageError>(move || {
+            proof::verify_new_names(&store, &old.metadata, &mut metadata)?;
+            let new = MetadataView::new(&store, metadata, &old);
+            if durability == Durability::Now {
+                store.commit(&new.metadata)?;
+            }
+            Ok(new)
+        })
+        .await?;
+        let new = Arc::new(new);
+        *self.view.write().unwrap_or_else(PoisonError::into_inner) = new.clone();
+        // Layers of other pulls in progress are in no image yet: they stay pending.
+        self.pending_layers()
+            .retain(|diff_id, _| !new.metadata.layers.contains_key(diff_id));
+        Ok(outcome)
+    }
+
+    /// Removes entries from the metadata, and then their content. Also returns the freed bytes of blobs.
+    ///
+    /// On a full disk the content is deleted first, to make room for the metadata. After a crash in between,
+    /// [`ContentStore::restore_layers`] drops the images whose content is gone.
+    async fn reclaim<T>(
+        &self,
+        change: impl Fn(&mut MetadataStore) -> Result<T, ImageError>,
+    ) -> Result<(T, u64), ImageError> {
+        match self.update(&change).await {
+            Err(ImageError::Store(StoreError::NoSpace { .. })) => {}
+            outcome => return Ok((outcome?, self.gc().await)),
+        }
+        let outcome = self
+            .update_with(Durability::WithNextUpdate, &change)
+            .await?;
+        let freed = self.gc().await;
+        let _only_writer = self.update_lock.lock().await;
+        let (store, view) = (self.store.clone(), self.view());
+        match blocking(move || Ok(store.commit_on_full_disk(&view.metadata)?)).await {
+            // Another process has taken the space. The removal has happened, and the next update records it.
+            Err(error @ ImageError::Store(StoreError::NoSpace { .. })) => {
+                tracing::warn!(%error, "cannot record the removal of images yet");
+            }
+            committed => committed?,
+        }
+        Ok((outcome, freed))
+    }
+
+    /// Removes content that neither an image nor a container needs, and returns the freed bytes of blobs.
+    /// While an image is being added it does nothing; a later run collects the garbage.
+    async fn gc(&self) -> u64 {
+        let Ok(_nothing_is_added) = self.gc_lock.try_write() else {
+            return 0;
+        };
+        let _only_writer = self.update_lock.lock().await;
+        self.pending_layers().clear();
+        let (store, view, used) = (self.store.clone(), self.view(), self.used.clone());
+        let swept = blocking::<_, ImageError>(move || {
+            Ok(store.gc(&view.metadata, used_layers(&used).as_ref()))
+        })
+        .await;
+        swept.unwrap_or(0)
+    }
+
+    fn client(&self) -> Result<reqwest::Client, ImageError> {
+        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*client {
+            Some(client) => Ok(client.clone()),
+            None => Ok(client.insert(registry::client()?).clone()),
+        }
+    }
+}
+
+impl MetadataView {
+    /// Parses the configs that `old` does not have. An image whose config cannot be read is left out,
+    /// with a warning.
+    fn new(store: &ContentStore, mut metadata: MetadataStore, old: &Self) -> Self {
+        let in_use = metadata.layers_in_use();
+        metadata.layers.retain(|layer, _| in_use.contains(layer));
+        let mut images = BTreeMap::new();
+        for (id, record) in &metadata.images {
+            let (config, config_json) = match old.images.get(id) {
+                Some(image) => (image.config.clone(), image.config_json.clone()),
+                None => match read_config(store, id) {
+                    Ok(read) => read,
+                    Err(error) => {
+                        tracing::warn!(image = %id, error = %ErrorChain(&error), "image cannot be used");
+                        continue;
+                    }
+                },
+            };
+            let (tags, digests) = metadata
+                .names_of(id)
+                .into_iter()
+                .partition(|name| name.tag().is_some());
+            let sizes = record
+                .diff_ids
+                .iter()
+                .filter_map(|layer| metadata.layers.get(layer));
+            let size = sizes.map(|layer| layer.size).sum();
+            let (manifest, updated) = (record.manifest, record.updated);
+            let image = Image {
+                id: *id,
+                tags,
+                digests,
+                config,
+                config_json,
+                manifest,
+                size,
+                updated,
+            };
+            images.insert(*id, Arc::new(image));
+        }
+        Self { metadata, images }
+    }
+}
+
+/// Rebuilds lost metadata from the content store, and warns of the names that cannot be restored.
+fn recover(store: &ContentStore, used: &[UsedImage]) -> MetadataStore {
+    let metadata = recovery::rebuild(store, used);
+    let images = metadata.images.len();
+    let is_named = |id: &&ImageId| metadata.names.values().any(|named| named == *id);
+    let untagged = metadata.images.keys().filter(|id| !is_named(id)).count();
+    if images > 0 {
+        tracing::warn!(
+            images,
+            untagged,
+            "the image metadata (images.json) was lost and has been rebuilt; name untagged images by `docker tag ID NAME`, or pull, load or import them again"
+        );
+        if let Err(error) = store.commit(&metadata) {
+            // The next update writes it.
+            tracing::warn!(%error, "cannot write the rebuilt image metadata");
+        }
+    }
+    metadata
+}
+
+/// The directories of layers that containers use; `None` if they cannot be listed.
+fn used_layers(used: &UsedImages) -> Option<BTreeSet<PathBuf>> {
+    match used() {
+        Ok(used) => Some(used.into_iter().flat_map(|image| image.layers).collect()),
+        Err(reason) => {
+            tracing::warn!(
+                reason,
+                "unused image layers are not removed, because the layers in use cannot be listed"
+            );
+            None
+        }
+    }
+}
+
+fn read_config(
+    store: &ContentStore,
+    id: &ImageId,
+) -> Result<(Arc<ImageConfig>, Arc<[u8]>), ImageError> {
+    let json = store.read(id)?;
+    Ok((Arc::new(ImageConfig::parse(&json)?), json.into()))
+}
+
+impl std::fmt::Debug for Images {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Images")
+            .field("store", &self.store)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

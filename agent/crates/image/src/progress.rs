@@ -1,0 +1,299 @@
+//! The progress of a pull, load or import, for any number of readers.
+//!
+//!     pull ──writes──► ProgressState { messages, layers } ──changed──► reader ──► events ──► JSON lines, bars
+//!
+//! Readers see the present state, not a queue of events: a reader that is late or slow skips to the
+//! latest state, the pull never waits for it, and memory does not grow with the number of bytes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::Digest;
+
+/// The shortest time between two batches of events.
+const EVENT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The writing end; clones write to the same state.
+///
+/// The readers end when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Progress {
+    state: Arc<watch::Sender<ProgressState>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ProgressState {
+    messages: Vec<ProgressEvent>,
+    /// In order of first mention.
+    layers: Vec<(String, LayerState)>,
+}
+
+/// A change of the progress.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ProgressEvent {
+    /// `Pulling from library/busybox`, with the tag as id; or a closing line without id.
+    Status { id: Option<String>, text: String },
+    /// Text with its own line ends, e.g. `Loaded image: busybox:latest\n`.
+    Stream(String),
+    /// The new state of a layer; `id` has 12 digits.
+    Layer { id: String, state: LayerState },
+    /// The result of a push, for programs.
+    Pushed {
+        tag: String,
+        media_type: String,
+        digest: Digest,
+        size: u64,
+    },
+    /// The operation failed; the last event.
+    Error(String),
+}
+
+/// The state of one layer. Sizes are in bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LayerState {
+    Waiting,
+    AlreadyExists,
+    Downloading {
+        current: u64,
+        total: u64,
+    },
+    Retrying {
+        after: Duration,
+    },
+    Downloaded,
+    Extracting {
+        current: u64,
+        total: u64,
+    },
+    Complete,
+    /// The first state of a push.
+    Preparing,
+    Pushing {
+        current: u64,
+        total: u64,
+    },
+    /// The repository has the layer already.
+    OnRegistry,
+    /// The registry has taken the layer from another repository.
+    Mounted {
+        repository: String,
+    },
+    Pushed,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Progress {
+    pub fn new() -> Self {
+        Self {
+            state: Arc::new(watch::Sender::new(ProgressState::default())),
+        }
+    }
+
+    /// A reader whose first events describe the present state.
+    pub fn reader(&self) -> ProgressReader {
+        let mut state = self.state.subscribe();
+        state.mark_changed();
+        ProgressReader {
+            state,
+            reported: ProgressState::default(),
+            last_report: None,
+        }
+    }
+
+    /// Publishes an event: the state of a layer replaces its last one, messages are kept.
+    pub fn publish(&self, event: ProgressEvent) {
+        self.state.send_modify(|progress| match event {
+            ProgressEvent::Layer { id, state } => progress.set_layer(&id, state),
+            ProgressEvent::Status { .. }
+            | ProgressEvent::Stream(_)
+            | ProgressEvent::Pushed { .. }
+            | ProgressEvent::Error(_) => progress.messages.push(event),
+        });
+    }
+
+    pub fn status(&self, id: Option<&str>, text: impl Into<String>) {
+        self.publish(ProgressEvent::Status {
+            id: id.map(str::to_owned),
+            text: text.into(),
+        });
+    }
+
+    pub(crate) fn layer(&self, id: &str, state: LayerState) {
+        self.state
+            .send_modify(|progress| progress.set_layer(id, state));
+    }
+
+    /// Publishes the events of another pull here, until that one ends.
+    pub(crate) async fn forward(&self, mut other: ProgressReader) {
+        while let Some(events) = other.next().await {
+            events.into_iter().for_each(|event| self.publish(event));
+        }
+    }
+}
+
+impl ProgressState {
+    fn set_layer(&mut self, id: &str, state: LayerState) {
+        match self.layers.iter_mut().find(|(known, _)| known == id) {
+            Some((_, known)) => *known = state,
+            None => self.layers.push((id.to_owned(), state)),
+        }
+    }
+
+    /// The events that lead from an earlier state to this one.
+    fn events_since(&self, earlier: &Self) -> Vec<ProgressEvent> {
+        let mut messages = self.messages.iter().skip(earlier.messages.len()).cloned();
+        let layers = (self.layers.iter().enumerate())
+            .filter(|(index, layer)| earlier.layers.get(*index) != Some(layer))
+            .map(|(_, (id, state))| ProgressEvent::Layer {
+                id: id.clone(),
+                state: state.clone(),
+            });
+        // The first message (`Pulling from …`) stands above the layers, all others below.
+        let header = usize::from(earlier.messages.is_empty());
+        let mut events: Vec<_> = messages.by_ref().take(header).collect();
+        events.extend(layers);
+        events.extend(messages);
+        events
+    }
+}
+
+/// The reading end.
+#[derive(Clone, Debug)]
+pub struct ProgressReader {
+    state: watch::Receiver<ProgressState>,
+    reported: ProgressState,
+    last_report: Option<tokio::time::Instant>,
+}
+
+impl ProgressReader {
+    /// Waits for events, and returns at most ten times a second; `None` when all writers are dropped.
+    ///
+    /// Of a layer that went through several states since the last call only the present one is reported.
+    pub async fn next(&mut self) -> Option<Vec<ProgressEvent>> {
+        loop {
+            if let Some(last_report) = self.last_report {
+                // Waits for the interval, or for the end, which is reported at once.
+                let closed = tokio::time::timeout_at(last_report + EVENT_INTERVAL, self.closed());
+                let _ = closed.await;
+            }
+            let changed = self.state.changed().await;
+            let state = self.state.borrow_and_update().clone();
+            let events = state.events_since(&self.reported);
+            self.reported = state;
+            self.last_report = Some(tokio::time::Instant::now());
+            if !events.is_empty() {
+                return Some(events);
+            }
+            changed.ok()?;
+        }
+    }
+
+    async fn closed(&self) {
+        let mut state = self.state.clone();
+        while state.changed().await.is_ok() {}
+    }
+}
+
+impl ProgressEvent {
+    /// One JSON object of Docker's progress stream, without the line end.
+    ///
+    /// Source: github.com/moby/moby, `pkg/jsonmessage/jsonmessage.go`.
+    pub fn docker_json(&self) -> Value {
+        match self {
+            Self::Status { id: Some(id), text } => json!({ "status": text, "id": id }),
+            Self::Status { id: None, text } => json!({ "status": text }),
+            Self::Stream(text) => json!({ "stream": text }),
+            Self::Pushed {
+                tag,
+                media_type,
+                digest,
+                size,
+            } => {
+                let aux =
+                    json!({ "Tag": tag, "Digest": digest, "Size": size, "MediaType": media_type });
+                json!({ "progressDetail": {}, "aux": aux })
+            }
+            Self::Error(text) => json!({ "errorDetail": { "message": text }, "error": text }),
+            Self::Layer { id, state } => layer_json(id, state),
+        }
+    }
+}
+
+fn layer_json(id: &str, state: &LayerState) -> Value {
+    let plain = |status: &str| json!({ "status": status, "progressDetail": {}, "id": id });
+    let bar = |status: &str, current: u64, total: u64| {
+        let detail = json!({ "current": current, "total": total });
+        json!({ "status": status, "progressDetail": detail, "progress": bar(current, total), "id": id })
+    };
+    match *state {
+        LayerState::Waiting => plain("Pulling fs layer"),
+        LayerState::AlreadyExists => plain("Already exists"),
+        LayerState::Downloading { current, total } => bar("Downloading", current, total),
+        LayerState::Retrying { after } => {
+            plain(&format!("Retrying in {} seconds", after.as_secs().max(1)))
+        }
+        LayerState::Downloaded => plain("Download complete"),
+        LayerState::Extracting { current, total } => bar("Extracting", current, total),
+        LayerState::Complete => plain("Pull complete"),
+        LayerState::Preparing => plain("Preparing"),
+        LayerState::Pushing { current, total } => bar("Pushing", current, total),
+        LayerState::OnRegistry => plain("Layer already exists"),
+        LayerState::Mounted { ref repository } => plain(&format!("Mounted from {repository}")),
+        LayerState::Pushed => plain("Pushed"),
+    }
+}
+
+/// Draws `[=====>     ]  1.5MB/3MB`, 50 characters wide.
+fn bar(current: u64, total: u64) -> String {
+    if total == 0 || current > total {
+        return bytes(current);
+    }
+    let done = usize::try_from(current.saturating_mul(50) / total)
+        .unwrap_or(50)
+        .min(50);
+    let arrow = if done == 50 { "" } else { ">" };
+    let rest = 50 - done - arrow.len();
+    format!(
+        "[{}{arrow}{}] {}/{}",
+        "=".repeat(done),
+        " ".repeat(rest),
+        bytes(current),
+        bytes(total)
+    )
+}
+
+/// Formats with four significant digits in decimal units, e.g. `1.234MB`, as Docker's `units.HumanSize`.
+pub(crate) fn bytes(count: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
+    #[allow(clippy::cast_precision_loss)]
+    let mut size = count as f64;
+    let mut unit = 0;
+    while size >= 1000.0 && unit + 1 < UNITS.len() {
+        size /= 1000.0;
+        unit += 1;
+    }
+    let decimals = match size {
+        s if s >= 1000.0 || unit == 0 => 0,
+        s if s >= 100.0 => 1,
+        s if s >= 10.0 => 2,
+        _ => 3,
+    };
+    let number = format!("{size:.decimals$}");
+    let short = if decimals > 0 {
+        number.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        &number
+    };
+    format!("{short}{}", UNITS[unit])
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,483 @@
+//! The content store: blobs, unpacked layers and the metadata of images on disk.
+//!
+//!     blobs/sha256/<hex>   configs, manifests, layers as downloaded
+//!     layers/<26 chars>/   unpacked layers, in the form that overlayfs mounts
+//!     images.json          the metadata, which decides what exists; see [`durable`]
+//!     layers.v2            empty; exists after the [`upgrade`](super::upgrade) of layers from earlier versions
+//!     tmp/                 unfinished content; emptied when the store is opened
+//!
+//! Content is written to `tmp`, verified, and renamed to its place. The metadata is written last, after
+//! syncfs(2): a crash loses the newest image, never a part of one. Lost metadata is rebuilt
+//! ([`recovery`](super::recovery)). Only root may enter: layers have set-uid programs (CVE-2021-41091).
+//!
+//! All calls block.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+use tempfile::{NamedTempFile, TempDir, TempPath};
+use thiserror::Error;
+use wharfie_sys::durable;
+
+use super::digest::{Digest, Hashing};
+use super::layer::pack::pack;
+use super::layer::{self, LayerContent, LayerError, LayerLimits};
+use super::manifest::Descriptor;
+use super::reference::Reference;
+use crate::metadata::MetadataStore;
+
+const UPGRADE_MARKER: &str = "layers.v2";
+
+/// An error while reading or writing the store.
+#[derive(Debug, Error)]
+pub enum StoreError {
+    #[error("no space left on device while {action}")]
+    NoSpace { action: String },
+    #[error("cannot {action} {path}")]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("digest mismatch: {what} has {actual}, expected {expected}")]
+    Digest {
+        what: String,
+        expected: Digest,
+        actual: Digest,
+    },
+    /// The cause names the file within the layer.
+    #[error("cannot complete the layer")]
+    NewLayer(#[source] io::Error),
+    #[error("cannot unpack layer {layer}")]
+    Layer { layer: Digest, source: LayerError },
+}
+
+/// A layer of the store that was unpacked just now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UnpackedLayer {
+    /// Digest of the uncompressed archive.
+    pub(crate) diff_id: Digest,
+    /// Bytes of all files.
+    pub(crate) size: u64,
+    /// Directories without an entry of their own: see [`ContentStore::inherit_ownership`].
+    pub(crate) implied: Vec<Vec<u8>>,
+}
+
+/// The files of a layer, not yet in the store: deleted when dropped.
+pub(crate) struct LayerFiles {
+    directory: TempDir,
+    content: LayerContent,
+}
+
+#[derive(Debug)]
+pub(crate) struct ContentStore {
+    root: PathBuf,
+}
+
+impl ContentStore {
+    /// Opens or creates a store, and reads its metadata; `None` if that is missing or damaged.
+    pub(crate) fn open(root: &Path) -> Result<(Self, Option<MetadataStore>), StoreError> {
+        let store = Self {
+            root: root.to_owned(),
+        };
+        let tmp = store.root.join("tmp");
+        if tmp.exists() {
+            fs::remove_dir_all(&tmp).map_err(|error| failed("empty", &tmp, error))?;
+        }
+        for directory in [
+            store.root.clone(),
+            tmp,
+            store.layers_root(),
+            store.root.join("blobs/sha256"),
+        ] {
+            fs::create_dir_all(&directory).map_err(|error| failed("create", &directory, error))?;
+        }
+        for directory in ["", "tmp", "layers", "blobs"] {
+            let path = store.root.join(directory);
+            // Not only when creating it: the directory may have existed with another mode.
+            let mode = Permissions::from_mode(0o700);
+            fs::set_permissions(&path, mode).map_err(|error| failed("close", &path, error))?;
+        }
+        let metadata = durable::restore(&store.metadata_path());
+        Ok((store, metadata))
+    }
+
+    fn metadata_path(&self) -> PathBuf {
+        self.root.join("images.json")
+    }
+
+    /// True if all built layers have exactly the files of their archives.
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.root.join(UPGRADE_MARKER).exists()
+    }
+
+    /// Must succeed before a new layer is built: an upgrade would damage that layer.
+    pub(super) fn mark_upgraded(&self) -> Result<(), StoreError> {
+        let path = self.root.join(UPGRADE_MARKER);
+        if !path.exists() {
+            File::create(&path).map_err(|error| failed("create", &path, error))?;
+        }
+        Ok(())
+    }
+
+    /// The directory for unfinished content.
+    pub(super) fn temporary_root(&self) -> PathBuf {
+        self.root.join("tmp")
+    }
+
+    pub(crate) fn layers_root(&self) -> PathBuf {
+        self.root.join("layers")
+    }
+
+    pub(crate) fn layer_path(&self, diff_id: &Digest) -> PathBuf {
+        self.layers_root().join(diff_id.directory_name())
+    }
+
+    pub(crate) fn blob_path(&self, digest: &Digest) -> PathBuf {
+        self.root.join("blobs/sha256").join(digest.hex())
+    }
+
+    /// The file of a layer's blob. A layer that was made here has none until something needs it: then its files are packed
+    /// again, which gives the same bytes.
+    pub(crate) fn layer_blob(&self, blob: &Descriptor) -> Result<PathBuf, StoreError> {
+        let path = self.blob_path(&blob.digest);
+        if !path.exists() && self.has_layer(&blob.digest) {
+            let file = self.pack_layer(blob, self.temporary()?)?;
+            self.keep(file.into_temp_path(), &blob.digest)?;
+        }
+        Ok(path)
+    }
+
+    /// Writes the archive of a layer that was made here. The digest of an uncompressed archive is the layer's id.
+    pub(crate) fn pack_layer<W: Write>(&self, blob: &Descriptor, to: W) -> Result<W, StoreError> {
+        let files = self.layer_path(&blob.digest);
+        let (archive, _) =
+            pack(&files, Hashing::new(to)).map_err(|error| failed("pack", &files, error))?;
+        let (actual, _, written) = archive.finish();
+        if actual != blob.digest {
+            return Err(StoreError::Digest {
+                what: format!("the archive of {}", files.display()),
+                expected: blob.digest,
+                actual,
+            });
+        }
+        Ok(written)
+    }
+
+    /// Creates a file that is deleted when dropped, unless [`ContentStore::keep`] makes it a blob.
+    pub(crate) fn temporary(&self) -> Result<NamedTempFile, StoreError> {
+        let tmp = self.temporary_root();
+        NamedTempFile::new_in(&tmp).map_err(|error| failed("write to", &tmp, error))
+    }
+
+    /// Creates a hard link to a temporary file, which is deleted when dropped as well.
+    pub(crate) fn link(&self, file: &Path) -> Result<TempPath, StoreError> {
+        let tmp = self.temporary_root();
+        tempfile::Builder::new()
+            .make_in(&tmp, |path| fs::hard_link(file, path))
+            .map(NamedTempFile::into_temp_path)
+            .map_err(|error| failed("write to", &tmp, error))
+    }
+
+    /// Makes a file a blob of the store. The caller has verified its digest.
+    pub(crate) fn keep(&self, file: TempPath, digest: &Digest) -> Result<(), StoreError> {
+        let (path, old_name) = (self.blob_path(digest), file.to_path_buf());
+        file.persist(&path)
+            .map_err(|error| failed("write", &path, error.error))?;
+        // rename(2) leaves both names when they are links to one file: see `link`.
+        match fs::remove_file(&old_name) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(failed("remove", &old_name, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn put(&self, content: &[u8]) -> Result<Digest, StoreError> {
+        let digest = Digest::of(content);
+        let mut file = self.temporary()?;
+        file.write_all(content)
+            .map_err(|error| failed("write", file.path(), error))?;
+        self.keep(file.into_temp_path(), &digest)?;
+        Ok(digest)
+    }
+
+    /// Reads a small blob, and verifies it again.
+    pub(crate) fn read(&self, digest: &Digest) -> Result<Vec<u8>, StoreError> {
+        let path = self.blob_path(digest);
+        let content = fs::read(&path).map_err(|error| failed("read", &path, error))?;
+        let actual = Digest::of(&content);
+        if actual != *digest {
+            return Err(StoreError::Digest {
+                what: path.display().to_string(),
+                expected: *digest,
+                actual,
+            });
+        }
+        Ok(content)
+    }
+
+    /// Unpacks a layer, verifies its DiffID (the digest of the uncompressed layer) and adds it to the store. The caller
+    /// has verified that the blob's digest is `digest`.
+    pub(crate) fn unpack(
+        &self,
+        blob: impl Read + Send,
+        digest: &Digest,
+        expected: Option<&Digest>,
+        limits: LayerLimits,
+        cancelled: &AtomicBool,
+    ) -> Result<UnpackedLayer, StoreError> {
+        let layer = *expected.unwrap_or(digest);
+        let files = self.unpack_files(blob, limits, cancelled);
+        let files = files.map_err(|source| match source {
+            LayerError::NoSpace => StoreError::NoSpace {
+                action: format!("unpacking layer {layer}"),
+            },
+            source => StoreError::Layer { layer, source },
+        })?;
+        self.add_layer(files, digest, expected)
+    }
+
+    /// Unpacks a layer beside those of the store. [`Self::add_layer`] adds it.
+    pub(crate) fn unpack_files(
+        &self,
+        blob: impl Read + Send,
+        limits: LayerLimits,
+        cancelled: &AtomicBool,
+    ) -> Result<LayerFiles, LayerError> {
+        let tmp = self.temporary_root();
+        let directory = TempDir::new_in(&tmp)
+            .map_err(|error| LayerError::unpack(tmp.as_os_str().as_encoded_bytes(), error))?;
+        let content = layer::unpack(blob, directory.path(), limits, cancelled)?;
+        Ok(LayerFiles { directory, content })
+    }
+
+    /// Adds an unpacked layer whose blob has `digest`, unless its content is not the `expected` one.
+    pub(crate) fn add_layer(
+        &self,
+        files: LayerFiles,
+        digest: &Digest,
+        expected: Option<&Digest>,
+    ) -> Result<UnpackedLayer, StoreError> {
+        let LayerFiles { directory, content } = files;
+        let diff_id = content.digest.unwrap_or(*digest);
+        if let Some(expected) = expected.filter(|expected| **expected != diff_id) {
+            // In an old archive, `digest` is that of the damaged content.
+            let what = format!("the content of layer {expected}");
+            return Err(StoreError::Digest {
+                what,
+                expected: *expected,
+                actual: diff_id,
+            });
+        }
+        let path = self.layer_path(&diff_id);
+        match fs::rename(directory.path(), &path) {
+            // The same content exists, from before a crash or from a concurrent unpack.
+            Err(_) if path.is_dir() => {}
+            Err(error) => return Err(failed("create", &path, error)),
+            Ok(()) => {
+                let _moved = directory.keep();
+            }
+        }
+        Ok(UnpackedLayer {
+            diff_id,
+            size: content.size,
+            implied: content.implied,
+        })
+    }
+
+    /// Sets owner and mode of directories that a layer does not list to those of the layers below it.
+    /// `diff_ids` are the layers of its image from the lowest up to this one.
+    pub(crate) fn inherit_ownership(
+        &self,
+        diff_ids: &[Digest],
+        implied: &[Vec<u8>],
+    ) -> Result<(), StoreError> {
+        let paths: Vec<PathBuf> = (diff_ids.iter().rev())
+            .map(|layer| self.layer_path(layer))
+            .collect();
+        match paths.split_first() {
+            Some((layer, below)) if !implied.is_empty() => {
+                layer::inherit_ownership(layer, below, implied)
+                    .map_err(|errno| failed("set the owners in", layer, errno.into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the metadata, after all content that it names is on disk.
+    pub(crate) fn commit(&self, metadata: &MetadataStore) -> Result<(), StoreError> {
+        let path = self.metadata_path();
+        let failed = |error: io::Error| failed("write", &path, error);
+        let root = File::open(&self.root).map_err(failed)?;
+        nix::unistd::syncfs(&root).map_err(|error| failed(error.into()))?;
+        durable::write(&path, metadata).map_err(failed)
+    }
+
+    /// Like [`Self::commit`], but gives up the copy of the metadata if there is no room for both files.
+    pub(crate) fn commit_on_full_disk(&self, metadata: &MetadataStore) -> Result<(), StoreError> {
+        match self.commit(metadata) {
+            Err(StoreError::NoSpace { .. }) => {
+                let path = self.metadata_path();
+                durable::write_without_copy(&path, metadata)
+                    .map_err(|error| failed("write", &path, error))
+            }
+            committed => committed,
+        }
+    }
+
+    /// True if the layer's directory exists; its content is not checked.
+    pub(crate) fn has_layer(&self, diff_id: &Digest) -> bool {
+        self.layer_path(diff_id).is_dir()
+    }
+
+    /// Unpacks missing layers again from their blobs. Images for which that fails, or that have no config, are removed
+    /// from the metadata, so that they can be pulled again.
+    pub(crate) fn restore_layers(&self, metadata: &mut MetadataStore, limits: LayerLimits) {
+        let mut broken = BTreeSet::new();
+        for (id, image) in &metadata.images {
+            if matches!(self.blob_path(id).try_exists(), Ok(false)) {
+                tracing::warn!(image = %id, "removing an image whose config no longer exists");
+                broken.insert(*id);
+                continue;
+            }
+            for (index, layer) in image.diff_ids.iter().enumerate() {
+                if self.has_layer(layer) {
+                    continue;
+                }
+                let restored = match metadata.layers.get(layer) {
+                    Some(record) => {
+                        let diff_ids = &image.diff_ids[..=index];
+                        self.restore_layer(layer, &record.blob.digest, diff_ids, limits)
+                    }
+                    None => Err("its blob is not in the metadata".to_owned()),
+                };
+                match restored {
+                    Ok(()) => tracing::warn!(%layer, "a missing image layer was unpacked again"),
+                    Err(reason) => {
+                        tracing::warn!(image = %id, %layer, reason, "an image is removed, because one of its layers is lost: pull, load or import it again");
+                        broken.insert(*id);
+                    }
+                }
+            }
+        }
+        metadata.images.retain(|id, _| !broken.contains(id));
+        let lost = metadata.names.iter().filter(|(_, id)| broken.contains(id));
+        let lost: Vec<Reference> = lost.map(|(name, _)| name.clone()).collect();
+        for name in &lost {
+            metadata.names.remove(name);
+            metadata.unhost(name);
+        }
+        let is_whole = |images: &[Digest]| !images.iter().any(|id| broken.contains(id));
+        metadata.indexes.retain(|_, index| is_whole(&index.images));
+    }
+
+    fn restore_layer(
+        &self,
+        layer: &Digest,
+        blob: &Digest,
+        diff_ids: &[Digest],
+        limits: LayerLimits,
+    ) -> Result<(), String> {
+        let path = self.blob_path(blob);
+        let failed = |error| format!("{}: {error}", path.display());
+        let mut file = Hashing::new(File::open(&path).map_err(failed)?);
+        io::copy(&mut file, &mut io::sink()).map_err(failed)?;
+        let (actual, _, mut file) = file.finish();
+        if actual != *blob {
+            return Err(format!("{} is damaged", path.display()));
+        }
+        file.rewind().map_err(failed)?;
+        let never_cancelled = AtomicBool::new(false);
+        self.unpack(file, blob, Some(layer), limits, &never_cancelled)
+            .and_then(|unpacked| self.inherit_ownership(diff_ids, &unpacked.implied))
+            .map_err(|error| error.to_string())
+    }
+
+    /// Removes blobs and layers that neither an image nor a container needs. Returns the freed bytes
+    /// of blobs.
+    ///
+    /// `used_layers` are the directories that containers use; while they are unknown (`None`), no layer
+    /// is removed. Goes on after failures, since the next run finds the rest.
+    pub(crate) fn gc(
+        &self,
+        metadata: &MetadataStore,
+        used_layers: Option<&BTreeSet<PathBuf>>,
+    ) -> u64 {
+        let blobs: BTreeSet<String> = metadata.blobs_in_use().iter().map(Digest::hex).collect();
+        let layers: BTreeSet<String> = metadata
+            .layers_in_use()
+            .iter()
+            .map(Digest::directory_name)
+            .collect();
+        let mut freed = 0;
+        for (path, name) in names(&self.root.join("blobs/sha256")) {
+            if !blobs.contains(&name) {
+                freed += fs::metadata(&path).map_or(0, |meta| meta.len());
+                warn_unless_removed(&path, fs::remove_file(&path));
+            }
+        }
+        let Some(used_layers) = used_layers else {
+            return freed;
+        };
+        for (path, name) in names(&self.layers_root()) {
+            if !layers.contains(&name) && !used_layers.contains(&path) {
+                warn_unless_removed(&path, remove_layer(&path));
+            }
+        }
+        freed
+    }
+
+    /// All blobs with their sizes, in bytes.
+    pub(crate) fn blobs(&self) -> BTreeMap<Digest, u64> {
+        let blobs = names(&self.root.join("blobs/sha256"));
+        let sized = |(path, name): (PathBuf, String)| {
+            let digest = format!("sha256:{name}").parse().ok()?;
+            Some((digest, fs::metadata(path).ok()?.len()))
+        };
+        blobs.into_iter().filter_map(sized).collect()
+    }
+}
+
+fn names(directory: &Path) -> Vec<(PathBuf, String)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .map(|entry| {
+            (
+                entry.path(),
+                entry.file_name().to_string_lossy().into_owned(),
+            )
+        })
+        .collect()
+}
+
+/// Renames a layer before deleting its files, so that a crash cannot leave a partial layer under its name.
+fn remove_layer(path: &Path) -> io::Result<()> {
+    let removed = path.with_extension("removed");
+    // On a full disk even a rename can fail.
+    let is_renamed = fs::rename(path, &removed).is_ok();
+    fs::remove_dir_all(if is_renamed { &removed } else { path })
+}
+
+fn warn_unless_removed(path: &Path, outcome: io::Result<()>) {
+    if let Err(error) = outcome {
+        tracing::warn!(path = %path.display(), %error, "cannot remove unused image content");
+    }
+}
+
+pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> StoreError {
+    match source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace {
+            action: format!("trying to {action} {}", path.display()),
+        },
+        _ => StoreError::Io {
+            action,
+            path: path.to_owned(),
+            source,
+        },
+    }
+}

@@ -1,0 +1,68 @@
+//! HTTP ingress: answers on ports 80 and 443 for the host names of services, on every node.
+//!
+//!     browser ── https://app.example.com ──► wharfie-ingress ── HTTP/1.1 ──► a container of the service
+//!                                              ▲ routes, certificates, challenges
+//!                                            node
+//!
+//! The ingress is a process of its own, which lives on while the node's process restarts. It ends when no service has a
+//! host name any more. A newer program takes the listening sockets over, so that no connection is refused meanwhile.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`driver`] | the node's side: starts the process, and sends it each change |
+//! | [`control`] | the messages between both |
+//! | [`process`] | the process: its listening sockets, and its end |
+//! | [`privileges`] | what the process gives up before it accepts a connection |
+//! | [`server`] | the connections of clients, on several threads |
+//! | [`table`] | which service a request belongs to (pure) |
+//! | [`proxy`], [`framing`], [`headers`], [`body`] | passes a request on, also to a second container |
+//! | [`connection`], [`http1`], [`http2`] | connections to containers |
+//! | [`tls`] | chooses the certificate |
+//! | [`access_log`], [`requests`] | a line for each request, and their numbers |
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+mod access_log;
+mod body;
+mod connection;
+mod control;
+mod driver;
+mod framing;
+mod headers;
+mod http1;
+mod http2;
+mod privileges;
+mod process;
+mod proxy;
+mod requests;
+mod server;
+mod table;
+mod tls;
+
+pub use driver::{IngressError, IngressProcess};
+pub use privileges::Confine;
+pub use process::run;
+pub use requests::{DURATION_BOUNDS, ServiceRequests};
+pub use tls::is_for_other_hosts;
+pub use tls::preference;
+
+/// The `argv[0]` by which the program knows that it is the ingress.
+const NAME: &str = "wharfie-ingress";
+
+/// Checks that a certificate chain and its private key (PEM) belong together.
+///
+/// # Errors
+///
+/// Returns the reason why they cannot be used.
+pub fn check_certificate(chain: &str, key: &str) -> Result<(), String> {
+    tls::certified_key(chain, key).map(drop)
+}
+
+/// True for the name of an ingress process, as the kernel shows it.
+pub fn is_ingress_process(name: &str) -> bool {
+    name == NAME
+}
+
+/// True if this process was started as the ingress.
+pub fn is_ingress() -> bool {
+    std::env::args_os().next().is_some_and(|name| name == NAME)
+}

@@ -1,0 +1,115 @@
+//! Certificates of the ingress: the name that a client asks for decides, and [`preference`] among several for one name.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rustls::ServerConfig;
+use rustls::client::verify_server_name;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use scheduler::sha256::Sha256;
+use tokio::sync::watch;
+use wharfie_sys::certificate::{ACME_TLS, validity};
+
+use super::table::{RouteTable, host_name};
+
+/// Reads a certificate chain and its private key from PEM texts, and checks that they belong together.
+pub(super) fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, String> {
+    let certified = parse(chain, key)?;
+    match certified.keys_match() {
+        Ok(()) => Ok(certified),
+        Err(_) => Err("the key belongs to another certificate".to_owned()),
+    }
+}
+
+/// True if clients reject the first certificate of a PEM chain for this host name, which may be a wildcard.
+///
+/// Source: RFC 9525, section 6.
+pub fn is_for_other_hosts(chain: &str, host: &str) -> bool {
+    let Ok(leaf) = CertificateDer::from_pem_slice(chain.as_bytes()) else {
+        return false;
+    };
+    // Only a wildcard in the certificate is likely to match this label.
+    let name = ServerName::try_from(host.replacen('*', "any-label", 1));
+    match (ParsedCertificate::try_from(&leaf), name) {
+        (Ok(leaf), Ok(name)) => verify_server_name(&leaf, &name).is_err(),
+        _ => false,
+    }
+}
+
+/// Orders the certificates of one host name; the greatest is served. That is the one that expires last, among those that
+/// cover the name. Every node chooses the same, whatever its clock says.
+pub fn preference<'a>(chain: &'a str, host: &str) -> impl Ord + use<'a> {
+    let not_after = validity(chain).map(|(_, not_after)| not_after);
+    (!is_for_other_hosts(chain, host), not_after, chain)
+}
+
+fn parse(chain: &str, key: &str) -> Result<CertifiedKey, String> {
+    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(chain.as_bytes())
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("the chain is not PEM: {error}"))?;
+    if chain.is_empty() {
+        return Err("the chain has no certificate".to_owned());
+    }
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|error| format!("the key is not PEM: {error}"))?;
+    let key = ring::sign::any_supported_type(&key)
+        .map_err(|_| "the kind of key is not supported".to_owned())?;
+    Ok(CertifiedKey::new(chain, key))
+}
+
+/// The certificate that answers a challenge over TLS.
+///
+/// Source: RFC 8737, section 3.
+pub(super) fn challenge_key(host: &str, key_authorization: &str) -> Result<CertifiedKey, String> {
+    let make = || {
+        let mut parameters = CertificateParams::new([host.to_owned()])?;
+        let digest = Sha256::digest(key_authorization);
+        parameters.custom_extensions = vec![CustomExtension::new_acme_identifier(&digest)];
+        let key = KeyPair::generate()?;
+        let certificate = parameters.self_signed(&key)?;
+        Ok::<_, rcgen::Error>((certificate.pem(), key.serialize_pem()))
+    };
+    let (certificate, key) = make().map_err(|error| error.to_string())?;
+    // rustls does not know the critical extension, by which the authority knows the certificate.
+    parse(&certificate, &key)
+}
+
+/// TLS 1.2 and 1.3 with HTTP/2 and HTTP/1.1.
+pub(super) fn server_config(
+    table: watch::Receiver<Arc<RouteTable>>,
+) -> Result<ServerConfig, rustls::Error> {
+    let provider = Arc::new(ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(Certificates(table)));
+    // Without it, only the last 256 clients come back without a whole handshake.
+    config.ticketer = ring::Ticketer::new()?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ACME_TLS.to_vec()];
+    Ok(config)
+}
+
+struct Certificates(watch::Receiver<Arc<RouteTable>>);
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Certificates")
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let host = host_name(hello.server_name()?);
+        let table = self.0.borrow();
+        let mut protocols = hello.alpn().into_iter().flatten();
+        if protocols.any(|protocol| protocol == ACME_TLS) {
+            return table.challenge_certificate(&host).cloned();
+        }
+        table.certificate(&host).cloned()
+    }
+}

@@ -1,0 +1,283 @@
+//! Moves packets between the interface and the peers. boringtun has the protocol: handshakes, ciphers, replays and timers.
+//!
+//! This module finds the peer of each packet, lets a peer send only from its own inner address, and follows its endpoint.
+//!
+//! Source: "WireGuard: Next Generation Kernel Network Tunnel", sections 2 and 5.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::fd::AsFd as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use boringtun::noise::errors::WireGuardError;
+use boringtun::noise::handshake::parse_handshake_anon;
+use boringtun::noise::rate_limiter::RateLimiter;
+use boringtun::noise::{Packet, Tunn, TunnResult};
+use boringtun::x25519::{PublicKey, StaticSecret};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use super::segments::{self, Batch};
+use crate::wireguard::{Config, KEEPALIVE_SECONDS, Key, Peer, inner_address};
+
+/// The largest IP packet, with WireGuard's header and tag.
+const BUFFER_BYTES: usize = (64 << 10) + 32;
+/// With more handshakes in a second, a sender has to prove its address first. boringtun's own value.
+const HANDSHAKES_PER_SECOND: u64 = 100;
+/// The first byte of a message that asks for this proof.
+const COOKIE_REPLY: u8 = 3;
+/// The index of a session has that of its peer in its upper 24 bits.
+const SESSION_BITS: u32 = 8;
+
+pub(super) struct Device {
+    /// Does not block.
+    tun: File,
+    udp: UdpSocket,
+    /// Replaced as a whole by each configuration.
+    peers: Mutex<Arc<Peers>>,
+}
+
+struct Peers {
+    private_key: StaticSecret,
+    public_key: PublicKey,
+    limiter: Arc<RateLimiter>,
+    by_key: HashMap<Key, Arc<Link>>,
+    by_address: HashMap<IpAddr, Arc<Link>>,
+    by_index: HashMap<u32, Arc<Link>>,
+}
+
+/// The state of one peer.
+struct Link {
+    peer: Peer,
+    address: IpAddr,
+    index: u32,
+    tunnel: Mutex<Tunn>,
+    endpoint: Mutex<SocketAddr>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Peers {
+    fn new(private_key: Key, limiter: Option<Arc<RateLimiter>>) -> Self {
+        let private_key = StaticSecret::from(private_key);
+        let public_key = PublicKey::from(&private_key);
+        let new_limiter = || Arc::new(RateLimiter::new(&public_key, HANDSHAKES_PER_SECOND));
+        Self {
+            limiter: limiter.unwrap_or_else(new_limiter),
+            private_key,
+            public_key,
+            by_key: HashMap::new(),
+            by_address: HashMap::new(),
+            by_index: HashMap::new(),
+        }
+    }
+
+    fn insert(&mut self, link: &Arc<Link>) {
+        self.by_key.insert(link.peer.public_key, link.clone());
+        self.by_address.insert(link.address, link.clone());
+        self.by_index.insert(link.index, link.clone());
+    }
+
+    fn new_link(&self, peer: Peer) -> Arc<Link> {
+        let mut index = 0;
+        while index == 0 || self.by_index.contains_key(&index) {
+            index = rand::random::<u32>() >> SESSION_BITS;
+        }
+        let tunnel = Tunn::new(
+            self.private_key.clone(),
+            peer.public_key.into(),
+            None,
+            Some(KEEPALIVE_SECONDS),
+            index,
+            Some(self.limiter.clone()),
+        );
+        Arc::new(Link {
+            peer,
+            address: inner_address(peer.node).into(),
+            index,
+            tunnel: Mutex::new(tunnel),
+            endpoint: Mutex::new(peer.endpoint()),
+        })
+    }
+
+    /// The peer that a packet claims to come from.
+    fn sender(&self, packet: &Packet<'_>) -> Option<&Arc<Link>> {
+        let session = match packet {
+            Packet::HandshakeInit(packet) => {
+                let half = parse_handshake_anon(&self.private_key, &self.public_key, packet);
+                return self.by_key.get(&half.ok()?.peer_static_public);
+            }
+            Packet::HandshakeResponse(packet) => packet.receiver_idx,
+            Packet::PacketCookieReply(packet) => packet.receiver_idx,
+            Packet::PacketData(packet) => packet.receiver_idx,
+        };
+        self.by_index.get(&(session >> SESSION_BITS))
+    }
+}
+
+impl Device {
+    pub(super) fn new(tun: File, udp: UdpSocket, config: &Config) -> Self {
+        let peers = Mutex::new(Arc::new(Peers::new(config.private_key, None)));
+        let device = Self { tun, udp, peers };
+        device.configure(config);
+        device
+    }
+
+    /// Peers that stay keep their sessions. New ones get a handshake at once: of two nodes that learn of each other, the later
+    /// one succeeds.
+    pub(super) fn configure(&self, config: &Config) {
+        let before = self.peers();
+        let has_same_key = before.private_key.to_bytes() == config.private_key;
+        let limiter = has_same_key.then(|| before.limiter.clone());
+        let mut peers = Peers::new(config.private_key, limiter);
+        let (mut new_peers, mut new_links) = (Vec::new(), Vec::new());
+        for peer in &config.peers {
+            match before.by_key.get(&peer.public_key) {
+                Some(link) if has_same_key && link.peer == *peer => peers.insert(link),
+                Some(_) | None => new_peers.push(*peer),
+            }
+        }
+        for peer in new_peers {
+            let link = peers.new_link(peer);
+            // A node behind a NAT is still where it was with its former key.
+            if let Some(former) = before.by_address.get(&link.address) {
+                *lock(&link.endpoint) = *lock(&former.endpoint);
+            }
+            peers.insert(&link);
+            new_links.push(link);
+        }
+        *lock(&self.peers) = Arc::new(peers);
+        for link in new_links {
+            self.shake_hands(&link);
+        }
+    }
+
+    pub(super) fn update_timers(&self) {
+        let peers = self.peers();
+        peers.limiter.reset_count();
+        let mut buffer = [0; 256];
+        for link in peers.by_key.values() {
+            let result = lock(&link.tunnel).update_timers(&mut buffer);
+            match result {
+                // boringtun gives up, but the other side may be unable to begin.
+                TunnResult::Err(WireGuardError::ConnectionExpired) => self.shake_hands(link),
+                result => self.send(link, &result),
+            }
+        }
+    }
+
+    /// Returns when the interface is deleted. No packet waits for later ones: a batch ends when the interface has no more.
+    pub(super) fn encrypt_all(&self) {
+        let (mut plain, mut encrypted) = (vec![0; 64 << 10], vec![0; BUFFER_BYTES]);
+        let mut batch = Batch::default();
+        loop {
+            let packet = match (&self.tun).read(&mut plain) {
+                Ok(length) => &plain[..length],
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    batch.flush(&self.udp);
+                    let readable = PollFd::new(self.tun.as_fd(), PollFlags::POLLIN);
+                    // The next read reports what went wrong.
+                    let _ = poll(&mut [readable], PollTimeout::NONE);
+                    continue;
+                }
+                Err(_) => return,
+            };
+            let peers = self.peers();
+            let link = Tunn::dst_address(packet).and_then(|address| peers.by_address.get(&address));
+            let Some(link) = link else {
+                // A flood of packets that go nowhere must not hold back the others.
+                batch.flush(&self.udp);
+                continue;
+            };
+            let result = lock(&link.tunnel).encapsulate(packet, &mut encrypted);
+            match result {
+                TunnResult::WriteToNetwork(datagram) => {
+                    let endpoint = *lock(&link.endpoint);
+                    batch.push(&self.udp, datagram, endpoint);
+                }
+                _ => batch.flush(&self.udp),
+            }
+        }
+    }
+
+    pub(super) fn decrypt_all(&self) {
+        let (mut encrypted, mut plain) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
+        loop {
+            match segments::receive(&self.udp, &mut encrypted) {
+                Ok((datagrams, from)) => {
+                    datagrams.for_each(|datagram| self.receive(datagram, from, &mut plain));
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) => return,
+            }
+        }
+    }
+
+    fn receive(&self, datagram: &[u8], from: SocketAddr, buffer: &mut [u8]) {
+        let peers = self.peers();
+        let link = match peers
+            .limiter
+            .verify_packet(Some(from.ip()), datagram, buffer)
+        {
+            Ok(packet) => peers.sender(&packet),
+            Err(TunnResult::WriteToNetwork(cookie)) => return drop(self.udp.send_to(cookie, from)),
+            Err(_) => None,
+        };
+        let Some(link) = link else { return };
+        let result = lock(&link.tunnel).decapsulate(Some(from.ip()), datagram, buffer);
+        let is_cookie = |message: &[u8]| message.first() == Some(&COOKIE_REPLY);
+        match result {
+            TunnResult::Err(_) | TunnResult::WriteToTunnelV4(..) => {}
+            // Cookies prove nothing about their sender.
+            TunnResult::Done if is_cookie(datagram) => {}
+            TunnResult::WriteToNetwork(reply) if is_cookie(reply) => {
+                let _ = self.udp.send_to(reply, from);
+            }
+            TunnResult::Done => *lock(&link.endpoint) = from,
+            TunnResult::WriteToTunnelV6(packet, source) => {
+                *lock(&link.endpoint) = from;
+                if source == link.address {
+                    // An interface that is down drops it.
+                    let _ = (&self.tun).write(packet);
+                }
+            }
+            TunnResult::WriteToNetwork(reply) => {
+                *lock(&link.endpoint) = from;
+                let _ = self.udp.send_to(reply, from);
+                self.send_queued(link, buffer);
+            }
+        }
+    }
+
+    /// Sends the packets that have waited for a handshake.
+    fn send_queued(&self, link: &Link, buffer: &mut [u8]) {
+        loop {
+            let result = lock(&link.tunnel).decapsulate(None, &[], buffer);
+            if !matches!(result, TunnResult::WriteToNetwork(_)) {
+                return;
+            }
+            self.send(link, &result);
+        }
+    }
+
+    fn shake_hands(&self, link: &Link) {
+        let mut buffer = [0; 256];
+        let result = lock(&link.tunnel).format_handshake_initiation(&mut buffer, false);
+        self.send(link, &result);
+    }
+
+    fn send(&self, link: &Link, result: &TunnResult<'_>) {
+        if let TunnResult::WriteToNetwork(datagram) = result {
+            let endpoint = *lock(&link.endpoint);
+            // It is lost like any other packet.
+            let _ = self.udp.send_to(datagram, endpoint);
+        }
+    }
+
+    fn peers(&self) -> Arc<Peers> {
+        lock(&self.peers).clone()
+    }
+}

@@ -1,0 +1,386 @@
+//! The interface between the node loop and the machine: a [`Host`] reports its state once after a start, and
+//! executes operations, one at a time for each object.
+//!
+//! [`LinuxHost`](linux::LinuxHost) implements it with the drivers. A host never decides what to do:
+//! [`plan`](crate::plan) does.
+
+#[cfg(test)]
+pub mod simulated;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::assignment::{AssignedNetwork, AssignedTask, Assignment};
+use scheduler::model::cluster::Secret;
+use scheduler::model::id::{ContainerId, NetworkId, TaskId};
+use scheduler::model::task::Health;
+use scheduler::model::time::Timestamp;
+use scheduler::model::volume::VolumeSpec;
+
+use scheduler::model::run::Exit;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::error_chain::ErrorChain;
+
+/// The containers, networks and volumes of this host, as the node knows them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Observed {
+    pub containers: BTreeMap<ContainerId, HostContainer>,
+    /// The version that was last created; `None` for a network of an earlier process, which must be ensured
+    /// again.
+    pub networks: BTreeMap<NetworkId, Option<Arc<AssignedNetwork>>>,
+    /// `None` if the volume's record is damaged, which must be written again.
+    pub volumes: BTreeMap<String, Option<VolumeSpec>>,
+    /// See [`Report::abandoned_volumes`](scheduler::task_report::Report::abandoned_volumes).
+    pub abandoned_volumes: BTreeMap<String, Timestamp>,
+    /// Epoch and generation of the last assignment that the load balancers of all nodes have applied.
+    pub balancers_applied: (u64, u64),
+}
+
+/// The last known state of a container.
+#[derive(Clone, Debug, PartialEq)]
+pub struct HostContainer {
+    /// The task of the latest run; `None` if the container has never run.
+    pub task: Option<TaskId>,
+    pub phase: ContainerPhase,
+    /// Set while the container must be drained, and afterwards.
+    pub draining: Option<Draining>,
+    pub stop: Option<Stopping>,
+    pub health: Option<Health>,
+    pub hooks: Hooks,
+    /// The namespaces of the latest run.
+    pub namespaces: NamespaceIds,
+    /// The containers of other services whose mounts the latest run has, directly or through them.
+    pub volume_sources: BTreeSet<ContainerId>,
+    pub image_id: Option<String>,
+    /// It has volumes without a name.
+    pub anonymous_volumes: bool,
+    /// Bound ports: container port (`80/tcp`) to host port.
+    pub ports: BTreeMap<String, u16>,
+    /// The networks that a running container has interfaces on; `None` before its start or adoption.
+    pub networks: Option<BTreeSet<NetworkId>>,
+    /// The reason why its networks could not be changed the last time.
+    pub connect_error: Option<String>,
+    /// Settings of the container that this host does not support, as sentences for users.
+    pub warnings: Vec<String>,
+}
+
+impl HostContainer {
+    pub fn new(task: Option<TaskId>, phase: ContainerPhase) -> Self {
+        Self {
+            task,
+            phase,
+            draining: None,
+            stop: None,
+            health: None,
+            hooks: Hooks::Idle,
+            namespaces: NamespaceIds::new(),
+            volume_sources: BTreeSet::new(),
+            image_id: None,
+            anonymous_volumes: false,
+            ports: BTreeMap::new(),
+            networks: None,
+            connect_error: None,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+/// The inode numbers of the container's namespaces, by the kinds that can be shared; see
+/// [`AssignedTask::joins`]. The kernel reuses no number while a process is in the namespace.
+pub type NamespaceIds = BTreeMap<&'static str, u64>;
+
+impl ContainerPhase {
+    /// True if the container has a process.
+    pub fn is_alive(&self) -> bool {
+        matches!(self, Self::Unadopted { .. } | Self::Running { .. })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ContainerPhase {
+    /// The container exists on disk, but must be prepared (again) before it can start.
+    Unprepared,
+    Prepared,
+    /// The container was started by an earlier agent process. Its DNS, ports and health checks are not served
+    /// until it is adopted.
+    Unadopted {
+        started_at: Timestamp,
+    },
+    Running {
+        pid: u32,
+        started_at: Timestamp,
+    },
+    /// The container has exited, and still has its ports, addresses and secrets.
+    Ended(Exit),
+    /// The container has exited, and only its files are left.
+    Released(Exit),
+    /// Preparing has failed. The same task is not tried again.
+    Rejected {
+        reason: String,
+        at: Timestamp,
+    },
+}
+
+/// The progress of the container's `post_start` and `pre_stop` commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Hooks {
+    /// No command is due.
+    #[default]
+    Idle,
+    /// The container has started, and `post_start` commands are still to run.
+    AfterStart,
+    /// A `post_start` command has failed, for this reason: the container must be stopped.
+    Failed(String),
+    /// The `pre_stop` commands have run.
+    BeforeStop,
+}
+
+impl Hooks {
+    /// The state of a container that has just started.
+    pub fn after_start_of(task: &AssignedTask) -> Self {
+        if task.spec.post_start.is_empty() {
+            Self::Idle
+        } else {
+            Self::AfterStart
+        }
+    }
+}
+
+/// The progress of a container that gets no new connections, and may finish its open ones before it is stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Draining {
+    pub since: Timestamp,
+    /// Epoch and generation of the first assignment in which no load balancer leads to it.
+    pub left_at: (u64, u64),
+    pub is_over: bool,
+}
+
+/// The progress of stopping a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stopping {
+    /// The time of the first stop signal.
+    pub since: Timestamp,
+    /// The last signal that was sent; the container's own stop signal when absent.
+    pub signal: Option<String>,
+    pub by: StopStage,
+}
+
+/// The last step of stopping that was taken, or is in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopStage {
+    /// The signal could not be sent, and must be sent again.
+    NotSent,
+    Signal,
+    Kill,
+}
+
+/// The parts of the node's assignment that a container needs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Run {
+    pub task: Arc<AssignedTask>,
+    /// The network of each interface, in the order of the interfaces.
+    pub networks: Vec<Arc<AssignedNetwork>>,
+    /// The definitions of the named volumes that the container mounts.
+    pub volumes: Vec<VolumeSpec>,
+    /// The contents of granted secrets and configs, by name.
+    pub secrets: BTreeMap<String, Arc<[u8]>>,
+    pub configs: BTreeMap<String, Arc<[u8]>>,
+    /// Credentials for the registry of the image.
+    pub login: Option<Secret>,
+}
+
+/// An operation on one object. All operations are idempotent.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Op {
+    EnsureNetwork(Arc<AssignedNetwork>),
+    RemoveNetwork(NetworkId),
+    EnsureVolume(VolumeSpec),
+    RemoveVolume(String),
+    /// Pulls the image, fills new volumes, and writes the OCI bundle.
+    Prepare(Arc<Run>),
+    /// Creates the container's process, connects it to its networks, and starts it.
+    Start(Arc<Run>),
+    /// Adopts a running container of an earlier agent process.
+    Adopt(Arc<Run>),
+    /// Connects a running container to its new networks, and disconnects it from others.
+    Reconnect(Arc<Run>),
+    /// Runs the `post_start` commands.
+    PostStart(Arc<Run>),
+    /// Runs the `pre_stop` commands, for at most `limit`.
+    PreStop {
+        run: Arc<Run>,
+        limit: Option<Duration>,
+    },
+    /// Waits until the container has no open connections from others, for at most `limit`.
+    Drain {
+        container: ContainerId,
+        limit: Duration,
+    },
+    Signal {
+        container: ContainerId,
+        /// A name (`SIGTERM`) or a number; the image's stop signal when absent.
+        signal: Option<String>,
+    },
+    /// Kills every process of the container.
+    Kill(ContainerId),
+    /// Releases the ports, addresses and secrets of an exited container.
+    Release(ContainerId),
+    /// Deletes an exited container.
+    Remove {
+        container: ContainerId,
+        volumes: AnonymousVolumes,
+        /// Set if its log is kept.
+        former: Option<Box<FormerContainer>>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnonymousVolumes {
+    Keep,
+    Remove,
+    /// No user has asked for the removal: a later container with the same name may take them over.
+    Abandon,
+}
+
+/// The object of an operation. A host executes one operation at a time for each object.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ObjectRef {
+    Network(NetworkId),
+    Volume(String),
+    Container(ContainerId),
+}
+
+impl Op {
+    /// The operation's name for log lines and errors.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::EnsureNetwork(_) => "create a network",
+            Self::RemoveNetwork(_) => "remove a network",
+            Self::EnsureVolume(_) => "create a volume",
+            Self::RemoveVolume(_) => "remove a volume",
+            Self::Prepare(_) => "prepare a container",
+            Self::Start(_) => "start a container",
+            Self::Adopt(_) => "adopt a container",
+            Self::Reconnect(_) => "change the networks of a container",
+            Self::PostStart(_) => "run post_start commands",
+            Self::PreStop { .. } => "run pre_stop commands",
+            Self::Drain { .. } => "drain a container",
+            Self::Signal { .. } => "signal a container",
+            Self::Kill(_) => "kill a container",
+            Self::Release(_) => "release a container",
+            Self::Remove { .. } => "remove a container",
+        }
+    }
+
+    pub fn subject(&self) -> ObjectRef {
+        match self {
+            Self::EnsureNetwork(network) => ObjectRef::Network(network.id.clone()),
+            Self::RemoveNetwork(id) => ObjectRef::Network(id.clone()),
+            Self::EnsureVolume(spec) => ObjectRef::Volume(spec.name.clone()),
+            Self::RemoveVolume(name) => ObjectRef::Volume(name.clone()),
+            Self::Prepare(run)
+            | Self::Start(run)
+            | Self::Adopt(run)
+            | Self::Reconnect(run)
+            | Self::PostStart(run)
+            | Self::PreStop { run, .. } => ObjectRef::Container(run.task.container.clone()),
+            Self::Drain { container, .. }
+            | Self::Signal { container, .. }
+            | Self::Kill(container)
+            | Self::Release(container)
+            | Self::Remove { container, .. } => ObjectRef::Container(container.clone()),
+        }
+    }
+}
+
+/// The result of an operation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Done {
+    /// Success, without further data.
+    Ok,
+    /// The name and the creation time of a removed container that has left anonymous volumes.
+    Abandoned(String, Timestamp),
+    Prepared {
+        image_id: String,
+        /// See [`HostContainer::anonymous_volumes`].
+        anonymous_volumes: bool,
+    },
+    Started {
+        pid: u32,
+        started_at: Timestamp,
+        ports: BTreeMap<String, u16>,
+        /// `None` without a health check.
+        health: Option<Health>,
+        hooks: Hooks,
+        namespaces: NamespaceIds,
+        networks: BTreeSet<NetworkId>,
+        /// Settings of the container that this host does not support, as sentences for users.
+        warnings: Vec<String>,
+    },
+}
+
+/// The error of a failed operation.
+///
+/// Does not implement [`std::error::Error`], so that `?` converts every error into it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpError {
+    /// The error with its causes, as a sentence for users.
+    pub reason: String,
+    /// The exit code that Docker reports if a process cannot be started.
+    pub exit_code: Option<i32>,
+}
+
+impl<E: std::error::Error> From<E> for OpError {
+    fn from(error: E) -> Self {
+        Self {
+            reason: ErrorChain(&error).to_string(),
+            exit_code: None,
+        }
+    }
+}
+
+impl fmt::Display for OpError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)
+    }
+}
+
+/// A change that no operation caused.
+#[derive(Clone, Debug)]
+pub enum HostEvent {
+    Ended {
+        container: ContainerId,
+        task: TaskId,
+        exit: Exit,
+    },
+    Health {
+        container: ContainerId,
+        task: TaskId,
+        health: Health,
+    },
+    /// A running container lacks an interface: the host's interface below it is gone, or a change of its networks has
+    /// failed.
+    InterfacesMissing {
+        container: ContainerId,
+        /// Those on which it has one.
+        networks: BTreeSet<NetworkId>,
+    },
+    /// The names, virtual addresses and published ports of this assignment are in force on the host.
+    BalancersApplied {
+        /// Epoch and generation.
+        number: (u64, u64),
+    },
+}
+
+/// Executes operations on one machine.
+pub trait Host: Send + Sync + 'static {
+    /// Reads the state of the host, once after a start.
+    fn observe(&self) -> impl Future<Output = Result<Observed, OpError>> + Send;
+    fn execute(&self, op: &Op) -> impl Future<Output = Result<Done, OpError>> + Send;
+    /// Begins to update the names, virtual addresses and ingress ports of services.
+    /// [`HostEvent::BalancersApplied`] follows when they are in force.
+    fn announce(&self, assignment: &Arc<Assignment>) -> impl Future<Output = ()> + Send;
+}

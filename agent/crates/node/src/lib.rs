@@ -1,0 +1,472 @@
+//! The node loop: observe → plan → execute → report, until nothing differs.
+//!
+//!     assignment ─┐                         ┌─► operation (one at a time for each object)
+//!     host event ─┼─► [`plan`] ─────────────┤
+//!     operation ──┘                         └─► report, if a status has changed
+//!
+//! The loop owns the observed state; operations run beside it and send their results back. It starts
+//! with what the host shows, so a start after a crash is an iteration like any other.
+//!
+//! While no manager answers, the node keeps to its last assignment, also after a restart of its own
+//! ([`assignment_store`]): it deletes nothing, and restarts ended containers by their restart policy
+//! ([`offline_restart`]).
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub mod assignment_store;
+pub mod host;
+mod host_shutdown;
+mod offline_restart;
+mod operations;
+pub mod plan;
+mod reporter;
+pub mod task_status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use scheduler::assignment::Assignment;
+use scheduler::model::id::TaskId;
+use scheduler::model::task::TaskStatus;
+use scheduler::model::time::Timestamp;
+use scheduler::task_report::{FormerPath, Report};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use crate::assignment_store::{LastKnown, OfflineRestarts};
+use crate::host::{
+    ContainerPhase, Draining, Hooks, Host, HostContainer, HostEvent, ObjectRef, Observed, OpError,
+};
+use crate::plan::{AssignmentSource, Wanted, plan};
+use scheduler::model::run::Exit;
+use wharfie_sys::clock::Clock;
+
+pub use self::host_shutdown::HostShutdown;
+use self::offline_restart::{OfflineRestarter, RestartDecision};
+use self::operations::{FinishedOperation, InFlight, OperationBackoff};
+
+/// More operations at a time would only wait for each other in the kernel (mounts, netlink).
+const MAX_PARALLEL_OPERATIONS: usize = 16;
+
+/// The node's connection to the manager that leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ManagerLink {
+    /// Each new session, also with the same manager, has another number.
+    Connected { session: u64 },
+    /// The session has just ended; the next one may open in a moment.
+    Reconnecting,
+    /// No manager has answered for so long that the leader may take this node for down.
+    Lost,
+    /// Another host with the same identity has the session, and runs the same containers.
+    RefusedAsClone,
+    /// The cluster has removed this node, and runs its containers elsewhere.
+    Removed,
+}
+
+/// The last error of each operation that is being retried.
+pub type OperationErrors = BTreeMap<ObjectRef, String>;
+
+/// A report, and the session that it was made for: in another session it is out of date.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SessionReport {
+    pub session: u64,
+    pub report: Report,
+}
+
+/// The node loop's ends of its channels.
+pub struct NodeChannels {
+    pub assignment_rx: watch::Receiver<Arc<Assignment>>,
+    pub manager_link_rx: watch::Receiver<ManagerLink>,
+    /// Epoch and generation of the last assignment that the load balancers of all nodes have applied.
+    pub balancers_applied_rx: watch::Receiver<(u64, u64)>,
+    pub host_event_rx: mpsc::Receiver<HostEvent>,
+    pub report_tx: mpsc::Sender<SessionReport>,
+    /// Restarts that no manager has counted yet; they are stored on disk.
+    pub offline_restart_tx: watch::Sender<OfflineRestarts>,
+    /// The status of each task, for the API of a worker.
+    pub status_tx: watch::Sender<Arc<BTreeMap<TaskId, TaskStatus>>>,
+    /// For clients that wait for an operation that fails.
+    pub operation_error_tx: watch::Sender<OperationErrors>,
+    /// Stops the containers, not the loop.
+    pub host_shutdown: HostShutdown,
+    /// Ends the loop, not the containers.
+    pub shutdown: CancellationToken,
+}
+
+/// Runs the node until `shutdown`.
+///
+/// # Errors
+///
+/// Returns the error of the first observation of the host. Later errors are reported and retried.
+pub async fn run<H: Host>(
+    host: Arc<H>,
+    clock: Clock,
+    last_known: LastKnown,
+    mut channels: NodeChannels,
+) -> Result<(), OpError> {
+    let observed = host.observe().await?;
+    let (finished_tx, mut finished_rx) = mpsc::channel(MAX_PARALLEL_OPERATIONS * 2);
+    let mut node = NodeLoop {
+        host,
+        clock,
+        wanted: None,
+        observed,
+        in_flight: BTreeMap::new(),
+        last_operation: 0,
+        reported_removals: BTreeSet::new(),
+        reported_volumes: None,
+        reported_epoch: None,
+        former_paths: Vec::new(),
+        backoffs: BTreeMap::new(),
+        reported: BTreeMap::new(),
+        own_balancers: OwnBalancers::default(),
+        offline_restarter: OfflineRestarter::new(last_known.offline_restarts),
+        offline_restart_tx: channels.offline_restart_tx,
+        status_tx: channels.status_tx,
+        operation_error_tx: channels.operation_error_tx,
+        manager_link: ManagerLink::Reconnecting,
+        report_scope: ReportScope::Changes,
+        permits: Arc::new(Semaphore::new(MAX_PARALLEL_OPERATIONS)),
+        finished_tx,
+    };
+    if let Some(assignment) = last_known.assignment {
+        node.accept(assignment, AssignmentSource::Disk).await;
+    }
+    let first = channels.assignment_rx.borrow_and_update().clone();
+    node.accept(first, AssignmentSource::Manager).await;
+    loop {
+        let manager_link = *channels.manager_link_rx.borrow_and_update();
+        node.observed.balancers_applied = *channels.balancers_applied_rx.borrow_and_update();
+        let is_stopping = channels.host_shutdown.stopping.is_cancelled();
+        if is_stopping {
+            // As between two sessions: nothing is reported, and nothing is restarted.
+            node.manager_link = ManagerLink::Reconnecting;
+            if node.stop_next_containers() {
+                channels.host_shutdown.stopped.cancel();
+            }
+        } else {
+            node.set_manager_link(manager_link);
+        }
+        let wake_at = node.reconcile();
+        node.publish_status();
+        if let Some(report) = node.next_report()
+            && channels.report_tx.send(report).await.is_err()
+        {
+            return Ok(());
+        }
+        let wake = async {
+            match wake_at {
+                Some(at) => tokio::time::sleep_until(clock.instant(at)).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            // A fixed order: the simulation must be able to repeat a run.
+            biased;
+            () = channels.shutdown.cancelled() => return Ok(()),
+            () = channels.host_shutdown.stopping.cancelled(), if !is_stopping => {}
+            changed = channels.assignment_rx.changed(), if !is_stopping => {
+                if changed.is_err() {
+                    return Ok(());
+                }
+                let assignment = channels.assignment_rx.borrow_and_update().clone();
+                node.accept(assignment, AssignmentSource::Manager).await;
+            }
+            Ok(()) = channels.manager_link_rx.changed() => {}
+            Ok(()) = channels.balancers_applied_rx.changed() => {}
+            Some(event) = channels.host_event_rx.recv() => node.handle_host_event(event),
+            Some(finished) = finished_rx.recv() => node.finish_operation(finished),
+            () = wake => {}
+        }
+        // Everything that is there by now is handled in the same iteration.
+        while let Ok(event) = channels.host_event_rx.try_recv() {
+            node.handle_host_event(event);
+        }
+        while let Ok(finished) = finished_rx.try_recv() {
+            node.finish_operation(finished);
+        }
+    }
+}
+
+struct NodeLoop<H> {
+    host: Arc<H>,
+    clock: Clock,
+    /// `None` until the first assignment: the node touches nothing before.
+    wanted: Option<Wanted>,
+    observed: Observed,
+    in_flight: BTreeMap<ObjectRef, InFlight>,
+    /// The number of the operation that was started last.
+    last_operation: u64,
+    /// Containers and volumes whose removal was reported since the last assignment.
+    reported_removals: BTreeSet<String>,
+    /// The named volumes in the last report; `None` if the leader needs them again.
+    reported_volumes: Option<Vec<String>>,
+    /// The last [`Report::inventory_epoch`](scheduler::task_report::Report::inventory_epoch) of this session.
+    reported_epoch: Option<u64>,
+    /// They are reported with the volumes.
+    former_paths: Vec<FormerPath>,
+    backoffs: BTreeMap<ObjectRef, OperationBackoff>,
+    /// The last reported status of each task.
+    reported: BTreeMap<TaskId, TaskStatus>,
+    own_balancers: OwnBalancers,
+    offline_restarter: OfflineRestarter,
+    offline_restart_tx: watch::Sender<OfflineRestarts>,
+    status_tx: watch::Sender<Arc<BTreeMap<TaskId, TaskStatus>>>,
+    operation_error_tx: watch::Sender<OperationErrors>,
+    manager_link: ManagerLink,
+    report_scope: ReportScope,
+    permits: Arc<Semaphore>,
+    finished_tx: mpsc::Sender<FinishedOperation>,
+}
+
+/// The load balancers of this host: epoch and generation of the assignment that they have applied.
+#[derive(Clone, Copy, Debug, Default)]
+struct OwnBalancers {
+    applied: (u64, u64),
+    reported: (u64, u64),
+}
+
+/// The tasks that the next report contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReportScope {
+    Changes,
+    /// All tasks: the session is new.
+    Full,
+}
+
+impl<H: Host> NodeLoop<H> {
+    /// Takes over an assignment, unless it is older than the current one.
+    async fn accept(&mut self, assignment: Arc<Assignment>, source: AssignmentSource) {
+        // Generation 0 is what the channel holds before anything was assigned.
+        if assignment.generation == 0 {
+            return;
+        }
+        if let Some(current) = &self.wanted {
+            let confirms_disk = current.source == AssignmentSource::Disk
+                && assignment.number() == current.assignment.number();
+            if assignment.number() <= current.assignment.number() && !confirms_disk {
+                return;
+            }
+        }
+        if source == AssignmentSource::Manager && self.offline_restarter.drop_counted(&assignment) {
+            self.store_offline_restarts();
+        }
+        let wanted = Wanted::new(assignment, source);
+        if let Some(before) = &self.wanted {
+            // A step that fails with the old definition may succeed with the new one: it is tried at once.
+            self.backoffs.retain(|object, _| match object {
+                ObjectRef::Container(id) => before.task(id) == wanted.task(id),
+                // A client waits for the next attempt.
+                ObjectRef::Network(id) => (wanted.standalone_starts_on(id))
+                    .all(|task| before.task(&task.container) == Some(task)),
+                ObjectRef::Volume(_) => true,
+            });
+        }
+        self.host.announce(&wanted.assignment).await;
+        let before = self
+            .wanted
+            .as_ref()
+            .map(|before| &before.assignment.volumes);
+        if before != Some(&wanted.assignment.volumes) {
+            self.reported_volumes = None;
+        }
+        if let Some(former) = self.wanted.as_ref().map(|former| &former.assignment)
+            && former.epoch != wanted.assignment.epoch
+        {
+            self.former_paths = reporter::paths_with_data(former);
+            self.reported_volumes = None;
+        }
+        self.wanted = Some(wanted);
+        self.reported_removals.clear();
+        self.cancel_unwanted();
+    }
+
+    /// Notes since when containers get no new connections. One that was still starting when its assignment came counts from
+    /// now: the balancers may have it from its run before.
+    fn begin_draining(&mut self) {
+        let (Some(wanted), now) = (&self.wanted, self.clock.now()) else {
+            return;
+        };
+        for task in wanted
+            .assignment
+            .tasks
+            .iter()
+            .filter(|task| task.is_draining())
+        {
+            if let Some(container) = self.observed.containers.get_mut(&task.container)
+                && container.phase.is_alive()
+                && container.draining.is_none()
+            {
+                container.draining = Some(Draining {
+                    since: now,
+                    left_at: wanted.assignment.number(),
+                    is_over: false,
+                });
+            }
+        }
+    }
+
+    /// A new session gets a full report.
+    fn set_manager_link(&mut self, link: ManagerLink) {
+        if matches!(link, ManagerLink::Connected { .. }) && link != self.manager_link {
+            self.report_scope = ReportScope::Full;
+            self.reported_removals.clear();
+            self.reported_volumes = None;
+            self.reported_epoch = None;
+            self.own_balancers.reported = (0, 0);
+            self.offline_restarter.report_all_again();
+        }
+        if link == ManagerLink::Lost && self.manager_link != link {
+            info!(
+                "no manager answers: the last assignment stays in force, and this node restarts ended containers itself"
+            );
+        }
+        let is_expelled = matches!(link, ManagerLink::RefusedAsClone | ManagerLink::Removed);
+        if is_expelled && self.manager_link != link {
+            self.wanted = self.wanted.as_ref().map(Wanted::all_stopped);
+            self.cancel_unwanted();
+        }
+        self.manager_link = link;
+    }
+
+    fn store_offline_restarts(&self) {
+        let restarts = self.offline_restarter.restarts().clone();
+        self.offline_restart_tx.send_replace(restarts);
+    }
+
+    /// Restarts ended containers while no manager can. Returns when to check again.
+    fn restart_offline(&mut self, now: Timestamp) -> Option<Timestamp> {
+        let wanted = self
+            .wanted
+            .as_ref()
+            .filter(|_| self.manager_link == ManagerLink::Lost)?;
+        let mut wake_at = None;
+        let mut has_restarted = false;
+        for task in &wanted.assignment.tasks {
+            let object = ObjectRef::Container(task.container.clone());
+            let container = self.observed.containers.get_mut(&task.container);
+            let Some(container) = container.filter(|container| {
+                !self.in_flight.contains_key(&object) && container.task.as_ref() == Some(&task.id)
+            }) else {
+                continue;
+            };
+            let Some(status) = task_status::ended(task, container) else {
+                continue;
+            };
+            match self.offline_restarter.decide(task, &status, now) {
+                RestartDecision::Leave => {}
+                RestartDecision::WaitUntil(at) => wake_at = earlier(wake_at, at),
+                RestartDecision::Restart(tally) => {
+                    info!(
+                        container = task.name,
+                        because = status.reason,
+                        "restarting container"
+                    );
+                    *container =
+                        HostContainer::new(Some(task.id.clone()), ContainerPhase::Unprepared);
+                    self.offline_restarter.record(&task.id, tally);
+                    has_restarted = true;
+                }
+            }
+        }
+        if has_restarted {
+            self.store_offline_restarts();
+        }
+        wake_at
+    }
+
+    /// Starts every planned step that can start now. Returns when to plan again.
+    fn reconcile(&mut self) -> Option<Timestamp> {
+        let now = self.clock.now();
+        let mut wake_at = self.restart_offline(now);
+        self.begin_draining();
+        let wanted = self.wanted.as_ref()?;
+        let plan = plan(wanted, &self.observed, now);
+        if let Some(at) = plan.wake_at {
+            wake_at = earlier(wake_at, at);
+        }
+        let planned: BTreeSet<ObjectRef> =
+            plan.steps.iter().map(|step| step.op.subject()).collect();
+        self.clear_operation_errors(&planned);
+        for step in plan.steps {
+            let object = step.op.subject();
+            if self.in_flight.contains_key(&object) || self.is_network_in_use(&step.op) {
+                continue;
+            }
+            if let Some(backoff) = self.backoffs.get(&object)
+                && backoff.op == step.op.name()
+                && now < backoff.retry_at
+            {
+                wake_at = earlier(wake_at, backoff.retry_at);
+                continue;
+            }
+            debug!(?object, because = step.because, "starting operation");
+            self.start_operation(object, step.op, now);
+        }
+        wake_at
+    }
+
+    /// Drops the errors of operations that are no longer planned.
+    fn clear_operation_errors(&self, planned: &BTreeSet<ObjectRef>) {
+        self.operation_error_tx.send_if_modified(|errors| {
+            let before = errors.len();
+            errors.retain(|object, _| {
+                planned.contains(object) || self.in_flight.contains_key(object)
+            });
+            errors.len() < before
+        });
+    }
+
+    fn handle_host_event(&mut self, event: HostEvent) {
+        match event {
+            HostEvent::Ended {
+                container,
+                task,
+                exit,
+            } => {
+                if let Some(current) = self.observed.containers.get_mut(&container)
+                    && current.task.as_ref() == Some(&task)
+                    // The process of a failed start ends later: the reason of the failure stands.
+                    && (current.phase.is_alive() || current.phase == ContainerPhase::Prepared)
+                {
+                    current.phase = ContainerPhase::Ended(match &current.hooks {
+                        Hooks::Failed(reason) => Exit {
+                            error: Some(reason.clone()),
+                            ..exit
+                        },
+                        Hooks::Idle | Hooks::AfterStart | Hooks::BeforeStop => exit,
+                    });
+                }
+            }
+            HostEvent::Health {
+                container,
+                task,
+                health,
+            } => {
+                if let Some(current) = self.observed.containers.get_mut(&container)
+                    && current.task.as_ref() == Some(&task)
+                {
+                    current.health = Some(health);
+                }
+            }
+            HostEvent::InterfacesMissing {
+                container,
+                networks,
+            } => {
+                if let Some(current) = self.observed.containers.get_mut(&container)
+                    && current.phase.is_alive()
+                {
+                    current.networks = Some(networks);
+                }
+            }
+            HostEvent::BalancersApplied { number } => self.own_balancers.applied = number,
+        }
+    }
+}
+
+fn earlier(wake_at: Option<Timestamp>, other: Timestamp) -> Option<Timestamp> {
+    Some(wake_at.map_or(other, |at| at.min(other)))
+}
+
+#[cfg(test)]
+mod tests;

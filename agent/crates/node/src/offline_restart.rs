@@ -1,0 +1,125 @@
+//! Restarts ended containers by the node's own decision, for as long as no manager answers.
+//!
+//!     connected ─► the node reports an end, and the leader decides about the next task
+//!     link lost ─► the node applies the same restart policy and back-off; the task stays the same
+//!     connected ─► the node reports how often it has restarted each task, so that the leader makes no second one
+//!
+//! A restart counts from the moment when the container is prepared again: a manager that returns during the
+//! back-off is told of an ordinary end, and decides itself.
+
+use std::collections::BTreeSet;
+
+use scheduler::assignment::{AssignedTask, Assignment};
+use scheduler::model::id::TaskId;
+use scheduler::model::task::{DesiredState, TaskState, TaskStatus};
+use scheduler::model::time::Timestamp;
+use scheduler::reconcile::restart::{self, NextRun};
+use scheduler::task_report::{OfflineRestart, RestartCount};
+
+use crate::assignment_store::OfflineRestarts;
+
+/// Decides about restarts, and keeps those that no manager has counted yet.
+#[derive(Debug, Default)]
+pub(super) struct OfflineRestarter {
+    restarts: OfflineRestarts,
+    /// Tasks whose restarts were reported in this session.
+    reported: BTreeSet<TaskId>,
+}
+
+/// The restart policy's answer to the end of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestartDecision {
+    /// The task still runs, or stays ended.
+    Leave,
+    WaitUntil(Timestamp),
+    /// With the counts that hold after this restart.
+    Restart(RestartCount),
+}
+
+impl OfflineRestarter {
+    pub(super) fn new(restarts: OfflineRestarts) -> Self {
+        Self {
+            restarts,
+            reported: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn restarts(&self) -> &OfflineRestarts {
+        &self.restarts
+    }
+
+    pub(super) fn decide(
+        &self,
+        task: &AssignedTask,
+        status: &TaskStatus,
+        now: Timestamp,
+    ) -> RestartDecision {
+        let has_ended = matches!(
+            status.state,
+            TaskState::Complete | TaskState::Failed | TaskState::Rejected
+        );
+        if task.desired != DesiredState::Running || !has_ended {
+            return RestartDecision::Leave;
+        }
+        let before = self.tally(task);
+        match restart::decide(&task.restart, status, before) {
+            None => RestartDecision::Leave,
+            Some(NextRun { start_after, .. })
+                if restart::is_backing_off(&task.restart, start_after, now) =>
+            {
+                RestartDecision::WaitUntil(start_after)
+            }
+            Some(NextRun { failures, .. }) => RestartDecision::Restart(RestartCount {
+                restarts: before.restarts + 1,
+                failures,
+            }),
+        }
+    }
+
+    pub(super) fn record(&mut self, task: &TaskId, tally: RestartCount) {
+        self.reported.remove(task);
+        self.restarts.insert(task.clone(), tally);
+    }
+
+    /// Returns the restarts that were not reported in this session yet.
+    pub(super) fn take_unreported(&mut self) -> Vec<OfflineRestart> {
+        let unreported: Vec<OfflineRestart> = self
+            .restarts
+            .iter()
+            .filter(|(task, _)| !self.reported.contains(*task))
+            .map(|(task, tally)| OfflineRestart {
+                task: task.clone(),
+                tally: *tally,
+            })
+            .collect();
+        self.reported
+            .extend(unreported.iter().map(|restart| restart.task.clone()));
+        unreported
+    }
+
+    /// The session is new: its manager has no report yet.
+    pub(super) fn report_all_again(&mut self) {
+        self.reported.clear();
+    }
+
+    /// Drops restarts that the leader has counted, and tasks that are no longer assigned. Returns
+    /// `true` if anything was dropped.
+    pub(super) fn drop_counted(&mut self, assignment: &Assignment) -> bool {
+        let before = self.restarts.len();
+        self.restarts.retain(|id, tally| {
+            let task = assignment.tasks.iter().find(|task| task.id == *id);
+            task.is_some_and(|task| task.restarts < tally.restarts)
+        });
+        self.restarts.len() != before
+    }
+
+    fn tally(&self, task: &AssignedTask) -> RestartCount {
+        let counted = RestartCount {
+            restarts: task.restarts,
+            failures: task.failures,
+        };
+        let own = self.restarts.get(&task.id).copied();
+        own.filter(|own| own.restarts > counted.restarts)
+            .unwrap_or(counted)
+    }
+}

@@ -1,0 +1,626 @@
+//! Plans the node's next steps: a pure function of the assignment, the observed state, and the time.
+//!
+//! A plan contains only steps that can start now. If a step needs another one first (a network before a start, a stop
+//! before a removal), the plan contains that one, and the node plans again when it is done. Nothing is remembered
+//! between plans, so a plan after a crash follows the same rule.
+//!
+//!     absent ─Prepare─► prepared ─Start─► running ─Signal, Kill─► ended ─Release─► released ─Remove─► absent
+//!                          ▲                                                          │
+//!                          └──────────────── Prepare, for a new task ─────────────────┘
+//!
+//! A container whose clients go on with others is drained before the signal:
+//!
+//!     balancers of all nodes have left it out ─Drain─► its connections have ended ─PreStop, Signal─►
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::assignment::{AssignedNetwork, AssignedTask, Assignment};
+use scheduler::model::container::{MountSource, VOLUMES_OF};
+use scheduler::model::id::{ContainerId, NetworkId};
+use scheduler::model::task::{DesiredState, StopRequest};
+use scheduler::model::time::Timestamp;
+use scheduler::model::volume::VolumeSpec;
+use scheduler::notation;
+use scheduler::reconcile::restart;
+
+use crate::host::{
+    AnonymousVolumes, ContainerPhase, Draining, Hooks, HostContainer, Observed, Op, Run, StopStage,
+};
+use scheduler::model::run::FormerContainer;
+
+/// Docker's time between the stop signal and the kill.
+const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// For the load balancers of all nodes to leave a container out. A node that does not answer is excluded before.
+const BALANCER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Like Docker's, the network of standalone containers stays once it is made: they come and go.
+const DEFAULT_NETWORK: &str = "bridge";
+
+/// Steps that can start now, in any order or all at once.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// The time of the next plan if nothing happens before.
+    pub wake_at: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    pub op: Op,
+    /// The reason, for the log.
+    pub because: String,
+}
+
+pub fn plan(wanted: &Wanted, observed: &Observed, now: Timestamp) -> Plan {
+    let mut planner = Planner {
+        wanted,
+        observed,
+        now,
+        plan: Plan::default(),
+    };
+    planner.networks();
+    planner.volumes();
+    for task in &wanted.assignment.tasks {
+        planner.container(task, observed.containers.get(&task.container));
+    }
+    if wanted.source == AssignmentSource::Manager {
+        planner.orphans();
+    }
+    planner.plan
+}
+
+/// The origin of an assignment, which says if a later one may exist.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AssignmentSource {
+    /// A manager sent it since this process started.
+    #[default]
+    Manager,
+    /// It was read from disk, and a manager may have a later one: the node deletes nothing because of it, and
+    /// leaves containers of newer tasks alone.
+    Disk,
+}
+
+/// An assignment, indexed for the lookups of a plan.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted {
+    pub assignment: Arc<Assignment>,
+    pub source: AssignmentSource,
+    pub networks: Vec<Arc<AssignedNetwork>>,
+    secrets: BTreeMap<String, Arc<[u8]>>,
+    configs: BTreeMap<String, Arc<[u8]>>,
+    tasks: BTreeMap<ContainerId, usize>,
+}
+
+impl Wanted {
+    pub fn new(assignment: Arc<Assignment>, source: AssignmentSource) -> Self {
+        let shared = |files: &BTreeMap<String, Vec<u8>>| {
+            files
+                .iter()
+                .map(|(name, bytes)| (name.clone(), Arc::from(bytes.as_slice())))
+                .collect()
+        };
+        Self {
+            networks: assignment.networks.iter().cloned().map(Arc::new).collect(),
+            secrets: shared(&assignment.secrets),
+            configs: shared(&assignment.configs),
+            tasks: (assignment.tasks.iter().enumerate())
+                .map(|(index, task)| (task.container.clone(), index))
+                .collect(),
+            assignment,
+            source,
+        }
+    }
+
+    /// The same with all containers stopped. No manager has confirmed it, so nothing is removed.
+    pub(super) fn all_stopped(&self) -> Self {
+        let mut assignment = Assignment::clone(&self.assignment);
+        for task in assignment.tasks.iter_mut().map(Arc::make_mut) {
+            task.desired = DesiredState::Shutdown;
+            task.stop = None;
+        }
+        Self::new(Arc::new(assignment), AssignmentSource::Disk)
+    }
+
+    pub fn task(&self, container: &ContainerId) -> Option<&Arc<AssignedTask>> {
+        self.tasks
+            .get(container)
+            .and_then(|index| self.assignment.tasks.get(*index))
+    }
+
+    /// The standalone containers that are to run on a network.
+    pub(super) fn standalone_starts_on<'a>(
+        &'a self,
+        network: &'a NetworkId,
+    ) -> impl Iterator<Item = &'a Arc<AssignedTask>> {
+        self.assignment.tasks.iter().filter(move |task| {
+            let mut interfaces = task.interfaces.iter();
+            task.is_standalone
+                && task.desired == DesiredState::Running
+                && interfaces.any(|interface| interface.network == *network)
+        })
+    }
+
+    /// The part of the assignment that one container needs.
+    fn run(&self, task: &Arc<AssignedTask>) -> Run {
+        fn needed<'a>(
+            all: &BTreeMap<String, Arc<[u8]>>,
+            names: impl Iterator<Item = &'a String>,
+        ) -> BTreeMap<String, Arc<[u8]>> {
+            let contents = names.filter_map(|name| Some((name.clone(), all.get(name)?.clone())));
+            contents.collect()
+        }
+        Run {
+            networks: (task.interfaces.iter())
+                .filter_map(|interface| {
+                    self.networks
+                        .iter()
+                        .find(|n| n.id == interface.network)
+                        .cloned()
+                })
+                .collect(),
+            volumes: task
+                .spec
+                .mounts
+                .iter()
+                .filter_map(|mount| self.volume(&mount.source))
+                .collect(),
+            secrets: needed(&self.secrets, task.spec.secret_names()),
+            configs: needed(&self.configs, task.spec.config_names()),
+            login: self.assignment.logins.get(&task.container).cloned(),
+            task: task.clone(),
+        }
+    }
+
+    /// The definition of a mounted volume; without a declaration a local one with defaults.
+    fn volume(&self, source: &MountSource) -> Option<VolumeSpec> {
+        let MountSource::Volume { name, .. } = source else {
+            return None;
+        };
+        let declared = self
+            .assignment
+            .volumes
+            .iter()
+            .find(|volume| volume.spec.name == *name);
+        Some(declared.map_or_else(
+            || VolumeSpec {
+                name: name.clone(),
+                ..VolumeSpec::default()
+            },
+            |volume| volume.spec.clone(),
+        ))
+    }
+}
+
+struct Planner<'a> {
+    wanted: &'a Wanted,
+    observed: &'a Observed,
+    now: Timestamp,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn networks(&mut self) {
+        for network in &self.wanted.networks {
+            match self.observed.networks.get(&network.id) {
+                Some(Some(made)) if same_bridge(made, network) => {}
+                Some(Some(_)) => self.step(
+                    Op::EnsureNetwork(network.clone()),
+                    "its definition has changed",
+                ),
+                Some(None) => self.step(
+                    Op::EnsureNetwork(network.clone()),
+                    "it may be damaged since the node was started",
+                ),
+                None => self.step(
+                    Op::EnsureNetwork(network.clone()),
+                    "it is assigned, but missing",
+                ),
+            }
+        }
+        if self.wanted.source == AssignmentSource::Disk {
+            return;
+        }
+        for (id, made) in &self.observed.networks {
+            let is_assigned = self.wanted.networks.iter().any(|network| network.id == *id);
+            let is_default = made
+                .as_ref()
+                .is_some_and(|made| made.name == DEFAULT_NETWORK);
+            if !is_assigned && !is_default && !self.is_connected(id) {
+                self.step(Op::RemoveNetwork(id.clone()), "no longer assigned");
+            }
+        }
+    }
+
+    /// True if a container that exists may still have an interface on the network.
+    fn is_connected(&self, id: &NetworkId) -> bool {
+        self.observed.containers.iter().any(|(container, current)| {
+            let is_assigned = || {
+                let task = self.wanted.task(container);
+                task.is_none_or(|task| task.interfaces.iter().any(|i| i.network == *id))
+            };
+            let has_interface =
+                (current.networks.as_ref()).is_some_and(|networks| networks.contains(id));
+            (current.phase.is_alive() || matches!(current.phase, ContainerPhase::Ended(_)))
+                && (has_interface || is_assigned())
+        })
+    }
+
+    fn volumes(&mut self) {
+        for volume in &self.wanted.assignment.volumes {
+            let current = self.observed.volumes.get(&volume.spec.name);
+            let because = match (volume.remove, current) {
+                (true, Some(_)) if self.wanted.source == AssignmentSource::Disk => continue,
+                (true, Some(_)) => {
+                    self.step(
+                        Op::RemoveVolume(volume.spec.name.clone()),
+                        "its removal was requested",
+                    );
+                    continue;
+                }
+                // The report tells the leader that it is lost.
+                (false, None) if volume.must_exist => continue,
+                (false, None) => "it is assigned, but missing",
+                (false, Some(None)) => "its description on disk is damaged",
+                (true, None) | (false, Some(Some(_))) => continue,
+            };
+            if !volume.spec.external {
+                self.step(Op::EnsureVolume(volume.spec.clone()), because);
+            }
+        }
+    }
+
+    fn container(&mut self, task: &Arc<AssignedTask>, current: Option<&HostContainer>) {
+        let Some(current) = current else {
+            if task.desired <= DesiredState::Running
+                && !task.is_held
+                && !self.waits_for_orphans(task)
+            {
+                self.prepare(task, "it is assigned, but missing");
+            }
+            return;
+        };
+        let is_of_this_task = current.task.as_ref() == Some(&task.id);
+        // Task ids sort in the order of their creation.
+        let is_of_newer_task = current.task.as_ref() > Some(&task.id);
+        if self.wanted.source == AssignmentSource::Disk && is_of_newer_task {
+            return;
+        }
+        match (&current.phase, task.desired) {
+            // Also a container that was not adopted yet: its adoption may fail, but a stop must not wait for it.
+            (
+                ContainerPhase::Unadopted { .. } | ContainerPhase::Running { .. },
+                DesiredState::Shutdown | DesiredState::Remove,
+            ) => {
+                self.stop(
+                    task,
+                    current,
+                    task.stop.as_ref(),
+                    "it must not run any more",
+                );
+            }
+            (ContainerPhase::Unadopted { .. }, _) if is_of_this_task => self.adopt(task),
+            (ContainerPhase::Unadopted { .. } | ContainerPhase::Running { .. }, _)
+                if !is_of_this_task =>
+            {
+                self.stop(task, current, None, "a newer task replaces it");
+            }
+            (ContainerPhase::Unadopted { .. }, _) => {}
+            (ContainerPhase::Running { .. }, _) => match current.hooks {
+                Hooks::Idle | Hooks::BeforeStop => self.reconnect(task, current),
+                Hooks::AfterStart => {
+                    let run = Arc::new(self.wanted.run(task));
+                    self.step(Op::PostStart(run), "it has started");
+                }
+                Hooks::Failed(_) => {
+                    self.stop(task, current, None, "its post_start hook has failed");
+                }
+            },
+            (ContainerPhase::Ended(_), _) => {
+                self.step(Op::Release(task.container.clone()), "it has ended")
+            }
+            (_, DesiredState::Shutdown) => {}
+            (_, DesiredState::Remove) if self.wanted.source == AssignmentSource::Disk => {}
+            (_, DesiredState::Remove) => self.remove(
+                &task.container,
+                task.stop.as_ref(),
+                "its removal was requested",
+            ),
+            (ContainerPhase::Unprepared, _) => self.prepare(task, "it is not prepared"),
+            (ContainerPhase::Rejected { .. }, _)
+                if !is_of_this_task && self.is_backing_off(task) =>
+            {
+                self.wake(task.start_after);
+            }
+            (
+                ContainerPhase::Prepared
+                | ContainerPhase::Released(_)
+                | ContainerPhase::Rejected { .. },
+                _,
+            ) if !is_of_this_task => {
+                self.prepare(task, "a new task uses it");
+            }
+            (ContainerPhase::Prepared, DesiredState::Running) => self.start(task),
+            (
+                ContainerPhase::Prepared
+                | ContainerPhase::Released(_)
+                | ContainerPhase::Rejected { .. },
+                _,
+            ) => {}
+        }
+    }
+
+    /// True while a container that is not in the assignment may have the data of a new one. After `cluster restore` the two
+    /// are versions of one database, which must not run at the same time.
+    fn waits_for_orphans(&self, task: &AssignedTask) -> bool {
+        if self.wanted.source == AssignmentSource::Disk || task.is_standalone {
+            return false;
+        }
+        let has_files = task.spec.mounts.iter().any(|mount| !mount.read_only);
+        let mut containers = self.observed.containers.iter();
+        containers.any(|(id, other)| {
+            (other.anonymous_volumes || has_files && other.phase.is_alive())
+                && self.wanted.task(id).is_none()
+        })
+    }
+
+    /// Stops and removes containers that are not in the assignment.
+    fn orphans(&mut self) {
+        for (id, current) in &self.observed.containers {
+            if self.wanted.task(id).is_some() {
+                continue;
+            }
+            match current.phase {
+                ContainerPhase::Unadopted { .. } | ContainerPhase::Running { .. } => {
+                    self.signal(id, current, None, DEFAULT_STOP_GRACE, "no longer assigned");
+                }
+                ContainerPhase::Ended(_) => self.step(Op::Release(id.clone()), "it has ended"),
+                ContainerPhase::Unprepared
+                | ContainerPhase::Prepared
+                | ContainerPhase::Released(_)
+                | ContainerPhase::Rejected { .. } => {
+                    self.remove(id, None, "no longer assigned");
+                }
+            }
+        }
+    }
+
+    fn prepare(&mut self, task: &Arc<AssignedTask>, because: &str) {
+        let mut run = self.wanted.run(task);
+        // Without its definition a volume is not created: the container fails instead of starting without its data.
+        run.volumes.retain(|volume| !self.is_lost(&volume.name));
+        self.step(Op::Prepare(Arc::new(run)), because);
+    }
+
+    fn is_lost(&self, volume: &str) -> bool {
+        let mut assigned = self.wanted.assignment.volumes.iter();
+        !self.observed.volumes.contains_key(volume)
+            && assigned.any(|assigned| assigned.must_exist && assigned.spec.name == volume)
+    }
+
+    fn is_backing_off(&self, task: &AssignedTask) -> bool {
+        restart::is_backing_off(&task.restart, task.start_after, self.now)
+    }
+
+    fn start(&mut self, task: &Arc<AssignedTask>) {
+        if self.is_backing_off(task) {
+            return self.wake(task.start_after);
+        }
+        if waits_for(task, self.observed).is_none() {
+            self.step(Op::Start(Arc::new(self.wanted.run(task))), "it is prepared");
+        }
+    }
+
+    /// Takes over a container that an earlier process of the node has started. Its networks come first: the
+    /// DNS names of the container are served on them.
+    fn adopt(&mut self, task: &Arc<AssignedTask>) {
+        if waits_for(task, self.observed).is_none() {
+            self.step(
+                Op::Adopt(Arc::new(self.wanted.run(task))),
+                "an earlier process of this node started it",
+            );
+        }
+    }
+
+    /// A user has connected a running container to another network, or disconnected it.
+    fn reconnect(&mut self, task: &Arc<AssignedTask>, current: &HostContainer) {
+        let Some(connected) = &current.networks else {
+            return;
+        };
+        let interfaces = task.interfaces.iter();
+        let wanted: BTreeSet<&NetworkId> = interfaces.map(|interface| &interface.network).collect();
+        if self.wanted.source == AssignmentSource::Disk || connected.iter().eq(wanted) {
+            return;
+        }
+        if waits_for(task, self.observed).is_none() {
+            let run = Arc::new(self.wanted.run(task));
+            self.step(Op::Reconnect(run), "its networks have changed");
+        }
+    }
+
+    /// Stops an assigned container: its connections end first, then come its `pre_stop` hooks and the signal.
+    fn stop(
+        &mut self,
+        task: &Arc<AssignedTask>,
+        current: &HostContainer,
+        request: Option<&StopRequest>,
+        because: &str,
+    ) {
+        if let Some(draining) = &current.draining
+            && let Some(limit) = task.drain_timeout()
+            && !draining.is_over
+            && current.stop.is_none()
+        {
+            return self.drain(&task.container, draining, limit, because);
+        }
+        let limit = stop_timeout(request, stop_grace(task));
+        let is_due = match current.hooks {
+            Hooks::Idle | Hooks::AfterStart => !task.spec.pre_stop.is_empty(),
+            Hooks::Failed(_) | Hooks::BeforeStop => false,
+        };
+        if is_due && current.stop.is_none() && limit != Some(Duration::ZERO) && !is_kill(request) {
+            let run = Arc::new(self.wanted.run(task));
+            return self.step(Op::PreStop { run, limit }, because);
+        }
+        self.signal(&task.container, current, request, stop_grace(task), because);
+    }
+
+    /// Waits until no load balancer leads to the container, and then for the end of its connections.
+    fn drain(&mut self, id: &ContainerId, draining: &Draining, limit: Duration, because: &str) {
+        let deadline = draining.since.plus(BALANCER_TIMEOUT);
+        if self.observed.balancers_applied < draining.left_at && self.now < deadline {
+            return self.wake(deadline);
+        }
+        let container = id.clone();
+        self.step(Op::Drain { container, limit }, because);
+    }
+
+    /// Sends the stop signal, then waits for the grace period, then kills the container.
+    fn signal(
+        &mut self,
+        id: &ContainerId,
+        current: &HostContainer,
+        request: Option<&StopRequest>,
+        grace: Duration,
+        because: &str,
+    ) {
+        let grace = stop_timeout(request, grace);
+        let signal = request.and_then(|request| request.signal.clone());
+        let container = id.clone();
+        let send_signal = Op::Signal { container, signal };
+        let Some(stopping) = &current.stop else {
+            return self.step(send_signal, because);
+        };
+        if stopping.by == StopStage::Kill {
+            return;
+        }
+        let signal = request.and_then(|request| request.signal.as_ref());
+        if signal.is_some() && stopping.signal.as_ref() != signal {
+            return self.step(send_signal, "another signal was requested");
+        }
+        let deadline = grace.map(|grace| stopping.since.plus(grace));
+        if deadline.is_some_and(|deadline| self.now >= deadline) {
+            let because = "it has not ended within its grace period";
+            return self.step(Op::Kill(id.clone()), because);
+        }
+        if stopping.by == StopStage::NotSent {
+            self.step(send_signal, "the first attempt to signal it failed");
+        }
+        if let Some(deadline) = deadline {
+            self.wake(deadline);
+        }
+    }
+
+    fn remove(&mut self, id: &ContainerId, request: Option<&StopRequest>, because: &str) {
+        let volumes = match request {
+            Some(request) if request.remove_volumes => AnonymousVolumes::Remove,
+            _ if self.wanted.task(id).is_none() => AnonymousVolumes::Abandon,
+            _ => AnonymousVolumes::Keep,
+        };
+        self.step(
+            Op::Remove {
+                container: id.clone(),
+                volumes,
+                former: self.former(id).map(Box::new),
+            },
+            because,
+        );
+    }
+
+    /// The record for the log of a container, if the log outlives it.
+    fn former(&self, id: &ContainerId) -> Option<FormerContainer> {
+        let tasks = &self.wanted.assignment.tasks;
+        let task = tasks.iter().find(|task| task.container == *id)?;
+        let request = task.stop.as_ref().filter(|request| request.keeps_log)?;
+        Some(FormerContainer {
+            id: id.clone(),
+            name: task.name.clone(),
+            stack: task.stack.clone()?,
+            service: task.service.clone(),
+            slot: task.slot,
+            created_at: task.created_at,
+            failure: request.failure.clone(),
+        })
+    }
+
+    fn step(&mut self, op: Op, because: &str) {
+        self.plan.steps.push(Step {
+            op,
+            because: because.to_owned(),
+        });
+    }
+
+    fn wake(&mut self, at: Timestamp) {
+        self.plan.wake_at = Some(self.plan.wake_at.map_or(at, |earlier| earlier.min(at)));
+    }
+}
+
+/// The network or container that a prepared container still waits for on this host, for its status.
+pub fn waits_for(task: &AssignedTask, observed: &Observed) -> Option<String> {
+    for interface in &task.interfaces {
+        if !matches!(observed.networks.get(&interface.network), Some(Some(_))) {
+            return Some(format!("waiting for network {}", interface.network.short()));
+        }
+    }
+    for (namespace, container) in &task.joins {
+        let current = observed.containers.get(container);
+        if namespace.starts_with(VOLUMES_OF) {
+            if current.is_none_or(|current| matches!(current.phase, ContainerPhase::Unprepared)) {
+                return Some(format!("waiting for container {}", container.short()));
+            }
+            continue;
+        }
+        let running = current.is_some_and(|current| current.phase.is_alive());
+        if !running {
+            return Some(format!(
+                "waiting for container {} whose {namespace} namespace it joins",
+                container.short()
+            ));
+        }
+    }
+    None
+}
+
+/// The time that a container has to stop; `None` is unlimited, as a negative number is in Docker.
+fn stop_timeout(request: Option<&StopRequest>, grace: Duration) -> Option<Duration> {
+    match request.and_then(|request| request.grace_seconds) {
+        Some(seconds) => u64::try_from(seconds).ok().map(Duration::from_secs),
+        None => Some(grace),
+    }
+}
+
+/// True if the container is to be killed, without hooks or a grace period.
+pub fn is_kill(request: Option<&StopRequest>) -> bool {
+    let signal = request.and_then(|request| request.signal.as_deref());
+    let number = signal.and_then(notation::signal::parse);
+    number == Some(libc::SIGKILL)
+}
+
+fn stop_grace(task: &AssignedTask) -> Duration {
+    task.spec.stop_grace.unwrap_or(DEFAULT_STOP_GRACE)
+}
+
+/// Compares the properties of the bridge. DNS names and virtual IPs change all the time and need no new one.
+fn same_bridge(a: &AssignedNetwork, b: &AssignedNetwork) -> bool {
+    let bridge = |n: &AssignedNetwork| {
+        (
+            n.subnet,
+            n.gateway,
+            n.ipv6,
+            n.internal,
+            n.mtu,
+            n.bridge_name.clone(),
+            n.inter_container,
+            n.masquerade,
+            n.overlay.clone(),
+        )
+    };
+    bridge(a) == bridge(b)
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub mod shorthand;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,80 @@
+//! Makes tasks for tests.
+#![allow(clippy::unwrap_used, reason = "a wrong shorthand fails its test")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use scheduler::assignment::{AssignedInterface, AssignedNetwork, AssignedTask};
+use scheduler::model::container::ContainerSpec;
+use scheduler::model::id::{ContainerId, NetworkId, TaskId};
+use scheduler::model::service::RestartPolicy;
+use scheduler::model::task::DesiredState;
+use scheduler::model::time::Timestamp;
+
+/// A task such as `web:1`: task 1 of container `web`.
+pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
+    let container = id.split(':').next().unwrap();
+    AssignedTask {
+        uses_ingress: false,
+        resources: BTreeMap::new(),
+        id: TaskId::new(id),
+        container: ContainerId::new(container),
+        name: container.into(),
+        service: container.into(),
+        stack: None,
+        slot: 1,
+        spec: Arc::new(ContainerSpec::default()),
+        desired,
+        stop: None,
+        interfaces: Vec::new(),
+        virtual_addresses: BTreeMap::new(),
+        joins: BTreeMap::new(),
+        existing_paths: BTreeSet::new(),
+        adopts_volumes: false,
+        had_anonymous_volumes: false,
+        is_held: false,
+        depends_on: Vec::new(),
+        is_standalone: false,
+        replaces: None,
+        restart: RestartPolicy::default(),
+        restarts: 0,
+        failures: 0,
+        start_after: Timestamp::EPOCH,
+        created_at: Timestamp::EPOCH,
+        container_created_at: Timestamp::EPOCH,
+    }
+}
+
+pub fn network(name: &str) -> AssignedNetwork {
+    AssignedNetwork {
+        parent: None,
+        overlay: None,
+        id: NetworkId::new(name),
+        name: name.into(),
+        subnet: "10.0.0.0/24".parse().unwrap(),
+        gateway: [10, 0, 0, 1].into(),
+        ipv6: None,
+        internal: false,
+        mtu: None,
+        bridge_name: None,
+        inter_container: true,
+        masquerade: true,
+        names: BTreeMap::new(),
+        fallback_names: Default::default(),
+        virtual_addresses: Vec::new(),
+    }
+}
+
+/// The interface of a container on the network of this name.
+pub fn interface(network: &str) -> AssignedInterface {
+    AssignedInterface {
+        network: NetworkId::new(network),
+        name: "eth0".into(),
+        address: [10, 0, 0, 2].into(),
+        prefix_len: 24,
+        mac: "02:42:0a:00:00:02".into(),
+        default_gateway: None,
+        ipv6: None,
+        link_local: Vec::new(),
+    }
+}

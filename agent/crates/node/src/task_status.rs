@@ -1,0 +1,262 @@
+//! Derives the status of a task: a pure function of the assignment and the observed state.
+
+use std::collections::BTreeSet;
+
+use scheduler::assignment::AssignedTask;
+use scheduler::model::container::Sibling;
+use scheduler::model::id::ContainerId;
+use scheduler::model::task::{DesiredState, Fault, TaskState, TaskStatus};
+use scheduler::model::time::Timestamp;
+
+use crate::host::{ContainerPhase, Draining, Hooks, HostContainer, Observed, Op};
+use crate::plan::waits_for;
+use scheduler::model::run::Exit;
+
+/// The operation on a task's container that is in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Nothing,
+    Preparing,
+    Starting,
+    /// The `post_start` hooks run.
+    PostStart,
+    /// Its open connections may end.
+    Draining,
+    /// The `pre_stop` hooks run.
+    PreStop,
+}
+
+impl Activity {
+    pub fn of(op: &Op) -> Self {
+        match op {
+            Op::Prepare(_) => Self::Preparing,
+            Op::Start(_) => Self::Starting,
+            Op::PostStart(_) => Self::PostStart,
+            Op::Drain { .. } => Self::Draining,
+            Op::PreStop { .. } => Self::PreStop,
+            _ => Self::Nothing,
+        }
+    }
+}
+
+/// The status of a task; `None` if the last reported one still holds.
+pub fn status(
+    task: &AssignedTask,
+    observed: &Observed,
+    activity: Activity,
+    now: Timestamp,
+) -> Option<TaskStatus> {
+    let current = observed.containers.get(&task.container);
+    let own = current.filter(|current| current.task.as_ref() == Some(&task.id));
+    match activity {
+        Activity::Preparing => {
+            return Some(TaskStatus::new(
+                TaskState::Preparing,
+                now,
+                format!("preparing {}", task.spec.image),
+            ));
+        }
+        Activity::Starting => return Some(TaskStatus::new(TaskState::Starting, now, "starting")),
+        Activity::Nothing | Activity::PostStart | Activity::Draining | Activity::PreStop => {}
+    }
+    if task.is_held && current.is_none() && task.desired <= DesiredState::Running {
+        return Some(TaskStatus::new(
+            TaskState::Pending,
+            now,
+            "its node does not have it any more",
+        ));
+    }
+    let Some(own) = own else {
+        let holds_resources = current.is_some_and(|current| {
+            current.phase.is_alive() || matches!(current.phase, ContainerPhase::Ended(_))
+        });
+        let is_over = task.desired >= DesiredState::Shutdown && !holds_resources;
+        return is_over
+            .then(|| TaskStatus::new(TaskState::Shutdown, now, "ended before it was started"));
+    };
+    let mut status = of_phase(task, own, observed, now)?;
+    status.image_id = own.image_id.as_deref().map(Into::into);
+    status.anonymous_volumes = own.anonymous_volumes;
+    status.ports.clone_from(&own.ports);
+    let missing_interface = missing_interface(task, own);
+    status.warnings = (own.warnings.iter().cloned())
+        .chain(missing_interface)
+        .collect();
+    status.stale_namespace = status.stale_namespace
+        || status.state == TaskState::Running
+            && (has_stale_namespace(task, own, observed) || has_stale_volumes(task, own, observed));
+    let is_draining = |draining: &Draining| task.is_draining() && !draining.is_over;
+    if status.state == TaskState::Running && own.draining.as_ref().is_some_and(is_draining) {
+        status.reason = "draining connections".to_owned();
+    }
+    if activity == Activity::PreStop {
+        status.reason = "running pre_stop hooks".to_owned();
+    }
+    Some(status)
+}
+
+/// A sentence about a running container that lacks an interface on one of its networks, as far as the reason is known.
+fn missing_interface(task: &AssignedTask, own: &HostContainer) -> Option<String> {
+    let networks = own.networks.as_ref().filter(|_| own.phase.is_alive())?;
+    let mut interfaces = task.interfaces.iter();
+    let is_missing = interfaces.any(|interface| !networks.contains(&interface.network));
+    let reason = own.connect_error.as_ref().filter(|_| is_missing)?;
+    Some(format!("it is not on all of its networks: {reason}"))
+}
+
+/// True if the container whose namespace this one joined has a new namespace by now, since it was restarted or
+/// replaced.
+fn has_stale_namespace(task: &AssignedTask, own: &HostContainer, observed: &Observed) -> bool {
+    task.joins.iter().any(|(kind, owner)| {
+        let owner = observed.containers.get(owner);
+        let owner = owner.filter(|owner| matches!(owner.phase, ContainerPhase::Running { .. }));
+        let there = owner.and_then(|owner| owner.namespaces.get(kind.as_str()));
+        let here = own.namespaces.get(kind.as_str());
+        here.is_some() && there.is_some() && here != there
+    })
+}
+
+/// The containers whose mounts a task gets through `volumes_from` of a service, also those that they have borrowed.
+pub(super) fn volume_sources(task: &AssignedTask, observed: &Observed) -> BTreeSet<ContainerId> {
+    let owners = volume_owners(task).filter_map(|owner| observed.containers.get(owner));
+    let indirect = owners.flat_map(|owner| &owner.volume_sources);
+    volume_owners(task).chain(indirect).cloned().collect()
+}
+
+fn volume_owners(task: &AssignedTask) -> impl Iterator<Item = &ContainerId> {
+    let sources = task.spec.volumes_from.iter();
+    let services = sources.filter(|from| matches!(from.container, Sibling::Service(_)));
+    services.filter_map(|from| task.joins.get(&from.key()))
+}
+
+/// True if a container whose mounts this one has was replaced, and its successor has started.
+fn has_stale_volumes(task: &AssignedTask, own: &HostContainer, observed: &Observed) -> bool {
+    if !matches!(own.phase, ContainerPhase::Running { .. }) {
+        return false;
+    }
+    // After a restart of the node, a container may be adopted before the one between, and know only that one.
+    let knows_indirect = own.volume_sources.len() > volume_owners(task).count();
+    volume_owners(task).any(|id| {
+        let has_started = |owner: &&HostContainer| {
+            matches!(
+                owner.phase,
+                ContainerPhase::Running { .. }
+                    | ContainerPhase::Ended(_)
+                    | ContainerPhase::Released(_)
+            )
+        };
+        (observed.containers.get(id).filter(has_started)).is_some_and(|owner| {
+            !own.volume_sources.contains(id)
+                || knows_indirect && !owner.volume_sources.is_subset(&own.volume_sources)
+        })
+    })
+}
+
+/// True if the container was killed together with the PID namespace that it joined: when the first process of a
+/// namespace ends, the kernel kills all others in it.
+fn ended_with_pid_namespace(task: &AssignedTask, exit: &Exit) -> bool {
+    let killed = 128 + libc::SIGKILL;
+    task.joins.contains_key("pid") && exit.code == killed && !exit.oom_killed
+}
+
+fn of_phase(
+    task: &AssignedTask,
+    own: &HostContainer,
+    observed: &Observed,
+    now: Timestamp,
+) -> Option<TaskStatus> {
+    let must_not_run = task.desired >= DesiredState::Shutdown;
+    match &own.phase {
+        ContainerPhase::Unprepared => must_not_run
+            .then(|| TaskStatus::new(TaskState::Shutdown, now, "ended before it was started")),
+        ContainerPhase::Prepared if must_not_run => Some(TaskStatus::new(
+            TaskState::Shutdown,
+            now,
+            "ended before it was started",
+        )),
+        ContainerPhase::Prepared => {
+            let reason = waits_for(task, observed).unwrap_or_else(|| "prepared".to_owned());
+            Some(TaskStatus::new(TaskState::Ready, now, reason))
+        }
+        ContainerPhase::Running { .. } if matches!(own.hooks, Hooks::AfterStart) => {
+            let reason = "running post_start hooks";
+            Some(TaskStatus::new(TaskState::Starting, now, reason))
+        }
+        ContainerPhase::Running { .. } if let Hooks::Failed(reason) = &own.hooks => {
+            Some(TaskStatus::new(TaskState::Starting, now, reason.clone()))
+        }
+        ContainerPhase::Running { pid, started_at } => Some(TaskStatus {
+            pid: Some(*pid),
+            started_at: Some(*started_at),
+            health: own.health.clone().map(Box::new),
+            ..TaskStatus::new(
+                TaskState::Running,
+                now,
+                if own.stop.is_some() { "stopping" } else { "" },
+            )
+        }),
+        // The last reported status holds until the container is adopted.
+        ContainerPhase::Unadopted { .. } => None,
+        // Its ports and addresses are not released yet: a new task must not start.
+        ContainerPhase::Ended(_) => None,
+        ContainerPhase::Released(_) | ContainerPhase::Rejected { .. } => ended(task, own),
+    }
+}
+
+/// The status of a task whose container has ended or could not be prepared, and has released its resources;
+/// `None` in all other phases.
+pub fn ended(task: &AssignedTask, own: &HostContainer) -> Option<TaskStatus> {
+    match &own.phase {
+        ContainerPhase::Released(exit) => Some(of_exit(task, own, exit)),
+        ContainerPhase::Rejected { reason, at } => {
+            Some(TaskStatus::new(TaskState::Rejected, *at, reason.clone()))
+        }
+        ContainerPhase::Unprepared
+        | ContainerPhase::Prepared
+        | ContainerPhase::Unadopted { .. }
+        | ContainerPhase::Running { .. }
+        | ContainerPhase::Ended(_) => None,
+    }
+}
+
+fn of_exit(task: &AssignedTask, own: &HostContainer, exit: &Exit) -> TaskStatus {
+    let was_stopped = own.stop.is_some() || task.desired >= DesiredState::Shutdown;
+    let (state, reason) = match (&exit.error, exit.code) {
+        (Some(error), _) => (TaskState::Failed, error.clone()),
+        (None, code) if was_stopped => (TaskState::Shutdown, format!("stopped, exit code {code}")),
+        (None, 0) => (TaskState::Complete, "completed".to_owned()),
+        (None, code) if exit.oom_killed => (
+            TaskState::Failed,
+            format!("out of memory, exit code {code}"),
+        ),
+        (None, code) => (TaskState::Failed, format!("exit code {code}")),
+    };
+    let fault = match (&exit.error, exit.started_at) {
+        _ if state != TaskState::Failed => None,
+        // Docker's exit codes for a container that could not be started.
+        (_, None) if matches!(exit.code, 125..=127) => Some(Fault::Start),
+        (_, None) => Some(Fault::Unknown),
+        (Some(_), Some(_)) => Some(Fault::Hook),
+        (None, Some(_)) => Some(Fault::Program),
+    };
+    TaskStatus {
+        exit_code: Some(exit.code),
+        fault,
+        stale_namespace: state == TaskState::Failed && ended_with_pid_namespace(task, exit),
+        oom_killed: exit.oom_killed,
+        started_at: exit.started_at,
+        finished_at: Some(exit.finished_at),
+        ..TaskStatus::new(state, exit.finished_at, reason)
+    }
+}
+
+/// Compares two statuses without their times.
+pub fn same(a: &TaskStatus, b: &TaskStatus) -> bool {
+    TaskStatus {
+        at: b.at,
+        ..a.clone()
+    } == *b
+}
+
+#[cfg(test)]
+mod tests;

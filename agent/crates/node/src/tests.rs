@@ -1,0 +1,574 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use scheduler::assignment::{AssignedTask, Assignment};
+use scheduler::model::container::ContainerSpec;
+use scheduler::model::id::ContainerId;
+use scheduler::model::id::TaskId;
+use scheduler::model::service::{RestartCondition, RestartPolicy};
+use scheduler::model::task::{DRAIN_TIMEOUT, DesiredState, StopRequest, TaskState};
+use scheduler::model::time::Timestamp;
+use scheduler::task_report::{Report, RestartCount};
+use tokio::sync::{mpsc, watch};
+
+use tokio_util::sync::CancellationToken;
+use wharfie_sys::clock::Clock;
+
+use super::{ManagerLink, NodeChannels, SessionReport, run};
+use crate::assignment_store::{LastKnown, OfflineRestarts};
+use crate::host::simulated::SimulatedHost;
+use crate::host::{ContainerPhase, HostContainer, Observed};
+use crate::plan::shorthand;
+
+/// More than any step takes, also on a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node on a simulated host, with the other ends of its channels.
+struct Bench {
+    host: Arc<SimulatedHost>,
+    assignment_tx: watch::Sender<Arc<Assignment>>,
+    manager_link_tx: watch::Sender<ManagerLink>,
+    balancers_applied_tx: watch::Sender<(u64, u64)>,
+    report_rx: mpsc::Receiver<SessionReport>,
+    offline_restart_rx: watch::Receiver<OfflineRestarts>,
+    generation: u64,
+    policy: RestartPolicy,
+    clock: Clock,
+}
+
+impl Bench {
+    fn new(observed: Observed) -> Self {
+        let bench = Self::disconnected(observed, LastKnown::default());
+        bench.connect(1);
+        bench
+    }
+
+    /// No manager has answered yet.
+    fn disconnected(observed: Observed, last_known: LastKnown) -> Self {
+        let (host, host_event_rx) = SimulatedHost::new(observed);
+        let host = Arc::new(host);
+        let (assignment_tx, assignment_rx) = watch::channel(Arc::default());
+        let (report_tx, report_rx) = mpsc::channel(64);
+        let (manager_link_tx, manager_link_rx) = watch::channel(ManagerLink::Reconnecting);
+        let (balancers_applied_tx, balancers_applied_rx) = watch::channel((0, 0));
+        let (offline_restart_tx, offline_restart_rx) = watch::channel(OfflineRestarts::new());
+        let channels = NodeChannels {
+            assignment_rx,
+            manager_link_rx,
+            balancers_applied_rx,
+            host_event_rx,
+            report_tx,
+            offline_restart_tx,
+            status_tx: watch::channel(Arc::default()).0,
+            operation_error_tx: watch::channel(super::OperationErrors::new()).0,
+            host_shutdown: Default::default(),
+            shutdown: CancellationToken::new(),
+        };
+        let clock = Clock::start();
+        tokio::spawn(run(host.clone(), clock, last_known, channels));
+        Self {
+            host,
+            assignment_tx,
+            manager_link_tx,
+            balancers_applied_tx,
+            report_rx,
+            offline_restart_rx,
+            generation: 0,
+            policy: RestartPolicy::default(),
+            clock,
+        }
+    }
+
+    fn connect(&self, session: u64) {
+        self.manager_link_tx
+            .send_replace(ManagerLink::Connected { session });
+    }
+
+    fn lose_managers(&self) {
+        self.manager_link_tx.send_replace(ManagerLink::Lost);
+    }
+
+    async fn next_report(&mut self) -> Report {
+        let report = tokio::time::timeout(TIMEOUT, self.report_rx.recv()).await;
+        report.expect("the node reports nothing").unwrap().report
+    }
+
+    /// Waits until the host has executed this operation so many times.
+    async fn executes(&self, operation: &str, times: usize) {
+        for _ in 0..3000 {
+            let log = self.host.log();
+            let count = log.iter().filter(|line| *line == operation).count();
+            if count >= times {
+                return assert_eq!(count, times, "{operation}");
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("not {times} times {operation}: {:?}", self.host.log());
+    }
+
+    async fn crash_container(&self) {
+        self.host.crash("web", "web:1", self.clock.now()).await;
+    }
+
+    fn wants(&mut self, desired: DesiredState, image: &str) {
+        self.generation += 1;
+        let spec = Arc::new(ContainerSpec {
+            image: image.into(),
+            ..ContainerSpec::default()
+        });
+        let task = AssignedTask {
+            spec,
+            restart: self.policy.clone(),
+            ..shorthand::task("web:1", desired)
+        };
+        self.assigns(assignment(self.generation, task));
+    }
+
+    fn assigns(&self, assignment: Assignment) {
+        self.assignment_tx.send_replace(Arc::new(assignment));
+    }
+
+    /// Waits until the node reports this state of the task, and returns the reason.
+    async fn reports(&mut self, state: TaskState) -> String {
+        loop {
+            let report = self.next_report().await;
+            if let Some((_, status)) = report
+                .tasks
+                .iter()
+                .find(|(_, status)| status.state == state)
+            {
+                return status.reason.clone();
+            }
+        }
+    }
+
+    /// The warnings of the next status of the task.
+    async fn next_warnings(&mut self) -> Vec<String> {
+        loop {
+            let mut tasks = self.next_report().await.tasks.into_iter();
+            if let Some((_, status)) = tasks.next() {
+                return status.warnings.into_vec();
+            }
+        }
+    }
+
+    async fn reports_removal(&mut self) {
+        loop {
+            let report = self.next_report().await;
+            if !report.removed_containers.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+fn assignment(generation: u64, task: AssignedTask) -> Assignment {
+    Assignment {
+        generation,
+        tasks: vec![Arc::new(task)],
+        ..Assignment::default()
+    }
+}
+
+fn always() -> RestartPolicy {
+    RestartPolicy {
+        condition: RestartCondition::Always,
+        delay: Duration::from_millis(10),
+        ..RestartPolicy::default()
+    }
+}
+
+#[tokio::test]
+async fn a_container_goes_up_and_down() {
+    let mut bench = Bench::new(Observed::default());
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.wants(DesiredState::Remove, "nginx");
+    bench.reports(TaskState::Shutdown).await;
+    bench.reports_removal().await;
+}
+
+#[tokio::test]
+async fn a_clone_stops_its_containers() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench
+        .manager_link_tx
+        .send_replace(ManagerLink::RefusedAsClone);
+    // Only a session gets reports.
+    bench.executes(SIGNALLED, 1).await;
+    bench.connect(2);
+    bench.reports(TaskState::Shutdown).await;
+}
+
+#[tokio::test]
+async fn a_failed_signal_is_sent_again() {
+    let mut bench = Bench::new(Observed::default());
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.host.fail("signal a container", 2);
+    bench.wants(DesiredState::Remove, "nginx");
+    bench.reports(TaskState::Shutdown).await;
+}
+
+#[tokio::test]
+async fn a_failed_kill_is_repeated() {
+    let mut bench = Bench::new(Observed::default());
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.host.fail("signal a container", u32::MAX);
+    bench.host.fail("kill a container", 2);
+    let at_once = StopRequest {
+        grace_seconds: Some(0),
+        ..StopRequest::default()
+    };
+    bench.assigns(assignment(
+        2,
+        AssignedTask {
+            stop: Some(at_once),
+            ..shorthand::task("web:1", DesiredState::Remove)
+        },
+    ));
+    bench.reports(TaskState::Shutdown).await;
+}
+
+/// A node that runs `web:1` on a network, and must drain it with its assignment 2.
+async fn draining() -> Bench {
+    let mut bench = Bench::new(Observed::default());
+    bench.assigns(on_network(1, DesiredState::Running));
+    bench.reports(TaskState::Running).await;
+    bench.assigns(on_network(2, DesiredState::Shutdown));
+    bench
+}
+
+/// An assignment whose container is drained before it stops.
+fn on_network(generation: u64, desired: DesiredState) -> Assignment {
+    let drain = (desired > DesiredState::Running).then_some(DRAIN_TIMEOUT);
+    let stop = StopRequest {
+        drain,
+        ..StopRequest::default()
+    };
+    let task = AssignedTask {
+        stop: Some(stop),
+        interfaces: vec![shorthand::interface("net")],
+        ..shorthand::task("web:1", desired)
+    };
+    Assignment {
+        networks: vec![shorthand::network("net")],
+        ..assignment(generation, task)
+    }
+}
+
+const DRAINED: &str = "Container(web) drain a container";
+const SIGNALLED: &str = "Container(web) signal a container";
+
+#[tokio::test]
+async fn a_container_is_stopped_when_no_balancer_leads_to_it_any_more() {
+    let mut bench = draining().await;
+    // The node's own load balancers, for the leader.
+    while bench.next_report().await.balancers_applied != Some((0, 2)) {}
+    bench.balancers_applied_tx.send_replace((0, 1));
+    // Time for a wrong operation to start.
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert!(!bench.host.log().iter().any(|line| line == DRAINED));
+    bench.balancers_applied_tx.send_replace((0, 2));
+    bench.executes(SIGNALLED, 1).await;
+    let log = bench.host.log();
+    let position = |line: &str| log.iter().position(|done| done == line);
+    assert!(position(DRAINED) < position(SIGNALLED), "{log:?}");
+}
+
+#[tokio::test]
+async fn a_container_that_must_leave_during_its_start_is_drained_too() {
+    let mut bench = Bench::new(Observed::default());
+    let start = bench.host.hold_starts().await;
+    bench.assigns(on_network(1, DesiredState::Running));
+    bench.reports(TaskState::Starting).await;
+    bench.assigns(on_network(2, DesiredState::Shutdown));
+    while bench.next_report().await.balancers_applied != Some((0, 2)) {}
+    drop(start);
+    bench.balancers_applied_tx.send_replace((0, 2));
+    bench.executes(SIGNALLED, 1).await;
+    bench.executes(DRAINED, 1).await;
+}
+
+#[tokio::test]
+async fn a_user_who_stops_a_container_does_not_wait_for_its_connections() {
+    let bench = draining().await;
+    bench.assigns(assignment(
+        3,
+        shorthand::task("web:1", DesiredState::Shutdown),
+    ));
+    bench.executes(SIGNALLED, 1).await;
+    assert!(!bench.host.log().iter().any(|line| line == DRAINED));
+}
+
+#[tokio::test]
+async fn a_missing_image_is_reported_with_its_reason() {
+    let mut bench = Bench::new(Observed::default());
+    bench.host.refuse_image("nginz", "no such image: nginz");
+    bench.wants(DesiredState::Running, "nginz");
+    assert_eq!(
+        bench.reports(TaskState::Rejected).await,
+        "no such image: nginz"
+    );
+}
+
+#[tokio::test]
+async fn cancels_a_preparation_that_is_no_longer_wanted() {
+    let mut bench = Bench::new(Observed::default());
+    bench.host.never_finish_image("huge");
+    bench.wants(DesiredState::Running, "huge");
+    bench.reports(TaskState::Preparing).await;
+    bench.wants(DesiredState::Remove, "huge");
+    bench.reports_removal().await;
+}
+
+#[tokio::test]
+async fn nothing_is_touched_before_the_first_assignment() {
+    let mut observed = Observed::default();
+    observed.containers.insert(
+        ContainerId::new("web"),
+        HostContainer::new(None, ContainerPhase::Unprepared),
+    );
+    let mut bench = Bench::new(observed);
+    // Time for a wrong operation to start.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    assert_eq!(bench.host.log(), Vec::<String>::new());
+    bench.generation = 0;
+    bench.assignment_tx.send_replace(Arc::new(Assignment {
+        generation: 1,
+        ..Assignment::default()
+    }));
+    let removal = async {
+        while bench.host.log().is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, removal).await.unwrap();
+    assert_eq!(bench.host.log(), ["Container(web) remove a container"]);
+}
+
+/// The container `web` of an earlier process of the node.
+fn observed_web(task: &str) -> Observed {
+    let mut observed = Observed::default();
+    let phase = ContainerPhase::Unadopted {
+        started_at: Timestamp::EPOCH,
+    };
+    observed.containers.insert(
+        ContainerId::new("web"),
+        HostContainer::new(Some(TaskId::new(task)), phase),
+    );
+    observed
+}
+
+fn last_known(desired: DesiredState) -> LastKnown {
+    let task = AssignedTask {
+        restart: always(),
+        ..shorthand::task("web:1", desired)
+    };
+    LastKnown {
+        assignment: Some(Arc::new(assignment(5, task))),
+        offline_restarts: OfflineRestarts::new(),
+    }
+}
+
+#[tokio::test]
+async fn without_managers_the_node_runs_its_last_known_assignment() {
+    let bench = Bench::disconnected(Observed::default(), last_known(DesiredState::Running));
+    bench.executes("Container(web) start a container", 1).await;
+
+    let bench = Bench::disconnected(observed_web("web:1"), last_known(DesiredState::Running));
+    bench.executes("Container(web) adopt a container", 1).await;
+}
+
+#[tokio::test]
+async fn a_container_that_cannot_be_adopted_can_still_be_stopped() {
+    let mut bench = Bench::new(observed_web("web:1"));
+    bench.host.fail("adopt a container", u32::MAX);
+    bench.wants(DesiredState::Running, "nginx");
+    while !bench.host.has_failed("adopt a container") {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    bench.wants(DesiredState::Shutdown, "nginx");
+    bench.reports(TaskState::Shutdown).await;
+}
+
+#[tokio::test]
+async fn restarts_containers_only_while_no_manager_answers_and_reports_it_afterwards() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+
+    // Only for a moment: the manager may be back and decide.
+    bench
+        .manager_link_tx
+        .send_replace(ManagerLink::Reconnecting);
+    bench.crash_container().await;
+    bench
+        .executes("Container(web) release a container", 1)
+        .await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(web) start a container", 1).await;
+
+    bench.lose_managers();
+    bench.executes("Container(web) start a container", 2).await;
+    bench.crash_container().await;
+    bench.executes("Container(web) start a container", 3).await;
+    let tally = RestartCount {
+        restarts: 2,
+        failures: 2,
+    };
+    let offline_restarts = OfflineRestarts::from([(TaskId::new("web:1"), tally)]);
+    assert_eq!(*bench.offline_restart_rx.borrow(), offline_restarts);
+
+    // The manager gets a full report, without the exits in between.
+    bench.connect(2);
+    let report = bench.next_report().await;
+    assert_eq!(report.offline_restarts.len(), 1);
+    assert_eq!(report.offline_restarts[0].tally, tally);
+    assert_eq!(report.tasks.len(), 1);
+    assert_eq!(report.tasks[0].1.state, TaskState::Running);
+
+    // The leader has counted them: none is left to report.
+    bench.generation += 1;
+    let task = AssignedTask {
+        restarts: 2,
+        failures: 2,
+        restart: always(),
+        ..shorthand::task("web:1", DesiredState::Running)
+    };
+    bench.assigns(assignment(bench.generation, task));
+    let counted = bench.offline_restart_rx.wait_for(OfflineRestarts::is_empty);
+    tokio::time::timeout(TIMEOUT, counted)
+        .await
+        .unwrap()
+        .unwrap();
+
+    // With a manager, the node reports an end and restarts nothing.
+    bench.crash_container().await;
+    bench.reports(TaskState::Failed).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(web) start a container", 3).await;
+}
+
+#[tokio::test]
+async fn a_restart_waits_for_its_back_off_and_leaves_the_decision_to_a_manager_that_returns() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = RestartPolicy {
+        delay: Duration::from_secs(3600),
+        ..always()
+    };
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.lose_managers();
+    bench.crash_container().await;
+    bench
+        .executes("Container(web) release a container", 1)
+        .await;
+    bench.connect(2);
+    let report = bench.next_report().await;
+    assert_eq!(report.offline_restarts, []);
+    assert_eq!(report.tasks[0].1.state, TaskState::Failed);
+}
+
+#[tokio::test]
+async fn a_task_that_must_not_run_is_not_restarted() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.wants(DesiredState::Shutdown, "nginx");
+    bench.lose_managers();
+    bench
+        .executes("Container(web) release a container", 1)
+        .await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(web) start a container", 1).await;
+}
+
+#[tokio::test]
+async fn without_managers_nothing_is_deleted_until_one_returns_with_a_new_assignment() {
+    let mut observed = observed_web("web:1");
+    observed.containers.insert(
+        ContainerId::new("db"),
+        HostContainer::new(Some(TaskId::new("db:1")), ContainerPhase::Unprepared),
+    );
+    let bench = Bench::disconnected(observed, last_known(DesiredState::Running));
+    bench.lose_managers();
+    bench.executes("Container(web) adopt a container", 1).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert_eq!(bench.host.log().len(), 1);
+
+    bench.connect(1);
+    bench.assigns(Assignment {
+        generation: 9,
+        ..Assignment::default()
+    });
+    bench.executes("Container(db) remove a container", 1).await;
+    bench.executes("Container(web) remove a container", 1).await;
+}
+
+#[tokio::test]
+async fn refuses_older_assignments_by_epoch_and_then_generation() {
+    let bench = Bench::disconnected(observed_web("web:1"), last_known(DesiredState::Running));
+    bench.executes("Container(web) adopt a container", 1).await;
+    let none = |epoch, generation| Assignment {
+        epoch,
+        generation,
+        ..Assignment::default()
+    };
+    bench.connect(1);
+    bench.assigns(none(0, 4));
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert_eq!(bench.host.log().len(), 1);
+    // A recovered cluster starts a new epoch.
+    bench.assigns(none(1, 1));
+    bench.executes("Container(web) remove a container", 1).await;
+    let task = shorthand::task("web:1", DesiredState::Running);
+    bench.assigns(assignment(99, task));
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(web) start a container", 0).await;
+}
+
+#[tokio::test]
+async fn the_reason_of_a_failed_start_stands_when_its_process_ends() {
+    let mut bench = Bench::new(Observed::default());
+    bench.host.fail("start a container", 1);
+    bench.wants(DesiredState::Running, "nginx");
+    assert_eq!(bench.reports(TaskState::Failed).await, "simulated failure");
+    bench.crash_container().await;
+    bench.wants(DesiredState::Remove, "nginx");
+    bench.reports_removal().await;
+    // Not once more for the process.
+    bench
+        .executes("Container(web) release a container", 1)
+        .await;
+}
+
+#[tokio::test]
+async fn a_container_that_has_lost_an_interface_is_connected_again() {
+    let mut bench = Bench::new(Observed::default());
+    let task = AssignedTask {
+        interfaces: vec![shorthand::interface("net")],
+        ..shorthand::task("web:1", DesiredState::Running)
+    };
+    bench.assigns(Assignment {
+        networks: vec![shorthand::network("net")],
+        ..assignment(1, task)
+    });
+    bench.reports(TaskState::Running).await;
+    bench.host.fail("change the networks of a container", 1);
+    bench.host.lose_interfaces("web").await;
+    assert_eq!(
+        bench.next_warnings().await,
+        ["it is not on all of its networks: simulated failure"]
+    );
+    assert!(bench.next_warnings().await.is_empty());
+    bench
+        .executes("Container(web) change the networks of a container", 1)
+        .await;
+}

@@ -1,0 +1,121 @@
+//! The cgroups of a rootless node: a subtree of v2 with the controllers that systemd delegates, or none at all.
+//!
+//! As in Docker, a limit without its controller is left out with a warning.
+//!
+//! Source: Linux `Documentation/admin-guide/cgroup-v2.rst`, "Delegation".
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use nix::unistd::{AccessFlags, access};
+use scheduler::model::container::Resources;
+use wharfie_sys::namespace::in_user_namespace;
+
+use super::{CgroupLayout, cgroup_controllers};
+use crate::oci::{LinuxCpu, LinuxResources};
+
+/// The layout of the mounts that this process may write to. Without any, it is v1 without a tree.
+pub(super) fn layout(mounts: &str) -> (CgroupLayout, Option<PathBuf>) {
+    let is_writable = |line: &&str| {
+        let point = line
+            .split(' ')
+            .nth(4)
+            .filter(|_| line.contains(" - cgroup"));
+        point.is_some_and(|point| access(point, AccessFlags::W_OK).is_ok())
+    };
+    let writable: Vec<&str> = mounts.lines().filter(is_writable).collect();
+    CgroupLayout::parse(&writable.join("\n")).unwrap_or((CgroupLayout::V1(Vec::new()), None))
+}
+
+/// The limits that can be set. The device filter is never among them, and is not needed: a user namespace cannot make device
+/// nodes.
+pub(super) fn possible_limits(resources: &LinuxResources) -> LinuxResources {
+    let controllers = cgroup_controllers().unwrap_or_default();
+    let has = |controller| controllers.contains(controller);
+    let LinuxResources {
+        memory,
+        cpu,
+        pids,
+        block_io,
+        unified,
+        devices: _,
+    } = resources.clone();
+    LinuxResources {
+        memory: if has("memory") {
+            memory
+        } else {
+            Default::default()
+        },
+        cpu: LinuxCpu {
+            shares: cpu.shares.filter(|_| has("cpu")),
+            quota: cpu.quota.filter(|_| has("cpu")),
+            period: cpu.period.filter(|_| has("cpu")),
+            cpus: cpu.cpus.filter(|_| has("cpuset")),
+            mems: cpu.mems.filter(|_| has("cpuset")),
+            ..cpu
+        },
+        pids: pids.filter(|_| has("pids")),
+        block_io: if has("io") {
+            block_io
+        } else {
+            Default::default()
+        },
+        devices: Vec::new(),
+        unified,
+    }
+}
+
+/// A sentence about the limits that a rootless node leaves out; `None` if all apply.
+pub fn ignored_limits(resources: &Resources) -> Option<String> {
+    in_user_namespace().then(|| describe(resources, &cgroup_controllers().unwrap_or_default()))?
+}
+
+fn describe(resources: &Resources, controllers: &BTreeSet<String>) -> Option<String> {
+    let memory = resources.memory_limit.or(resources.memory_soft_limit);
+    let cpu = (resources.cpu_limit_millis.or(resources.cpu_shares)).or(resources.cpu_period);
+    let needed = [
+        ("memory", memory.is_some()),
+        ("cpu", cpu.is_some() || resources.cpu_quota.is_some()),
+        (
+            "cpuset",
+            resources.cpuset.is_some() || resources.cpuset_mems.is_some(),
+        ),
+        ("pids", resources.pids_limit.is_some_and(|limit| limit > 0)),
+        (
+            "io",
+            resources.blkio_weight.is_some() || !resources.block_devices.is_empty(),
+        ),
+    ];
+    let missing: Vec<&str> = (needed.into_iter())
+        .filter(|(controller, is_needed)| *is_needed && !controllers.contains(*controller))
+        .map(|(controller, _)| controller)
+        .collect();
+    (!missing.is_empty()).then(|| {
+        format!(
+            "limits of {} do not apply: systemd has not delegated their cgroup controllers to this rootless node (see docs/rootless.md)",
+            missing.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_limits_without_a_controller_are_named() {
+        let controllers = BTreeSet::from(["memory".to_owned(), "pids".to_owned()]);
+        let mut resources = Resources {
+            memory_limit: Some(1 << 30),
+            ..Resources::default()
+        };
+        assert_eq!(describe(&resources, &controllers), None);
+        resources.cpu_limit_millis = Some(500);
+        resources.cpuset = Some("0".to_owned());
+        let text = describe(&resources, &controllers).unwrap();
+        assert!(
+            text.starts_with("limits of cpu, cpuset do not apply"),
+            "{text}"
+        );
+    }
+}

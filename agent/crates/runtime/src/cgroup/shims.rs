@@ -1,0 +1,110 @@
+//! The cgroup of the shims: `/wharfie/shims`, beside the cgroups of the containers.
+//!
+//! The agent starts the shims, and may itself run in a systemd unit or a login session. If systemd kills all processes
+//! of that unit (`systemctl restart`, a logout, a memory limit), the containers must keep running.
+
+use std::os::fd::AsFd as _;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use nix::errno::Errno;
+
+use super::{CgroupLayout, LinuxResources, v1, v2};
+use crate::kernel;
+use crate::kernel::Forked;
+use crate::runtime_error::{ErrorContext, RuntimeError};
+
+const PATH: &str = "wharfie/shims";
+/// The cgroup is removed when its last shim exits, which may happen between creating and entering it.
+const ATTEMPTS: usize = 10;
+
+/// Forks a shim into the shims' cgroup; if that cannot be entered, e.g. on a host where it is read-only, it stays in the
+/// caller's. The shim is a child of the caller's parent, the agent.
+///
+/// On cgroup v2 moving a process takes the kernel 10 ms, and creating one inside a cgroup takes no extra time.
+///
+/// Must be called while the process has only one thread.
+pub(crate) fn fork() -> nix::Result<Forked> {
+    for _ in 0..ATTEMPTS {
+        match fork_into_shim_cgroup() {
+            Ok(forked) => return Ok(forked),
+            Err(error) if cgroup_was_removed(&error) => {}
+            Err(_) => break,
+        }
+    }
+    kernel::fork_into(libc::CLONE_PARENT as u64, None)
+}
+
+fn fork_into_shim_cgroup() -> Result<Forked, RuntimeError> {
+    let path = Path::new(PATH);
+    let (layout, unified) = CgroupLayout::detect_all()?;
+    let mut tasks = None;
+    if let CgroupLayout::V1(hierarchies) = &**layout {
+        v1::create(hierarchies, path, &LinuxResources::default())?;
+        tasks = Some(v1::entry(hierarchies, path)?);
+    }
+    let mut clone_into = None;
+    if let Some(mount) = unified {
+        v2::create(mount, path, &LinuxResources::default())?;
+        clone_into = Some(v2::entry(&mount.join(path))?);
+    }
+    let directory = clone_into.as_ref().and_then(|entry| entry.clone_into());
+    // CLONE_PARENT: the shim is a child of the agent, as the caller is.
+    let forked = kernel::fork_into(
+        libc::CLONE_PARENT as u64,
+        directory.map(|directory| directory.as_fd()),
+    )
+    .context("start the shim in cgroup", path)?;
+    if let (Forked::Child, Some(tasks)) = (&forked, tasks) {
+        // If this fails, the shim stays in the agent's cgroup.
+        let _ = tasks.enter();
+    }
+    Ok(forked)
+}
+
+fn cgroup_was_removed(error: &RuntimeError) -> bool {
+    [Errno::ENOENT, Errno::ENODEV].contains(&Errno::from_raw(error.errno))
+}
+
+/// The number of [`KeptShimCgroup`]s.
+static KEEPERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Keeps the shims' cgroup between containers that run one after the other, as the steps of a build do. On cgroup v1,
+/// it has to be removed and created in each of about ten hierarchies.
+pub struct KeptShimCgroup(());
+
+impl KeptShimCgroup {
+    pub fn new() -> Self {
+        KEEPERS.fetch_add(1, Ordering::SeqCst);
+        Self(())
+    }
+}
+
+impl Drop for KeptShimCgroup {
+    fn drop(&mut self) {
+        KEEPERS.fetch_sub(1, Ordering::SeqCst);
+        remove_if_empty();
+    }
+}
+
+/// Removes the shims' cgroup if no shim is left in it, and nothing keeps it.
+pub(crate) fn remove_if_empty() {
+    if KEEPERS.load(Ordering::SeqCst) > 0 {
+        return;
+    }
+    let Ok((layout, unified)) = CgroupLayout::detect_all() else {
+        return;
+    };
+    let mut mounts: Vec<&Path> = unified.iter().map(AsRef::as_ref).collect();
+    if let CgroupLayout::V1(hierarchies) = &**layout {
+        mounts.extend(
+            hierarchies
+                .iter()
+                .map(|hierarchy| hierarchy.mount.as_path()),
+        );
+    }
+    for mount in mounts {
+        // The kernel refuses while the cgroup holds a process.
+        let _ = std::fs::remove_dir(mount.join(PATH));
+    }
+}

@@ -1,0 +1,662 @@
+//! The agent's side of the runtime: sends requests to shims, reads records, and reports each run that ends.
+//!
+//! All state is also on disk or in the kernel. One task for each running shim holds a connection to it;
+//! when the connection closes, the run has ended.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::oci::{LinuxResources, Spec};
+use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::time::Timestamp;
+use tokio::sync::mpsc;
+
+use super::cgroup::{Cgroup, FreezerState, UsageReader};
+use super::health::HealthRecord;
+use super::log::FormerLogs;
+use super::overlay::Purpose;
+use super::protocol::{Reply, Request};
+use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
+use super::session::{self, AttachInput, AttachOutput, ExecSession};
+use super::shim_connection::ShimConnection;
+use super::spawner::Spawner;
+use super::{
+    Bundle, ContainerError, ExecRequest, ExitEvent, ImageUse, ObservedContainer, Phase, Stats,
+    kernel, overlay, shim,
+};
+use crate::memfd_exe;
+use scheduler::model::run::Exit;
+use scheduler::model::run::FormerContainer;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::blocking;
+
+mod create;
+mod watch;
+
+use watch::{stop_shim, unknown_exit};
+
+/// The layer below each container's writable layer; all containers share it.
+pub(super) const INIT_LAYER: &str = "init-layer";
+// All containers of a large host may exit at once.
+const EXIT_EVENT_QUEUE_LEN: usize = 4096;
+
+/// Manages the containers below one root directory.
+pub struct Containers {
+    root: PathBuf,
+    exec_root: PathBuf,
+    spawner: Arc<Spawner>,
+    exit_tx: mpsc::Sender<ExitEvent>,
+    /// Changes when any container is paused or unpaused.
+    freezer_tx: tokio::sync::watch::Sender<()>,
+    /// Containers with a run record whose shim has not written its state yet.
+    creating: Mutex<BTreeSet<ContainerId>>,
+    /// Of exit codes and writable layers.
+    pub(super) durability: Durability,
+    purpose: Purpose,
+}
+
+impl Containers {
+    /// Opens the driver, and adopts the shims of an earlier agent.
+    ///
+    /// `root` holds bundles, writable layers, logs and exit codes; `exec_root` (on tmpfs) holds
+    /// sockets. The receiver gets an event for each run that ends from now on. The running program must
+    /// call [`super::shim::run`] at the start of `main` if [`super::shim::is_shim`] returns true.
+    pub async fn open(
+        root: &Path,
+        exec_root: &Path,
+    ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
+        Self::open_with(root, exec_root, Path::new("/proc/self/exe")).await
+    }
+
+    /// Like [`Self::open`], with another program as the shim.
+    pub async fn open_with(
+        root: &Path,
+        exec_root: &Path,
+        program: &Path,
+    ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
+        let program = program.to_owned();
+        let copied =
+            blocking(move || memfd_exe::copy(&program).map_err(io_error("copy", &program)));
+        let spawner = Arc::new(Spawner::new(copied.await?));
+        Self::open_below(root, exec_root, spawner, Purpose::Run).await
+    }
+
+    /// Opens containers for build steps below other directories. Their files and exit codes may get lost with the power. The shims have the same
+    /// spawner.
+    pub async fn beside(
+        &self,
+        root: &Path,
+        exec_root: &Path,
+    ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
+        Self::open_below(root, exec_root, self.spawner.clone(), Purpose::Build).await
+    }
+
+    async fn open_below(
+        root: &Path,
+        exec_root: &Path,
+        spawner: Arc<Spawner>,
+        purpose: Purpose,
+    ) -> Result<(Arc<Self>, mpsc::Receiver<ExitEvent>), ContainerError> {
+        let (exit_tx, exit_rx) = mpsc::channel(EXIT_EVENT_QUEUE_LEN);
+        let (root, exec_root) = (root.to_owned(), exec_root.to_owned());
+        let containers = blocking::<_, ContainerError>(move || {
+            make_directory(&root)?;
+            make_directory(&exec_root)?;
+            let init_layer = root.join(INIT_LAYER);
+            overlay::make_init_layer(&init_layer, purpose)
+                .map_err(io_error("create", &init_layer))?;
+            Ok(Arc::new(Self {
+                root,
+                exec_root,
+                spawner,
+                exit_tx,
+                freezer_tx: tokio::sync::watch::Sender::new(()),
+                creating: Mutex::default(),
+                durability: match purpose {
+                    Purpose::Run => Durability::Synced,
+                    Purpose::Build => Durability::Atomic,
+                },
+                purpose,
+            }))
+        })
+        .await?;
+        containers.clone().adopt_shims().await?;
+        Ok((containers, exit_rx))
+    }
+
+    /// The directory of a container; it is removed with the container.
+    pub fn directory(&self, id: &ContainerId) -> PathBuf {
+        self.root.join(id.as_str())
+    }
+
+    /// The directory that holds the containers' directories and the layer that they share.
+    pub(super) fn root_path(&self) -> &Path {
+        &self.root
+    }
+
+    /// The current log file of a container, to be read with [`super::log::LogReader`].
+    pub fn log_path(&self, id: &ContainerId) -> PathBuf {
+        self.directory(id).join(super::LOG)
+    }
+
+    /// The logs of removed containers.
+    pub fn former_logs(&self) -> FormerLogs {
+        FormerLogs(self.root.with_file_name("former-logs"))
+    }
+
+    /// Keeps the log of a container that is about to be removed.
+    pub async fn keep_log(&self, container: FormerContainer) -> io::Result<()> {
+        let (logs, log) = (self.former_logs(), self.log_path(&container.id));
+        blocking(move || logs.keep(&container, &log)).await
+    }
+
+    /// The container's writable layer; missing before its first run.
+    pub fn writable_layer(&self, id: &ContainerId) -> PathBuf {
+        self.directory(id).join("upper")
+    }
+
+    /// The results of the health check in the last run; `None` without a health check.
+    pub async fn health_record(&self, id: &ContainerId) -> Option<HealthRecord> {
+        let path = self.directory(id).join(HealthRecord::FILE);
+        serde_json::from_slice(&tokio::fs::read(path).await.ok()?).ok()
+    }
+
+    /// Writes the bundle to disk. Replaces an earlier one; the writable layer is kept.
+    pub async fn prepare(&self, id: &ContainerId, bundle: Bundle) -> Result<(), ContainerError> {
+        let (directory, purpose) = (self.directory(id), self.purpose);
+        blocking(move || {
+            make_directory(&directory)?;
+            overlay::inherit_etc(&directory, &bundle.layers, purpose)
+                .map_err(io_error("create /etc in", &directory))?;
+            let record = BundleRecord {
+                image: bundle.image,
+                layers: bundle.layers,
+                mounted_layers: bundle.mounted_layers,
+                warnings: bundle.warnings,
+                stop_signal: bundle.stop_signal,
+                init: bundle.init,
+                log: bundle.log,
+                stdin: bundle.stdin,
+            };
+            let path = directory.join(record::CONFIG);
+            record::write(&directory, record::CONFIG, &bundle.spec, Durability::Atomic)
+                .and_then(|()| {
+                    record::write(&directory, record::BUNDLE, &record, Durability::Atomic)
+                })
+                .map_err(io_error("write", &path))
+        })
+        .await
+    }
+
+    /// Opens the gate. The container's program runs when this returns.
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::Start`] with Docker's exit code and message if the program cannot be run; the run has
+    /// then ended, and an [`ExitEvent`] follows.
+    pub async fn start(&self, id: &ContainerId) -> Result<Timestamp, ContainerError> {
+        let reply = match self.connect(id) {
+            Ok(connection) => connection.call(&Request::Start).await,
+            Err(error) => Err(error),
+        };
+        match reply {
+            Ok(Reply::Started { at }) => Ok(at),
+            Ok(Reply::Failed(error)) => Err(error.into()),
+            Ok(reply) => Err(ContainerError::Shim {
+                id: id.clone(),
+                reason: format!("unexpected reply {reply:?}"),
+            }),
+            Err(error) => Err(self.start_error(id, error).await),
+        }
+    }
+
+    /// The error of a request to a shim that has exited: its exit record has the reason.
+    async fn start_error(&self, id: &ContainerId, error: io::Error) -> ContainerError {
+        match self.observe(id).await {
+            Some(ObservedContainer {
+                phase:
+                    Phase::Ended(Exit {
+                        code,
+                        error: Some(message),
+                        started_at: None,
+                        ..
+                    }),
+                ..
+            }) => ContainerError::Start { code, message },
+            Some(ObservedContainer {
+                phase: Phase::Created { .. } | Phase::Running { .. },
+                ..
+            }) => ContainerError::Shim {
+                id: id.clone(),
+                reason: error.to_string(),
+            },
+            Some(_) => ContainerError::NotRunning { id: id.clone() },
+            None => ContainerError::Unknown { id: id.clone() },
+        }
+    }
+
+    /// The signal that stops a container if the caller names none.
+    pub fn stop_signal(&self, id: &ContainerId) -> i32 {
+        self.bundle(id)
+            .map_or(libc::SIGTERM, |bundle| bundle.stop_signal)
+    }
+
+    /// Sends a signal to process 1. Does nothing if the container has exited.
+    pub async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), ContainerError> {
+        let Some(state) = self.live_state(id) else {
+            return self.require_exists(id);
+        };
+        if let Some(pidfd) = state.process.open() {
+            // Fails only if the process has just exited.
+            let _ = kernel::pidfd_signal(&pidfd, signal);
+        }
+        if signal == libc::SIGKILL && self.is_paused(id).unwrap_or(false) {
+            self.unpause(id).await?;
+        }
+        Ok(())
+    }
+
+    /// Kills all processes of the container, even if its program was never started.
+    pub async fn kill(self: &Arc<Self>, id: &ContainerId) -> Result<(), ContainerError> {
+        let (this, id) = (self.clone(), id.clone());
+        blocking(move || {
+            if let Some(pidfd) = this.live_state(&id).and_then(|state| state.process.open()) {
+                let _ = kernel::pidfd_signal(&pidfd, libc::SIGKILL);
+            }
+            if let Some(cgroup) = this.cgroup(&id)? {
+                cgroup.kill();
+            }
+            this.require_exists(&id)
+        })
+        .await
+    }
+
+    /// The state of one container; `None` if it was never prepared.
+    pub async fn observe(&self, id: &ContainerId) -> Option<ObservedContainer> {
+        // Reads three small files, which are usually in the page cache.
+        self.observe_blocking(id)
+    }
+
+    /// The state of all containers.
+    pub async fn list(&self) -> Result<Vec<ObservedContainer>, ContainerError> {
+        Ok(self
+            .ids()?
+            .iter()
+            .filter_map(|id| self.observe_blocking(id))
+            .collect())
+    }
+
+    /// The images and layers that the containers use.
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::Damaged`] if the bundle record of a container cannot be read.
+    pub fn image_uses(&self) -> Result<Vec<ImageUse>, ContainerError> {
+        let mut uses = Vec::new();
+        for id in self.ids()? {
+            let directory = self.directory(&id);
+            match self.bundle(&id) {
+                Some(bundle) => uses.push(ImageUse {
+                    image: bundle.image,
+                    layers: [bundle.layers, bundle.mounted_layers].concat(),
+                }),
+                // The container has never run, so nothing was mounted from its layers.
+                None if !directory.join("upper").exists() => {}
+                None => return Err(damaged_record(&id, directory.join(record::BUNDLE))),
+            }
+        }
+        Ok(uses)
+    }
+
+    /// The settings of the current run that this host does not support, one sentence each.
+    pub fn warnings(&self, id: &ContainerId) -> Vec<String> {
+        let from_prepare = self.bundle(id).map(|bundle| bundle.warnings);
+        let from_create = self.live_state(id).map(|state| state.warnings);
+        [from_prepare, from_create]
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
+    }
+
+    /// Runs a program in a running container.
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::Start`] with Docker's exit code and message if the program cannot be run.
+    pub async fn exec(
+        &self,
+        id: &ContainerId,
+        request: ExecRequest,
+    ) -> Result<ExecSession, ContainerError> {
+        let connection = self.connect_to_running(id).await?;
+        ExecSession::start(id, connection, request).await
+    }
+
+    /// Attaches to the standard streams of a created or running container. Earlier output is not sent.
+    pub async fn attach(
+        &self,
+        id: &ContainerId,
+    ) -> Result<(AttachOutput, AttachInput), ContainerError> {
+        let connection = self.connect_to_running(id).await?;
+        self.expect_done(id, connection.call(&Request::Attach).await)?;
+        Ok(session::split_attached(id, connection))
+    }
+
+    /// Sets the size of the container's terminal.
+    pub async fn resize(
+        &self,
+        id: &ContainerId,
+        rows: u16,
+        columns: u16,
+    ) -> Result<(), ContainerError> {
+        let connection = self.connect_to_running(id).await?;
+        self.expect_done(
+            id,
+            connection.call(&Request::Resize { rows, columns }).await,
+        )
+    }
+
+    pub async fn pause(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        self.freeze(id, FreezerState::Frozen).await
+    }
+
+    pub async fn unpause(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        self.freeze(id, FreezerState::Thawed).await
+    }
+
+    /// Unpauses a container that is about to be stopped: a frozen program sees no signal, and would be killed.
+    pub async fn unpause_for_stop(&self, id: &ContainerId) {
+        if matches!(self.is_paused(id), Ok(true))
+            && let Err(error) = self.unpause(id).await
+        {
+            tracing::warn!(container = %id, %error, "cannot unpause a container before it stops");
+        }
+    }
+
+    async fn freeze(&self, id: &ContainerId, target: FreezerState) -> Result<(), ContainerError> {
+        let cgroup = self.running_cgroup(id)?;
+        let freezer_tx = self.freezer_tx.clone();
+        blocking(move || {
+            let result = cgroup.freeze(target);
+            freezer_tx.send_replace(());
+            Ok(result?)
+        })
+        .await
+    }
+
+    /// Returns as soon as [`Self::is_paused`] differs from `was_paused`.
+    pub async fn pause_changed(&self, id: &ContainerId, was_paused: bool) {
+        let mut freezer_rx = self.freezer_tx.subscribe();
+        while self.is_paused(id).unwrap_or(false) == was_paused {
+            // The sender lives as long as `self`.
+            let _ = freezer_rx.changed().await;
+        }
+    }
+
+    /// Changes the limits of a container: at once if it runs, and for the start of one that is prepared.
+    pub async fn set_limits(
+        &self,
+        id: &ContainerId,
+        limits: LinuxResources,
+    ) -> Result<(), ContainerError> {
+        self.require_exists(id)?;
+        let cgroup = match self.live_state(id) {
+            Some(_) => self.cgroup(id)?,
+            None => None,
+        };
+        let directory = self.directory(id);
+        blocking(move || {
+            if let Some(cgroup) = cgroup {
+                cgroup.update(&limits)?;
+            }
+            let Some(mut spec) = record::read::<Spec>(&directory, record::CONFIG) else {
+                return Ok(());
+            };
+            let devices = std::mem::take(&mut spec.linux.resources.devices);
+            spec.linux.resources = LinuxResources { devices, ..limits };
+            let path = directory.join(record::CONFIG);
+            record::write(&directory, record::CONFIG, &spec, Durability::Atomic)
+                .map_err(io_error("write", &path))
+        })
+        .await
+    }
+
+    /// True if the container's processes are frozen; false without processes.
+    pub fn is_paused(&self, id: &ContainerId) -> Result<bool, ContainerError> {
+        let state = self.cgroup(id)?.and_then(|cgroup| cgroup.freeze_state());
+        Ok(state == Some(FreezerState::Frozen))
+    }
+
+    /// The processes of the container, as pids of the host.
+    pub async fn pids(&self, id: &ContainerId) -> Result<Vec<u32>, ContainerError> {
+        let cgroup = self.running_cgroup(id)?;
+        Ok(match self.live_state(id).filter(|_| !cgroup.is_real()) {
+            Some(state) => state.process.sharing_mounts(),
+            None => cgroup.pids(),
+        })
+    }
+
+    pub async fn stats(&self, id: &ContainerId) -> Result<Stats, ContainerError> {
+        let cgroup = self.running_cgroup(id)?;
+        blocking(move || Ok(cgroup.stats())).await
+    }
+
+    /// Reads the counters of a running container more cheaply than [`Self::stats`], as often as needed.
+    pub fn usage_reader(&self, id: &ContainerId) -> Result<UsageReader, ContainerError> {
+        let cgroup = self.running_cgroup(id)?;
+        UsageReader::open(&cgroup).ok_or_else(|| ContainerError::NotRunning { id: id.clone() })
+    }
+
+    /// Kills the container and deletes all of its files. Succeeds if it does not exist.
+    pub async fn remove(self: &Arc<Self>, id: &ContainerId) -> Result<(), ContainerError> {
+        match self.kill(id).await {
+            Ok(()) | Err(ContainerError::Unknown { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if let Some(pidfd) = self.live_state(id).and_then(|state| state.shim.open()) {
+            stop_shim(&pidfd).await;
+        }
+        let (this, id) = (self.clone(), id.clone());
+        blocking(move || {
+            if let Some(cgroup) = this.cgroup(&id)? {
+                cgroup.remove()?;
+            }
+            remove_all(&this.exec_directory(&id))?;
+            remove_all(&this.directory(&id))
+        })
+        .await
+    }
+
+    fn observe_blocking(&self, id: &ContainerId) -> Option<ObservedContainer> {
+        let directory = self.directory(id);
+        if !directory.exists() {
+            return None;
+        }
+        let image = self.bundle(id).and_then(|bundle| bundle.image);
+        let observed = |task, phase| {
+            Some(ObservedContainer {
+                id: id.clone(),
+                task,
+                phase,
+                image,
+            })
+        };
+        let Some(task) = self.latest_task(id) else {
+            return observed(None, Phase::Prepared);
+        };
+        if let Some(exit) = self.exit(&directory, &task) {
+            return observed(Some(task), Phase::Ended(exit));
+        }
+        if let Some(state) = self.live_state(id).filter(|state| state.task == task) {
+            let pid = state.process.pid;
+            let phase = match state.started_at {
+                Some(started_at) => Phase::Running { pid, started_at },
+                None => Phase::Created { pid },
+            };
+            return observed(Some(task), phase);
+        }
+        if self.creating().contains(id) {
+            return observed(None, Phase::Prepared);
+        }
+        // The shim may have written its exit record since the first read.
+        let exit = self.exit(&directory, &task).unwrap_or_else(unknown_exit);
+        observed(Some(task), Phase::Ended(exit))
+    }
+
+    /// The task of the latest run, from the run record, or else from a record of the shim.
+    fn latest_task(&self, id: &ContainerId) -> Option<TaskId> {
+        let directory = self.directory(id);
+        let run = record::read::<RunRecord>(&directory, record::RUN).map(|run| run.task);
+        let exit = || record::read::<ExitRecord>(&directory, record::EXIT).map(|exit| exit.task);
+        run.or_else(|| Some(self.live_state(id)?.task))
+            .or_else(exit)
+    }
+
+    fn bundle(&self, id: &ContainerId) -> Option<BundleRecord> {
+        record::read(&self.directory(id), record::BUNDLE)
+    }
+
+    fn exit(&self, directory: &Path, task: &TaskId) -> Option<Exit> {
+        record::read::<ExitRecord>(directory, record::EXIT)
+            .filter(|record| record.task == *task)
+            .map(|record| record.exit)
+    }
+
+    /// The state record of a container whose shim is running.
+    pub(super) fn live_state(&self, id: &ContainerId) -> Option<StateRecord> {
+        record::read::<StateRecord>(&self.exec_directory(id), record::STATE)
+            .filter(|state| state.shim.is_alive())
+    }
+
+    fn ids(&self) -> Result<Vec<ContainerId>, ContainerError> {
+        let entries = fs::read_dir(&self.root).map_err(io_error("read", &self.root))?;
+        Ok(entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .filter(|name| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .map(ContainerId::new)
+            .collect())
+    }
+
+    pub(super) fn require_exists(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        if self.directory(id).exists() {
+            return Ok(());
+        }
+        Err(ContainerError::Unknown { id: id.clone() })
+    }
+
+    /// The id is shortened because the path of a socket has at most 108 bytes.
+    fn exec_directory(&self, id: &ContainerId) -> PathBuf {
+        self.exec_root.join(id.short())
+    }
+
+    fn cgroup(&self, id: &ContainerId) -> Result<Option<Cgroup>, ContainerError> {
+        let directory = self.directory(id);
+        let recorded = || Some(record::read::<RunRecord>(&directory, record::RUN)?.cgroup);
+        let configured = || {
+            let spec = record::read::<Spec>(&directory, record::CONFIG)?;
+            Some(shim::cgroup_of(&spec, id.as_str()))
+        };
+        let of_live_run = self.live_state(id).map(|state| state.cgroup);
+        let path = of_live_run.or_else(recorded).or_else(configured);
+        Ok(path.map(|path| Cgroup::at(&path)).transpose()?)
+    }
+
+    fn running_cgroup(&self, id: &ContainerId) -> Result<Cgroup, ContainerError> {
+        self.require_exists(id)?;
+        match self.live_state(id) {
+            Some(_) => self.cgroup(id)?,
+            None => None,
+        }
+        .ok_or_else(|| ContainerError::NotRunning { id: id.clone() })
+    }
+
+    fn connect(&self, id: &ContainerId) -> io::Result<ShimConnection> {
+        ShimConnection::connect(&self.exec_directory(id).join(record::SOCKET))
+    }
+
+    async fn connect_to_running(&self, id: &ContainerId) -> Result<ShimConnection, ContainerError> {
+        match self.connect(id) {
+            Ok(connection) => Ok(connection),
+            Err(error) => Err(match self.start_error(id, error).await {
+                ContainerError::Start { .. } => ContainerError::NotRunning { id: id.clone() },
+                other => other,
+            }),
+        }
+    }
+
+    fn expect_done(
+        &self,
+        id: &ContainerId,
+        reply: io::Result<Reply>,
+    ) -> Result<(), ContainerError> {
+        match reply {
+            Ok(Reply::Done) => Ok(()),
+            Ok(Reply::Failed(error)) => Err(error.into()),
+            Ok(reply) => Err(ContainerError::Shim {
+                id: id.clone(),
+                reason: format!("unexpected reply {reply:?}"),
+            }),
+            Err(error) => Err(ContainerError::Shim {
+                id: id.clone(),
+                reason: error.to_string(),
+            }),
+        }
+    }
+
+    fn creating(&self) -> MutexGuard<'_, BTreeSet<ContainerId>> {
+        self.creating.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn make_directory(path: &Path) -> Result<(), ContainerError> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(io_error("create", path))
+}
+
+/// Creates the writable layer in a container's directory, and what else its overlay needs.
+pub(super) fn make_overlay_directories(directory: &Path) -> Result<(), ContainerError> {
+    for name in ["upper", "work", "rootfs"] {
+        make_directory(&directory.join(name))?;
+    }
+    // The container's root has the mode of this directory; the agent's umask must not change it.
+    let upper = directory.join("upper");
+    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
+        .map_err(io_error("change the mode of", &upper))
+}
+
+fn remove_all(path: &Path) -> Result<(), ContainerError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("delete", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn damaged_record(id: &ContainerId, path: PathBuf) -> ContainerError {
+    ContainerError::Damaged {
+        id: id.clone(),
+        path,
+    }
+}
+
+pub(super) fn io_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> ContainerError {
+    let path = path.to_owned();
+    move |source| ContainerError::Io {
+        action,
+        path,
+        source,
+    }
+}

@@ -1,0 +1,191 @@
+//! Watches each shim until its run has ended, and finishes the runs of shims that were killed.
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use scheduler::model::id::{ContainerId, TaskId};
+use tokio::io::Interest;
+
+use super::{Containers, io_error};
+use crate::cgroup;
+use crate::cgroup::Cgroup;
+use crate::process::boot_id;
+use crate::protocol::{Reply, Request};
+use crate::record;
+use crate::record::{ExitRecord, RunRecord, StateRecord};
+use crate::shim_connection::ShimConnection;
+use crate::{ContainerError, ExitEvent, Phase, kernel};
+use scheduler::model::run::Exit;
+use wharfie_sys::clock::wall_time;
+use wharfie_sys::durable::Durability;
+use wharfie_sys::tasks::{self, blocking};
+
+// After its container was killed, a shim only has to write the exit record.
+const SHIM_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Containers {
+    /// Connects to the shims of an earlier agent, and finishes runs that ended while no agent was running.
+    pub(super) async fn adopt_shims(self: Arc<Self>) -> Result<(), ContainerError> {
+        for id in self.ids()? {
+            // Also connects if the state record is damaged: on this request the shim writes it again.
+            let connection = match self.connect(&id) {
+                Ok(connection) => match connection.call(&Request::Watch).await {
+                    Ok(Reply::Done) => Some(connection),
+                    _ => None,
+                },
+                Err(_) => None,
+            };
+            if let Some(state) = self.live_state(&id) {
+                self.clone()
+                    .watch(id, state.task, connection, state.shim.open());
+                continue;
+            }
+            let (this, owned_id) = (self.clone(), id.clone());
+            if let Err(error) = blocking(move || this.finish_lost_run(&owned_id)).await {
+                // One broken container must not prevent the others from being served.
+                tracing::warn!(container = %id, %error, "cannot clean up after a lost shim");
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the run has ended, and sends its exit event. Without a connection the shim is about to exit.
+    pub(super) fn watch(
+        self: Arc<Self>,
+        id: ContainerId,
+        task: TaskId,
+        connection: Option<ShimConnection>,
+        shim: Option<OwnedFd>,
+    ) {
+        tasks::spawn(async move {
+            let received = match connection {
+                Some(connection) => receive_exit(&connection).await,
+                None => None,
+            };
+            if let Some(shim) = shim {
+                // Not awaited here: the shim may still be sending output to attached clients.
+                tasks::spawn(wait_for_shim(shim));
+            }
+            let exit = match received {
+                Some(exit) => Some(exit),
+                None => self.exit_after_lost_shim(&id).await,
+            };
+            if let Some(exit) = exit {
+                let event = ExitEvent {
+                    container: id,
+                    task,
+                    exit,
+                };
+                let _ = self.exit_tx.send(event).await;
+            }
+        });
+    }
+
+    /// Stops a shim that closed its connection without reporting an exit, and determines how its run ended.
+    async fn exit_after_lost_shim(self: &Arc<Self>, id: &ContainerId) -> Option<Exit> {
+        if let Some(pidfd) = self.live_state(id).and_then(|state| state.shim.open()) {
+            stop_shim(&pidfd).await;
+        }
+        let (this, owned_id) = (self.clone(), id.clone());
+        if let Err(error) = blocking(move || this.finish_lost_run(&owned_id)).await {
+            tracing::warn!(container = %id, %error, "cannot clean up after a lost shim");
+        }
+        match self.observe_blocking(id)?.phase {
+            Phase::Ended(exit) => Some(exit),
+            Phase::Prepared | Phase::Created { .. } | Phase::Running { .. } => None,
+        }
+    }
+
+    /// Removes the cgroup of a run whose shim is gone, and writes its exit record.
+    fn finish_lost_run(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        let directory = self.directory(id);
+        let Some(run) = record::read::<RunRecord>(&directory, record::RUN) else {
+            // The container has never run, or its run record is damaged.
+            return match self.cgroup(id)? {
+                Some(cgroup) => Ok(cgroup.remove()?),
+                None => Ok(()),
+            };
+        };
+        if self.exit(&directory, &run.task).is_some() {
+            return Ok(());
+        }
+        // Without a cgroup, only this ends the container.
+        let state = record::read::<StateRecord>(&self.exec_directory(id), record::STATE);
+        if let Some(pidfd) = state.and_then(|state| state.process.open()) {
+            let _ = kernel::pidfd_signal(&pidfd, libc::SIGKILL);
+        }
+        Cgroup::at(&run.cgroup)?.remove()?;
+        if self.never_started(id, &run) {
+            // The user's program has not run, so the same task may be created again.
+            return record::delete(&directory, record::RUN)
+                .map_err(io_error("delete", &directory.join(record::RUN)));
+        }
+        let record = ExitRecord {
+            task: run.task,
+            exit: unknown_exit(),
+        };
+        record::write(&directory, record::EXIT, &record, Durability::Synced)
+            .map_err(io_error("write", &directory.join(record::EXIT)))
+    }
+
+    /// True if the run ended before its program was started. After a reboot this is unknown, hence false.
+    fn never_started(&self, id: &ContainerId, run: &RunRecord) -> bool {
+        let state = record::read::<StateRecord>(&self.exec_directory(id), record::STATE);
+        let started = state
+            .filter(|state| state.task == run.task)
+            .is_some_and(|state| state.started_at.is_some());
+        run.boot == boot_id() && !started
+    }
+}
+
+/// Receives messages until the shim reports the exit; `None` if it closes the connection first.
+async fn receive_exit(connection: &ShimConnection) -> Option<Exit> {
+    loop {
+        if let Ok(Reply::Ended(exit)) = connection.receive().await.ok()??.parse() {
+            return Some(exit);
+        }
+    }
+}
+
+/// The exit of a run whose shim was killed, or whose host lost power.
+pub(super) fn unknown_exit() -> Exit {
+    Exit {
+        code: 255,
+        oom_killed: false,
+        started_at: None,
+        finished_at: wall_time(),
+        error: Some("the shim was lost, so the exit code is unknown".to_owned()),
+    }
+}
+
+/// Waits until a shim has exited, and removes the shims' cgroup if it was the last one and no build keeps it.
+pub(super) async fn wait_for_shim(shim: OwnedFd) {
+    let Ok(pidfd) = kernel::async_fd(shim, Interest::READABLE) else {
+        return;
+    };
+    let _ = pidfd.readable().await.map(|mut ready| ready.retain_ready());
+    // Fails for a shim that an earlier agent has started: init reaps it.
+    let _ = waitid(
+        Id::PIDFd(pidfd.as_fd()),
+        WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG,
+    );
+    cgroup::shims::remove_if_empty();
+}
+
+/// Waits until a shim whose container was killed has exited, and kills it after [`SHIM_EXIT_TIMEOUT`].
+pub(super) async fn stop_shim(pidfd: &OwnedFd) {
+    let exited = async {
+        let pidfd = kernel::async_fd(pidfd.try_clone()?, Interest::READABLE)?;
+        pidfd.readable().await?.retain_ready();
+        io::Result::Ok(())
+    };
+    if !matches!(
+        tokio::time::timeout(SHIM_EXIT_TIMEOUT, exited).await,
+        Ok(Ok(()))
+    ) {
+        let _ = kernel::pidfd_signal(pidfd, libc::SIGKILL);
+    }
+}

@@ -1,0 +1,154 @@
+//! The files that a container has changed, compared with its image: `diff`.
+//!
+//! All changes are in the writable layer. A name there is new unless the image has it, and the mark of overlayfs for a
+//! removed file, a character device 0:0, stands for one that the image has.
+//!
+//! Programs of the container may change the layer meanwhile. Every name is resolved below the layer's own descriptor, so
+//! that a link in it never leads to files of the host.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use nix::sys::stat::{SFlag, fstat};
+use scheduler::model::id::ContainerId;
+
+use super::path::file_type;
+use super::{Root, with_layers};
+use crate::driver::{Containers, INIT_LAYER, damaged_record};
+use crate::record::{self, BundleRecord};
+use crate::{ContainerError, runtime_error::ErrorContext as _};
+
+/// The numbers are Docker's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    Modified = 0,
+    Added = 1,
+    Deleted = 2,
+}
+
+/// A path in the container, with what has happened to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileChange {
+    pub path: PathBuf,
+    pub kind: ChangeKind,
+}
+
+impl Containers {
+    /// The changed files of a container, each directory before what is in it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ContainerError`] for an unknown container, and if its files cannot be read.
+    pub async fn changes(&self, id: &ContainerId) -> Result<Vec<FileChange>, ContainerError> {
+        self.require_exists(id)?;
+        let directory = self.directory(id);
+        let bundle: BundleRecord = record::read(&directory, record::BUNDLE)
+            .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
+        let upper = self.writable_layer(id);
+        let init_layer = self.root_path().join(INIT_LAYER);
+        let layers = std::iter::once(init_layer).chain(bundle.layers).collect();
+        with_layers(layers, move |image| match Root::of_host(&upper) {
+            Ok(layer) => changes(&layer, image).context("read", &upper),
+            // The container has never run.
+            Err(Errno::ENOENT) => Ok(Vec::new()),
+            Err(error) => Err(error).context("open", &upper),
+        })
+        .await?
+        .map_err(ContainerError::from)
+    }
+}
+
+fn changes(layer: &Root, image: &Root) -> nix::Result<Vec<FileChange>> {
+    let mut changes = Vec::new();
+    // Directories may be nested deeply: they wait here, not on the stack.
+    let mut pending = vec![PathBuf::from("/")];
+    while let Some(directory) = pending.pop() {
+        for path in entries(layer, &directory)? {
+            let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
+            let file = match layer.open(&path, flags) {
+                // It was removed in the meantime.
+                Err(Errno::ENOENT) => continue,
+                opened => fstat(&opened?)?,
+            };
+            let kind = if file_type(&file) == SFlag::S_IFCHR && file.st_rdev == 0 {
+                ChangeKind::Deleted
+            } else if image.open(&path, flags).is_ok() {
+                ChangeKind::Modified
+            } else {
+                ChangeKind::Added
+            };
+            if file_type(&file) == SFlag::S_IFDIR {
+                pending.push(path.clone());
+            }
+            changes.push(FileChange { path, kind });
+        }
+    }
+    changes.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(changes)
+}
+
+/// The paths of the files in a directory; none if it has just been replaced by another kind of file.
+fn entries(layer: &Root, directory: &Path) -> nix::Result<Vec<PathBuf>> {
+    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
+    let opened = match layer.open(directory, flags) {
+        Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(Vec::new()),
+        opened => opened?,
+    };
+    let mut paths = Vec::new();
+    for entry in Dir::from_fd(opened)?.iter() {
+        let name = entry?.file_name().to_bytes().to_owned();
+        if !matches!(name.as_slice(), b"." | b"..") {
+            paths.push(directory.join(OsStr::from_bytes(&name)));
+        }
+    }
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use nix::sys::stat::{Mode, mknod};
+
+    use super::*;
+
+    #[test]
+    fn new_changed_and_removed_files_are_told_apart() {
+        let directory = tempfile::tempdir().unwrap();
+        let (image, layer) = (
+            directory.path().join("image"),
+            directory.path().join("layer"),
+        );
+        for path in ["etc/old", "etc/same", "gone"] {
+            fs::create_dir_all(image.join("etc")).unwrap();
+            fs::write(image.join(path), "1").unwrap();
+        }
+        fs::create_dir_all(layer.join("etc/new")).unwrap();
+        fs::write(layer.join("etc/old"), "2").unwrap();
+        fs::write(layer.join("etc/new/leaf"), "3").unwrap();
+        // A link to a directory of the host is a file like any other.
+        symlink("/", layer.join("host")).unwrap();
+        mknod(&layer.join("gone"), SFlag::S_IFCHR, Mode::empty(), 0).unwrap();
+        let root = |path: &Path| Root::of_host(path).unwrap();
+        let found = changes(&root(&layer), &root(&image)).unwrap();
+        let lines: Vec<String> = (found.iter())
+            .map(|change| format!("{:?} {}", change.kind, change.path.display()))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                "Modified /etc",
+                "Added /etc/new",
+                "Added /etc/new/leaf",
+                "Modified /etc/old",
+                "Deleted /gone",
+                "Added /host",
+            ]
+        );
+    }
+}

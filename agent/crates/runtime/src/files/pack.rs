@@ -1,0 +1,505 @@
+//! Packs a file or directory of a container into a tar archive.
+//!
+//! Opens every name relative to its parent's descriptor, without following links. So a container that
+//! replaces files meanwhile can only change which of its own files are packed, and never reaches files
+//! of the host. Devices and FIFOs are described, never opened.
+
+mod journal;
+
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr};
+use std::fs::File;
+use std::io::{self, Read, Seek as _, Write};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
+
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, open, openat, readlinkat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, minor};
+use nix::sys::statfs::fstatfs;
+use tar::{EntryType, Header};
+use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
+
+use self::journal::Journal;
+use super::Root;
+use super::path::{ContainerPath, Ending, file_type};
+use super::sparse;
+use crate::user_namespace::IdMap;
+
+/// One descriptor stays open for each level.
+const MAX_DEPTH: usize = 256;
+/// The fields for names and link targets in a plain header.
+const HEADER_NAME_BYTES: usize = 100;
+const BUFFER_BYTES: usize = 128 * 1024;
+/// Limit for a file of unknown size: some pseudo-files (procfs, sysfs) never end.
+const MAX_UNSIZED_BYTES: u64 = 1 << 30;
+
+/// The form of the names in the archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryNames {
+    /// Begin with the last component of the requested path, as Docker's clients expect for `cp`.
+    Docker,
+    /// Relative to the requested path.
+    Relative,
+}
+
+/// The contents of directories that are mount points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MountContents {
+    Included,
+    Excluded,
+}
+
+/// The attributes of files in an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attributes {
+    /// Those that Docker's archives have: of the extended attributes, only file capabilities.
+    Basic,
+    /// Also extended attributes, holes, and fractions of seconds.
+    All,
+}
+
+struct Packer<W: Write> {
+    out: io::BufWriter<W>,
+    mounts: MountContents,
+    attributes: Attributes,
+    /// PAX records for the next header.
+    records: Vec<u8>,
+    root_device: u64,
+    /// See [`Root::ids`].
+    ids: Option<IdMap>,
+    /// Files with several names: device and inode, and the name under which the file was packed.
+    hard_links: BTreeMap<(u64, u64), Vec<u8>>,
+    /// Present if programs may change the files meanwhile.
+    journal: Option<Journal>,
+}
+
+pub fn pack(
+    root: &Root,
+    path: &ContainerPath,
+    names: EntryNames,
+    mounts: MountContents,
+    output: impl Write,
+) -> io::Result<()> {
+    let file = path.open(root)?;
+    let name = match (names, path.ending, path.cleaned.file_name()) {
+        (EntryNames::Relative, _, _) | (EntryNames::Docker, Ending::Dot, _) => b".".to_vec(),
+        (EntryNames::Docker, _, Some(name)) => name.as_bytes().to_vec(),
+        (EntryNames::Docker, _, None) => b"/".to_vec(),
+    };
+    let mut packer = Packer {
+        out: io::BufWriter::with_capacity(BUFFER_BYTES, output),
+        mounts,
+        attributes: Attributes::Basic,
+        records: Vec::new(),
+        root_device: fstat(root.open("/".as_ref(), OFlag::O_PATH)?)?.st_dev,
+        ids: root.ids,
+        hard_links: BTreeMap::new(),
+        journal: None,
+    };
+    packer.pack_entry(&file, &name, 0)?;
+    // Two blocks of zeros end an archive.
+    packer.out.write_all(&[0; 1024])?;
+    packer.out.flush()
+}
+
+/// Packs a whole root with everything that [`unpack_exactly`](super::unpack::unpack_exactly) restores, below `name`. The
+/// caller may add other entries, and ends the archive.
+pub fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
+    pack_root(root, name, None, output)
+}
+
+/// As [`pack_exactly`], while programs keep running. Fails if they change anything but the end of a file.
+pub fn pack_while_in_use(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
+    pack_root(root, name, Some(Journal::new(name)?), output)
+}
+
+fn pack_root(
+    root: &Root,
+    name: &str,
+    journal: Option<Journal>,
+    output: impl Write,
+) -> io::Result<()> {
+    let directory = root.open(Path::new("/"), OFlag::O_PATH)?;
+    let mut packer = Packer {
+        out: io::BufWriter::with_capacity(BUFFER_BYTES, output),
+        mounts: MountContents::Included,
+        attributes: Attributes::All,
+        records: Vec::new(),
+        root_device: fstat(&directory)?.st_dev,
+        ids: root.ids,
+        hard_links: BTreeMap::new(),
+        journal,
+    };
+    packer.pack_entry(&directory, name.as_bytes(), 0)?;
+    if let Some(journal) = &packer.journal {
+        journal.verify(root)?;
+    }
+    packer.out.flush()
+}
+
+impl<W: Write> Packer<W> {
+    /// Packs a file, or a directory with its contents. `file` was opened with `O_PATH`.
+    fn pack_entry(&mut self, file: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
+        let stat = fstat(file)?;
+        self.records = match self.attributes {
+            Attributes::Basic => capabilities(file, &stat)?,
+            Attributes::All => extended_attributes(file, &stat)?,
+        };
+        if stat.st_nlink > 1 && !matches!(file_type(&stat), SFlag::S_IFDIR | SFlag::S_IFSOCK) {
+            let key = (stat.st_dev, stat.st_ino);
+            if let Some(first) = self.hard_links.get(&key).cloned() {
+                self.note(name, &stat, None);
+                return self.header(&stat, name, EntryType::Link, 0, &first);
+            }
+            self.hard_links.insert(key, name.to_vec());
+        }
+        match file_type(&stat) {
+            SFlag::S_IFDIR => self.directory(file, &stat, name, depth),
+            SFlag::S_IFREG => self.file(file, &stat, name),
+            SFlag::S_IFLNK => {
+                let target = readlinkat(file.as_fd(), "")?.into_vec();
+                self.note(name, &stat, None);
+                self.header(&stat, name, EntryType::Symlink, 0, &target)
+            }
+            SFlag::S_IFCHR => self.header(&stat, name, EntryType::Char, 0, b""),
+            SFlag::S_IFBLK => self.header(&stat, name, EntryType::Block, 0, b""),
+            SFlag::S_IFIFO => self.header(&stat, name, EntryType::Fifo, 0, b""),
+            // A socket is useless without its process.
+            _ => Ok(()),
+        }
+    }
+
+    fn directory(
+        &mut self,
+        file: &OwnedFd,
+        stat: &FileStat,
+        name: &[u8],
+        depth: usize,
+    ) -> io::Result<()> {
+        let slash: &[u8] = if name.ends_with(b"/") { b"" } else { b"/" };
+        let directory_name = [name, slash].concat();
+        self.header(stat, &directory_name, EntryType::Directory, 0, b"")?;
+        let is_mount = stat.st_dev != self.root_device;
+        if is_mount && (self.mounts == MountContents::Excluded || is_pseudo_file_system(file)) {
+            return Ok(());
+        }
+        if depth >= MAX_DEPTH {
+            let display_name = String::from_utf8_lossy(name).into_owned();
+            return Err(io::Error::other(format!(
+                "{display_name} is nested too deeply"
+            )));
+        }
+        let children = children(file)?;
+        self.note(name, stat, Some(journal::names_checksum(&children)));
+        for child in children {
+            let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+            let child_file = match openat(file, child.as_c_str(), flags, Mode::empty()) {
+                // It was removed in the meantime. `cp` does without it, but a backup would be incomplete.
+                Err(Errno::ENOENT) if self.attributes == Attributes::All => {
+                    return Err(changed(&[&directory_name, child.to_bytes()].concat()));
+                }
+                Err(Errno::ENOENT) => continue,
+                opened => opened?,
+            };
+            let child_name = match name {
+                b"." if self.mounts == MountContents::Excluded => child.to_bytes().to_vec(),
+                _ => [&directory_name, child.to_bytes()].concat(),
+            };
+            self.pack_entry(&child_file, &child_name, depth + 1)?;
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, file: &OwnedFd, stat: &FileStat, name: &[u8]) -> io::Result<()> {
+        if self.attributes == Attributes::All {
+            return self.file_with_holes(file, stat, name);
+        }
+        // At their end, some pseudo-files would block until there is more.
+        let content = File::from(reopen(file, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
+        let reported_size = u64::try_from(stat.st_size).unwrap_or(0);
+        let (mut content, size) = with_size(content, reported_size)?;
+        self.header(stat, name, EntryType::Regular, size, b"")?;
+        let copied = io::copy(&mut (&mut content).take(size), &mut self.out)?;
+        if copied < size {
+            let display_name = String::from_utf8_lossy(name).into_owned();
+            return Err(io::Error::other(format!(
+                "{display_name} was truncated while it was read"
+            )));
+        }
+        self.pad(size)
+    }
+
+    /// Packs a file without its holes. One that grows meanwhile keeps the length that its header says.
+    fn file_with_holes(&mut self, file: &OwnedFd, stat: &FileStat, name: &[u8]) -> io::Result<()> {
+        let mut content = File::from(reopen(file, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
+        let size = u64::try_from(stat.st_size).unwrap_or(0);
+        let parts = sparse::data(&content, size)?;
+        let mut stored: u64 = parts.iter().map(|part| part.length).sum();
+        let map = if stored < size {
+            sparse::map(&parts, size)
+        } else {
+            Vec::new()
+        };
+        if !map.is_empty() {
+            add_record(&mut self.records, b"GNU.sparse.major", b"1");
+            add_record(&mut self.records, b"GNU.sparse.minor", b"0");
+            add_record(&mut self.records, b"GNU.sparse.name", name);
+            let size = size.to_string();
+            add_record(&mut self.records, b"GNU.sparse.realsize", size.as_bytes());
+            stored += map.len() as u64;
+        }
+        self.header(stat, name, EntryType::Regular, stored, b"")?;
+        self.out.write_all(&map)?;
+        let checksum = journal::copy_parts(&mut content, &parts, &mut self.out)?;
+        self.note(name, stat, Some(checksum.ok_or_else(|| changed(name))?));
+        self.pad(stored)
+    }
+
+    fn note(&mut self, name: &[u8], stat: &FileStat, checksum: Option<u32>) {
+        if let Some(journal) = &mut self.journal {
+            journal.note(name, stat, checksum);
+        }
+    }
+
+    /// Fills the last block of a content.
+    fn pad(&mut self, size: u64) -> io::Result<()> {
+        let padding = usize::try_from(size.next_multiple_of(512) - size).unwrap_or(0);
+        self.out.write_all(&[0; 512][..padding])
+    }
+
+    fn header(
+        &mut self,
+        stat: &FileStat,
+        name: &[u8],
+        kind: EntryType,
+        size: u64,
+        link: &[u8],
+    ) -> io::Result<()> {
+        // GNU tar finds the map of a sparse file only below a POSIX header: in its own older format, the map is elsewhere.
+        let mut header = if self.attributes == Attributes::All || !self.records.is_empty() {
+            self.extended_header(stat, name, link)?;
+            Header::new_ustar()
+        } else {
+            self.long_names(name, link)?;
+            Header::new_gnu()
+        };
+        fill(&mut header.as_old_mut().name, name);
+        fill(&mut header.as_old_mut().linkname, link);
+        header.set_entry_type(kind);
+        header.set_mode(stat.st_mode & 0o7777);
+        let owner = (stat.st_uid, stat.st_gid);
+        let (uid, gid) = self
+            .ids
+            .map_or(owner, |ids| ids.container_owner(owner.0, owner.1));
+        header.set_uid(uid.into());
+        header.set_gid(gid.into());
+        header.set_mtime(u64::try_from(stat.st_mtime).unwrap_or(0));
+        header.set_size(size);
+        if matches!(kind, EntryType::Char | EntryType::Block) {
+            header.set_device_major(u32::try_from(major(stat.st_rdev)).unwrap_or(0))?;
+            header.set_device_minor(u32::try_from(minor(stat.st_rdev)).unwrap_or(0))?;
+        }
+        header.set_cksum();
+        self.out.write_all(header.as_bytes())
+    }
+
+    /// GNU's extension for long names: an entry before the file, with the name as its content.
+    fn long_names(&mut self, name: &[u8], link: &[u8]) -> io::Result<()> {
+        for (text, kind) in [
+            (name, EntryType::GNULongName),
+            (link, EntryType::GNULongLink),
+        ] {
+            if text.len() > HEADER_NAME_BYTES {
+                self.extension(b"././@LongLink", kind, &[text, b"\0"].concat())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The PAX records of an entry: what its header has no room for.
+    fn extended_header(&mut self, stat: &FileStat, name: &[u8], link: &[u8]) -> io::Result<()> {
+        let mut records = std::mem::take(&mut self.records);
+        for (key, text) in [("path", name), ("linkpath", link)] {
+            if text.len() > HEADER_NAME_BYTES {
+                add_record(&mut records, key.as_bytes(), text);
+            }
+        }
+        if stat.st_mtime < 0 {
+            add_record(&mut records, b"mtime", stat.st_mtime.to_string().as_bytes());
+        } else if stat.st_mtime_nsec != 0 {
+            let time = format!("{}.{:09}", stat.st_mtime, stat.st_mtime_nsec);
+            add_record(&mut records, b"mtime", time.as_bytes());
+        }
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.extension(b"././@PaxHeader", EntryType::XHeader, &records)
+    }
+
+    /// An entry that says something about the next one.
+    fn extension(&mut self, name: &[u8], kind: EntryType, content: &[u8]) -> io::Result<()> {
+        let mut header = if kind == EntryType::XHeader {
+            Header::new_ustar()
+        } else {
+            Header::new_gnu()
+        };
+        fill(&mut header.as_old_mut().name, name);
+        header.set_entry_type(kind);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        let size = content.len() as u64;
+        header.set_size(size);
+        header.set_cksum();
+        self.out.write_all(header.as_bytes())?;
+        self.out.write_all(content)?;
+        self.pad(size)
+    }
+}
+
+/// The names in a directory, sorted.
+fn children(directory: &OwnedFd) -> io::Result<Vec<CString>> {
+    let readable = reopen(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+    let mut children = Vec::new();
+    for child in Dir::from_fd(readable)?.iter() {
+        let child = child?.file_name().to_owned();
+        if !matches!(child.to_bytes(), b"." | b"..") {
+            children.push(child);
+        }
+    }
+    children.sort();
+    Ok(children)
+}
+
+fn changed(name: &[u8]) -> io::Error {
+    journal::changed(Path::new(OsStr::from_bytes(name)))
+}
+
+/// The extended attributes of anything but a symlink, as PAX records.
+fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
+    let mut records = Vec::new();
+    if matches!(file_type(stat), SFlag::S_IFLNK | SFlag::S_IFSOCK) {
+        return Ok(records);
+    }
+    // A descriptor with O_PATH has no attributes itself.
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let names = match xattr::list_deref(&path) {
+        // The file system has none.
+        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => return Ok(records),
+        names => names?,
+    };
+    for name in names.filter(|name| belongs_to_volume(name.as_bytes())) {
+        if let Some(value) = xattr::get_deref(&path, &name)? {
+            let key = [&b"SCHILY.xattr."[..], &escape_name(name.as_bytes())].concat();
+            add_record(&mut records, &key, &value);
+        }
+    }
+    Ok(records)
+}
+
+/// The capabilities of a regular file, as a PAX record.
+fn capabilities(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
+    let mut records = Vec::new();
+    if file_type(stat) != SFlag::S_IFREG {
+        return Ok(records);
+    }
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    if let Some(mut value) = if_supported(xattr::get_deref(path, CAPABILITY))?.flatten() {
+        // Revision 3 ends with the root of a user namespace, which means nothing elsewhere: see capabilities(7).
+        if value.len() == 24 && value[3] == 3 {
+            value.truncate(20);
+            value[3] = 2;
+        }
+        let key = format!("SCHILY.xattr.{CAPABILITY}");
+        add_record(&mut records, key.as_bytes(), &value);
+    }
+    Ok(records)
+}
+
+/// Adds `LENGTH KEY=VALUE`; the length counts its own digits.
+fn add_record(records: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    let rest = key.len() + value.len() + 3;
+    let mut length = rest;
+    while rest + length.to_string().len() != length {
+        length = rest + length.to_string().len();
+    }
+    records.extend(length.to_string().into_bytes());
+    records.push(b' ');
+    records.extend(key);
+    records.push(b'=');
+    records.extend(value);
+    records.push(b'\n');
+}
+
+/// The content of a file, and its real size. Files in `/proc` and `/sys` report 0 or a page, whatever
+/// their content is. So a short file is read into memory, and a longer one with a wrong size is copied
+/// to a temporary file.
+fn with_size(file: File, reported_size: u64) -> io::Result<(Box<dyn Read>, u64)> {
+    let mut start = Vec::new();
+    read_to_end(&mut (&file).take(BUFFER_BYTES as u64), &mut start)?;
+    let read = start.len() as u64;
+    if read < BUFFER_BYTES as u64 {
+        return Ok((Box::new(io::Cursor::new(start)), read));
+    }
+    if reported_size > read {
+        return Ok((Box::new(io::Cursor::new(start).chain(file)), reported_size));
+    }
+    let mut copy = tempfile::tempfile()?;
+    copy.write_all(&start)?;
+    let size = read + read_to_end(&mut (&file).take(MAX_UNSIZED_BYTES), &mut copy)?;
+    copy.rewind()?;
+    Ok((Box::new(copy), size))
+}
+
+/// Copies until the end, or until reading would block.
+fn read_to_end(from: &mut impl Read, to: &mut impl Write) -> io::Result<u64> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut copied = 0;
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => return Ok(copied),
+            Ok(read) => {
+                to.write_all(buffer.get(..read).unwrap_or_default())?;
+                copied += read as u64;
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(copied),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn fill(field: &mut [u8; HEADER_NAME_BYTES], text: &[u8]) {
+    let length = text.len().min(HEADER_NAME_BYTES);
+    field[..length].copy_from_slice(&text[..length]);
+}
+
+/// Opens a file or directory for reading that was opened with `O_PATH`.
+fn reopen(file: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    open(path.as_str(), flags | OFlag::O_CLOEXEC, Mode::empty())
+}
+
+/// True for a directory on a pseudo file system, whose contents are not packed.
+pub fn is_pseudo_directory(file: &OwnedFd) -> bool {
+    fstat(file).is_ok_and(|stat| file_type(&stat) == SFlag::S_IFDIR) && is_pseudo_file_system(file)
+}
+
+/// True for `/proc`, `/sys` and the like, which contain no files of the container.
+fn is_pseudo_file_system(directory: &OwnedFd) -> bool {
+    use nix::sys::statfs::{
+        CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, DEVPTS_SUPER_MAGIC, PROC_SUPER_MAGIC, SYSFS_MAGIC,
+    };
+    let types = [
+        PROC_SUPER_MAGIC,
+        SYSFS_MAGIC,
+        CGROUP_SUPER_MAGIC,
+        CGROUP2_SUPER_MAGIC,
+        DEVPTS_SUPER_MAGIC,
+    ];
+    fstatfs(directory).is_ok_and(|stat| types.contains(&stat.filesystem_type()))
+}

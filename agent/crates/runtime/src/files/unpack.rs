@@ -1,0 +1,534 @@
+//! Unpacks a tar archive into a directory of a container.
+//!
+//! Never writes through a link: the kernel resolves parent directories below the container's root, the
+//! last component of a name is never followed, and an existing file is unlinked first. A directory never
+//! replaces another kind of file, nor the other way round.
+
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2};
+use nix::sys::stat::{
+    FchmodatFlags, Mode, SFlag, UtimensatFlags, fchmod, fchmodat, fstatat, futimens, makedev,
+    mkdirat, mknodat, utimensat,
+};
+use nix::sys::time::TimeSpec;
+use nix::unistd::{
+    Gid, LinkatFlags, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat,
+};
+use thiserror::Error;
+use wharfie_sys::namespace::is_mapped;
+use wharfie_sys::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_sys::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node, unescape_name};
+
+use super::Root;
+use super::path::{ContainerPath, file_name, file_type};
+
+/// An error while unpacking. Earlier entries of the archive stay in the container.
+#[derive(Debug, Error)]
+pub enum UnpackError {
+    #[error("the destination cannot be used")]
+    Destination(#[source] Errno),
+    #[error(transparent)]
+    Tar(#[from] TarError),
+    #[error("cannot read the archive")]
+    Read(#[source] io::Error),
+    #[error("the archive's entry `{name}` {problem}")]
+    Entry { name: String, problem: &'static str },
+    #[error("cannot write `{name}`")]
+    Write { name: String, source: io::Error },
+}
+
+/// Entries with their contents.
+pub trait Archive {
+    /// The next entry; `None` at the end.
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError>;
+
+    /// Writes the content of the current entry to a file.
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64>;
+
+    /// True if the current entry is a directory that is only there for those below it. An existing one keeps its owner
+    /// and mode.
+    fn is_parent(&self) -> bool {
+        false
+    }
+}
+
+impl<R: Read> Archive for Tarball<R> {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        Ok(Tarball::next(self)?)
+    }
+
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
+        Tarball::copy_content(self, file)
+    }
+}
+
+impl<A: Archive> Archive for &mut A {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        A::next(self)
+    }
+
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
+        A::copy_content(self, file)
+    }
+
+    fn is_parent(&self) -> bool {
+        A::is_parent(self)
+    }
+}
+
+/// Unpacks into an existing directory.
+pub fn unpack(root: &Root, path: &ContainerPath, content: impl Read) -> Result<(), UnpackError> {
+    unpack_with(root, path, Tarball::new(content), UnpackOptions::default())
+}
+
+/// Like [`unpack`], but the files and the directories that are created for them belong to the container's user. If that
+/// is root, they keep the owners in the archive, as in Docker.
+pub fn unpack_as_user(
+    root: &Root,
+    path: &ContainerPath,
+    content: impl Read,
+) -> Result<(), UnpackError> {
+    let Some(user) = root.user else {
+        return unpack(root, path, content);
+    };
+    let archive = OwnedByUser {
+        archive: Tarball::new(content),
+        root,
+        destination: path.cleaned.as_path(),
+        user,
+    };
+    unpack_with(root, path, archive, UnpackOptions::default())
+}
+
+/// An archive whose entries belong to one user. Reading an entry creates its missing parents for that user.
+struct OwnedByUser<'a, A> {
+    archive: A,
+    root: &'a Root,
+    destination: &'a Path,
+    user: (u32, u32),
+}
+
+impl<A: Archive> Archive for OwnedByUser<'_, A> {
+    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        let Some(mut entry) = self.archive.next()? else {
+            return Ok(None);
+        };
+        (entry.uid, entry.gid) = (self.user.0.into(), self.user.1.into());
+        let (uid, gid) = owner(self.root, &entry)?;
+        let path = entry_path(self.destination, &entry.name, &entry)?;
+        let is_missing =
+            |path: &&Path| matches!(self.root.open(path, OFlag::O_PATH), Err(Errno::ENOENT));
+        let missing: Vec<&Path> = path.ancestors().skip(1).take_while(is_missing).collect();
+        for parent in missing.into_iter().rev() {
+            let made = self.root.make_directory(parent).and_then(|directory| {
+                fchownat(&directory, "", Some(uid), Some(gid), AtFlags::AT_EMPTY_PATH)
+            });
+            made.map_err(|errno| write_error(&entry, errno))?;
+        }
+        Ok(Some(entry))
+    }
+
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
+        self.archive.copy_content(file)
+    }
+}
+
+/// Options for unpacking an archive. The default is that of `cp`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UnpackOptions {
+    /// The uid and gid of all files.
+    pub owner: Option<(u32, u32)>,
+    /// Existing directories get the owner and mode of the archive.
+    pub changes_directories: bool,
+    /// The destination gets the time of the entry `.`.
+    pub sets_own_time: bool,
+    /// All extended attributes are set, and the entry `.` changes the destination itself.
+    pub is_exact: bool,
+    /// The extended attributes that image layers carry are set. Otherwise only capabilities are.
+    pub sets_layer_xattrs: bool,
+    /// A directory replaces a file or a link, as in the archives of `ADD`.
+    pub replaces_files: bool,
+}
+
+/// Unpacks what [`pack_exactly`](super::pack::pack_exactly) has packed, or any other archive, into an empty root.
+pub fn unpack_exactly(root: &Root, archive: impl Archive) -> Result<(), UnpackError> {
+    let options = UnpackOptions {
+        owner: None,
+        changes_directories: true,
+        is_exact: true,
+        sets_own_time: true,
+        sets_layer_xattrs: false,
+        replaces_files: false,
+    };
+    unpack_with(root, &ContainerPath::new("/"), archive, options)
+}
+
+/// Like [`unpack`], with options, from any kind of archive.
+pub fn unpack_with(
+    root: &Root,
+    path: &ContainerPath,
+    mut archive: impl Archive,
+    options: UnpackOptions,
+) -> Result<(), UnpackError> {
+    let destination = path.cleaned.as_path();
+    let directory = root
+        .open(destination, OFlag::O_PATH | OFlag::O_DIRECTORY)
+        .map_err(UnpackError::Destination)?;
+    root.check_writable(&directory)
+        .map_err(UnpackError::Destination)?;
+    let mut directories = Vec::new();
+    let mut parent = None;
+    while let Some(mut entry) = archive.next()? {
+        if let Some((uid, gid)) = options.owner {
+            (entry.uid, entry.gid) = (uid.into(), gid.into());
+        }
+        if options.is_exact {
+            let xattrs = std::mem::take(&mut entry.xattrs).into_iter();
+            entry.xattrs = (xattrs.map(|(name, value)| (unescape_name(&name), value))).collect();
+        }
+        if options.sets_layer_xattrs {
+            entry.xattrs.retain(|name, _| belongs_to_layer(name));
+        }
+        unpack_entry(
+            root,
+            destination,
+            &entry,
+            &mut archive,
+            options,
+            &mut parent,
+        )?;
+        if matches!(entry.kind, TarKind::Directory) {
+            let path = entry_path(destination, &entry.name, &entry)?;
+            let xattrs = if options.is_exact || options.sets_layer_xattrs {
+                std::mem::take(&mut entry.xattrs)
+            } else {
+                BTreeMap::new()
+            };
+            directories.push((path, time_of(&entry), xattrs, entry.mode));
+        }
+    }
+    // Each file that was added has changed the time of its directory, and would have got its default access list.
+    for (path, time, xattrs, mode) in &directories {
+        if path == destination && !options.sets_own_time {
+            continue;
+        }
+        let directory = root
+            .open(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY)
+            .map_err(UnpackError::Destination)?;
+        set_xattrs(&directory, xattrs, *mode, path.as_os_str().as_bytes())?;
+        futimens(&directory, time, time).map_err(UnpackError::Destination)?;
+    }
+    Ok(())
+}
+
+fn time_of(entry: &TarEntry) -> TimeSpec {
+    TimeSpec::new(entry.modified.0, entry.modified.1.into())
+}
+
+fn unpack_entry(
+    root: &Root,
+    destination: &Path,
+    entry: &TarEntry,
+    content: &mut impl Archive,
+    options: UnpackOptions,
+    last_parent: &mut Option<(PathBuf, OwnedFd)>,
+) -> Result<(), UnpackError> {
+    let write_error = |error: Errno| write_error(entry, error);
+    let path = entry_path(destination, &entry.name, entry)?;
+    if path == destination {
+        return if options.is_exact {
+            set_destination(root, destination, entry)
+        } else {
+            Ok(())
+        };
+    }
+    let parent = path.parent().unwrap_or(destination);
+    // Most entries are in the same directory as the one before.
+    let parent_directory = match last_parent.take() {
+        Some((last, directory)) if last == parent => directory,
+        _ => root.make_directory(parent).map_err(write_error)?,
+    };
+    let (_, parent_directory) = last_parent.insert((parent.to_owned(), parent_directory));
+    let parent = parent_directory.as_fd();
+    let name = file_name(&path).map_err(write_error)?;
+    let is_file = matches!(entry.kind, TarKind::File { .. });
+    let exists = !is_file && remove_existing(parent, name, entry, options)? == Existing::Directory;
+    if exists && (!options.changes_directories || content.is_parent()) {
+        return Ok(());
+    }
+    let (uid, gid) = owner(root, entry)?;
+    let mode = Mode::from_bits_truncate(entry.mode);
+    let time = time_of(entry);
+    let set_metadata = |file: &OwnedFd| {
+        // The mode after the owner: a change of the owner clears the setuid bit.
+        fchown(file, Some(uid), Some(gid))?;
+        fchmod(file, mode)?;
+        futimens(file, &time, &time)
+    };
+    let make_node = |kind: SFlag, device: u64| {
+        mknodat(parent, name, kind, Mode::from_bits_truncate(0o600), device)?;
+        fchownat(
+            parent,
+            name,
+            Some(uid),
+            Some(gid),
+            AtFlags::AT_SYMLINK_NOFOLLOW,
+        )?;
+        if options.is_exact || options.sets_layer_xattrs {
+            set_on_node(parent, name, &entry.xattrs)
+                .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
+        }
+        // Not followed, because a process in the container may have replaced it by a link.
+        fchmodat(parent, name, mode, FchmodatFlags::NoFollowSymlink)?;
+        utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink)
+    };
+    match &entry.kind {
+        TarKind::Directory if exists => open_directory(parent, name)
+            .and_then(|directory| set_metadata(&directory))
+            .map_err(write_error),
+        TarKind::Directory => mkdirat(parent, name, Mode::from_bits_truncate(0o700))
+            .and_then(|()| open_directory(parent, name))
+            .and_then(|directory| set_metadata(&directory))
+            .map_err(write_error),
+        TarKind::File { .. } => {
+            let mut file = File::from(create_file(parent, name, entry)?);
+            content
+                .copy_content(&mut file)
+                .map_err(|source| UnpackError::Write {
+                    name: printable(&entry.name),
+                    source,
+                })?;
+            let file = OwnedFd::from(file);
+            set_metadata(&file).map_err(write_error)?;
+            if options.is_exact || options.sets_layer_xattrs {
+                return set_xattrs(&file, &entry.xattrs, entry.mode, &entry.name);
+            }
+            set_capabilities(&file, entry)
+        }
+        TarKind::Symlink { target } => {
+            let target = CString::new(target.as_slice()).map_err(|_| write_error(Errno::EINVAL))?;
+            let link = || {
+                symlinkat(target.as_c_str(), parent, name)?;
+                fchownat(
+                    parent,
+                    name,
+                    Some(uid),
+                    Some(gid),
+                    AtFlags::AT_SYMLINK_NOFOLLOW,
+                )?;
+                utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink)
+            };
+            link().map_err(write_error)
+        }
+        TarKind::HardLink { target } => {
+            let target = entry_path(destination, target, entry)?;
+            let link = || {
+                let target_parent = root.open(
+                    target.parent().unwrap_or(destination),
+                    OFlag::O_PATH | OFlag::O_DIRECTORY,
+                )?;
+                linkat(
+                    &target_parent,
+                    file_name(&target)?,
+                    parent,
+                    name,
+                    LinkatFlags::empty(),
+                )
+            };
+            link().map_err(write_error)
+        }
+        TarKind::Fifo => make_node(SFlag::S_IFIFO, 0).map_err(write_error),
+        TarKind::CharDevice { major, minor } => {
+            make_node(SFlag::S_IFCHR, makedev((*major).into(), (*minor).into()))
+                .map_err(write_error)
+        }
+        TarKind::BlockDevice { major, minor } => {
+            make_node(SFlag::S_IFBLK, makedev((*major).into(), (*minor).into()))
+                .map_err(write_error)
+        }
+    }
+}
+
+/// Gives the destination the owner and mode of the entry `.`.
+fn set_destination(root: &Root, destination: &Path, entry: &TarEntry) -> Result<(), UnpackError> {
+    let (uid, gid) = owner(root, entry)?;
+    let change = || {
+        let directory = root.open(destination, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        fchown(&directory, Some(uid), Some(gid))?;
+        fchmod(&directory, Mode::from_bits_truncate(entry.mode))
+    };
+    change().map_err(|error| write_error(entry, error))
+}
+
+/// The path of a name in the archive; an absolute name is relative to the destination, too.
+fn entry_path(destination: &Path, name: &[u8], entry: &TarEntry) -> Result<PathBuf, UnpackError> {
+    let mut path = destination.to_owned();
+    for part in name.split(|byte| *byte == b'/') {
+        match part {
+            b"" | b"." => {}
+            b".." => {
+                return Err(UnpackError::Entry {
+                    name: printable(&entry.name),
+                    problem: "has `..` in a name",
+                });
+            }
+            part => path.push(OsStr::from_bytes(part)),
+        }
+    }
+    Ok(path)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Nothing,
+    /// The entry is a directory that exists already. It keeps its owner and mode.
+    Directory,
+}
+
+/// Unlinks an existing file in the place of an entry.
+fn remove_existing(
+    parent: BorrowedFd,
+    name: &OsStr,
+    entry: &TarEntry,
+    options: UnpackOptions,
+) -> Result<Existing, UnpackError> {
+    let refuse = |problem| {
+        Err(UnpackError::Entry {
+            name: printable(&entry.name),
+            problem,
+        })
+    };
+    let stat = match fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+        Err(Errno::ENOENT) => return Ok(Existing::Nothing),
+        stat => stat.map_err(|error| write_error(entry, error))?,
+    };
+    match (file_type(&stat), &entry.kind) {
+        (SFlag::S_IFDIR, TarKind::Directory) => Ok(Existing::Directory),
+        (SFlag::S_IFDIR, _) => refuse("cannot overwrite a directory with a non-directory"),
+        (_, TarKind::Directory) if !options.replaces_files => {
+            refuse("cannot overwrite a non-directory with a directory")
+        }
+        _ if is_mount_point(parent, name) => {
+            refuse("cannot replace a file that is mounted into the container: change its source")
+        }
+        _ => {
+            unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)
+                .map_err(|error| write_error(entry, error))?;
+            Ok(Existing::Nothing)
+        }
+    }
+}
+
+/// Outside of the container's mount namespace, unlink(2) would not fail for a mount point, but detach the mount.
+fn is_mount_point(parent: BorrowedFd, name: &OsStr) -> bool {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_XDEV);
+    matches!(openat2(parent, name, how), Err(Errno::EXDEV))
+}
+
+/// Creates a regular file. Most are new, so it looks for an existing one only afterwards.
+fn create_file(parent: BorrowedFd, name: &OsStr, entry: &TarEntry) -> Result<OwnedFd, UnpackError> {
+    let flags =
+        OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let create = || openat(parent, name, flags, Mode::from_bits_truncate(0o600));
+    let created = match create() {
+        Err(Errno::EEXIST) => {
+            remove_existing(parent, name, entry, UnpackOptions::default()).map(|_| create())?
+        }
+        created => created,
+    };
+    created.map_err(|error| write_error(entry, error))
+}
+
+fn open_directory(parent: BorrowedFd, name: &OsStr) -> nix::Result<OwnedFd> {
+    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    openat(parent, name, flags, Mode::empty())
+}
+
+/// Refuses the id 2^32 - 1: for chown(2) it means "unchanged", which would leave the file to root.
+fn owner(root: &Root, entry: &TarEntry) -> Result<(Uid, Gid), UnpackError> {
+    let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
+    match (id(entry.uid), id(entry.gid)) {
+        (Some(uid), Some(gid)) if !is_mapped(uid, gid) => Err(UnpackError::Entry {
+            name: printable(&entry.name),
+            problem: "has an owner beyond the user's ranges in /etc/subuid and /etc/subgid",
+        }),
+        (Some(uid), Some(gid)) => {
+            let (uid, gid) =
+                (root.ids).map_or((uid, gid), |ids| (ids.host_uid(uid), ids.host_gid(gid)));
+            Ok((Uid::from_raw(uid), Gid::from_raw(gid)))
+        }
+        _ => Err(UnpackError::Entry {
+            name: printable(&entry.name),
+            problem: "has an invalid uid or gid",
+        }),
+    }
+}
+
+/// Sets file capabilities; other extended attributes belong to the host where the archive was made.
+fn set_capabilities(file: &OwnedFd, entry: &TarEntry) -> Result<(), UnpackError> {
+    use xattr::FileExt as _;
+
+    const CAPABILITY: &str = "security.capability";
+    let Some(value) = entry.xattrs.get(CAPABILITY.as_bytes()) else {
+        return Ok(());
+    };
+    file.try_clone()
+        .and_then(|file| File::from(file).set_xattr(CAPABILITY, value))
+        .map_err(|source| UnpackError::Write {
+            name: printable(&entry.name),
+            source,
+        })
+}
+
+/// Sets the extended attributes that belong to the file itself.
+fn set_xattrs(
+    file: &OwnedFd,
+    xattrs: &BTreeMap<Vec<u8>, Vec<u8>>,
+    mode: u32,
+    name: &[u8],
+) -> Result<(), UnpackError> {
+    use xattr::FileExt as _;
+
+    if xattrs.is_empty() {
+        return Ok(());
+    }
+    let set = || -> io::Result<()> {
+        let file = File::from(file.try_clone()?);
+        for (key, value) in xattrs.iter().filter(|(key, _)| belongs_to_volume(key)) {
+            match file.set_xattr(OsStr::from_bytes(key), value) {
+                // The file system has none.
+                Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {}
+                set => set?,
+            }
+        }
+        // An ACL overwrites the permission bits.
+        Ok(fchmod(&file, Mode::from_bits_truncate(mode))?)
+    };
+    set().map_err(|source| UnpackError::Write {
+        name: printable(name),
+        source,
+    })
+}
+
+fn write_error(entry: &TarEntry, error: Errno) -> UnpackError {
+    UnpackError::Write {
+        name: printable(&entry.name),
+        source: error.into(),
+    }
+}
+
+/// The name without control characters, which would control the user's terminal.
+fn printable(name: &[u8]) -> String {
+    let name = name.get(..256).unwrap_or(name);
+    String::from_utf8_lossy(name).replace(char::is_control, "?")
+}

@@ -1,0 +1,255 @@
+//! The container runtime of one host: bundle → shim → process → exit, with exec, attach and logs.
+//!
+//!     prepare ──► create ──────────► start ──► … ──► exit ──► remove
+//!     (bundle)   (shim, namespaces,  (gate
+//!                 waits at a gate)    opens)
+//!
+//! Between `create` and `start` the process waits inside its namespaces, so that the caller can
+//! connect its network. All state is on disk and in the kernel: after the agent was killed, `list`
+//! finds the containers and their shims again.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub mod apparmor;
+pub mod capability;
+pub mod cdi;
+pub mod cgroup_parent;
+pub mod device;
+pub mod health;
+pub mod log;
+pub mod oci;
+pub mod seccomp;
+pub mod shim;
+pub mod spec;
+pub mod user;
+
+mod cgroup;
+mod cgroup_probe;
+mod confine;
+mod cpus;
+mod driver;
+mod exec;
+pub mod files;
+mod hook;
+mod init;
+mod kernel;
+mod memfd_exe;
+mod overlay;
+mod process;
+mod program;
+mod protocol;
+mod record;
+mod rlimit;
+mod rootdir;
+mod rootfs;
+mod runtime;
+mod runtime_error;
+mod session;
+mod shim_connection;
+mod spawner;
+mod sysctl;
+mod user_namespace;
+
+pub use cgroup::shims::KeptShimCgroup;
+pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_limits};
+pub use cgroup_probe::unsupported_limits;
+pub use confine::confine_self;
+pub use cpus::{too_many_cpus, unavailable_cpuset};
+pub use driver::Containers;
+pub use session::{AttachInput, AttachOutput, ExecControl, ExecSession};
+pub use sysctl::every_group;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use crate::oci::Spec;
+use scheduler::model::id::{ContainerId, TaskId};
+use scheduler::model::run::Exit;
+use scheduler::model::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Everything that `prepare` stores and `create` needs to make a container.
+#[derive(Clone, Debug)]
+pub struct Bundle {
+    /// The OCI runtime configuration. `root.path` is ignored: the root is the overlay of `layers`.
+    pub spec: Spec,
+    /// The image that the layers belong to; `None` for a container without an image.
+    pub image: Option<ContainerImage>,
+    /// Directories of the image's layers, uppermost first.
+    pub layers: Vec<PathBuf>,
+    /// Layers of other images that are mounted in the container; kept from garbage collection.
+    pub mounted_layers: Vec<PathBuf>,
+    /// Settings that this host does not support and that were left out, one sentence each.
+    pub warnings: Vec<String>,
+    /// Sent to stop the container when the caller names no signal.
+    pub stop_signal: i32,
+    /// Runs a small init as process 1 that forwards signals and reaps orphans.
+    pub init: bool,
+    pub log: LogOptions,
+    /// Controls if, and for how long, the standard input is kept open for attaching.
+    pub stdin: Stdin,
+}
+
+/// The image that a container was prepared from. It is kept as long as the container exists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerImage {
+    /// `sha256:…`
+    pub id: String,
+    /// The name at that time; by now it may refer to another image.
+    pub name: String,
+}
+
+/// The images and layers that a container uses, which garbage collection must keep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImageUse {
+    pub image: Option<ContainerImage>,
+    /// Directories of layers.
+    pub layers: Vec<PathBuf>,
+}
+
+/// The places that a container's output goes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogOptions {
+    /// `None`: no log is kept.
+    pub files: Option<LogFiles>,
+    /// The receiver of a copy of the files' lines.
+    #[serde(default)]
+    pub forwarding: Option<log::LogForwarding>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogFiles {
+    /// Bytes after which a file is rotated.
+    pub max_size: u64,
+    /// Number of files kept, the current one included.
+    pub max_files: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stdin {
+    /// `/dev/null`.
+    Closed,
+    Open,
+    /// Closed when the first attached client disconnects.
+    OpenOnce,
+}
+
+/// The state of a container on this host.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ObservedContainer {
+    pub id: ContainerId,
+    /// The task of the latest run; `None` if the container was never created.
+    pub task: Option<TaskId>,
+    pub phase: Phase,
+    /// `None` also if the bundle record is damaged.
+    pub image: Option<ContainerImage>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Phase {
+    /// The bundle exists; no process runs.
+    Prepared,
+    /// The process waits at the gate.
+    Created {
+        pid: u32,
+    },
+    Running {
+        pid: u32,
+        started_at: Timestamp,
+    },
+    Ended(Exit),
+}
+
+/// Sent once for each run that ends while this agent watches it.
+#[derive(Clone, Debug)]
+pub struct ExitEvent {
+    pub container: ContainerId,
+    pub task: TaskId,
+    pub exit: Exit,
+}
+
+/// A program to run in a running container, with the container's own confinement.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ExecRequest {
+    pub args: Vec<String>,
+    /// Added to the container's environment, as `KEY=VALUE`.
+    pub env: Vec<String>,
+    pub working_dir: Option<String>,
+    /// As in [`ContainerSpec::user`](scheduler::model::container::ContainerSpec::user).
+    pub user: Option<String>,
+    pub tty: bool,
+    pub privileged: bool,
+    /// Rows and columns.
+    pub size: Option<(u16, u16)>,
+}
+
+/// The result of `create`: a container whose process waits at the gate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Created {
+    /// Process 1 of the container, as a pid of the host; `/proc/PID/ns/net` is its network namespace.
+    pub pid: u32,
+}
+
+/// The resources that a container uses at this moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    pub cpu_nanos: u64,
+    pub cpu_user_nanos: u64,
+    pub cpu_system_nanos: u64,
+    /// One number for each CPU; empty on cgroup v2, which does not count them.
+    pub cpu_nanos_each: Vec<u64>,
+    pub throttling: Throttling,
+    /// Bytes, page cache included.
+    pub memory: u64,
+    /// Bytes of page cache that could be dropped at once.
+    pub memory_inactive_file: u64,
+    /// The highest usage so far, in bytes; `None` on cgroup v2.
+    pub memory_max: Option<u64>,
+    /// Every line of the kernel's `memory.stat`.
+    pub memory_details: BTreeMap<String, u64>,
+    /// Bytes; `None` without a limit.
+    pub memory_limit: Option<u64>,
+    pub pids: u64,
+    pub pids_limit: Option<u64>,
+    /// Bytes since the start.
+    pub io_read: u64,
+    pub io_written: u64,
+}
+
+/// The CPU throttling of a container: how often its CPU limit made it wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Throttling {
+    pub periods: u64,
+    pub throttled_periods: u64,
+    pub throttled_nanos: u64,
+}
+
+/// The current log file in a container's directory.
+const LOG: &str = "log";
+
+#[derive(Debug, thiserror::Error)]
+pub enum ContainerError {
+    #[error("container {id} does not exist")]
+    Unknown { id: ContainerId },
+    #[error(
+        "container {id} cannot be used because {path} is missing or damaged: restart the container or deploy it again, which writes a new one"
+    )]
+    Damaged { id: ContainerId, path: PathBuf },
+    #[error("container {id} is not running")]
+    NotRunning { id: ContainerId },
+    #[error("container {id} is already running")]
+    AlreadyRunning { id: ContainerId },
+    #[error("the program has no terminal")]
+    NoTerminal,
+    /// A program could not be started; `code` is what Docker would exit with, 125 to 127.
+    #[error("{message}")]
+    Start { code: i32, message: String },
+    #[error("cannot {action} {path}")]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("the shim of container {id} does not respond: {reason}")]
+    Shim { id: ContainerId, reason: String },
+}

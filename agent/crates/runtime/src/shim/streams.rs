@@ -1,0 +1,248 @@
+//! The shim's ends of the container's standard streams.
+//!
+//! Output goes to the log and to all attached clients. While an attached client is too far behind, the
+//! shim reads nothing: the pipe fills, and the container waits for its reader, as it would in a
+//! shell. The log delays the container only for the time of a write to the disk.
+//!
+//!     quiet ──a read fills the buffer──► busy: a large buffer, a large pipe
+//!       └◄──[`ContainerStreams::release_memory`], after a while without output──┘
+
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::unistd::{read, write};
+use wharfie_sys::clock::wall_time;
+
+use super::would_block;
+use crate::Stdin;
+use crate::kernel;
+use crate::log::{LogWriter, Stream};
+use crate::protocol::StreamTag;
+use crate::runtime_error::{ErrorContext, RuntimeError};
+
+// Above this, the shim reads no more input from clients until the container has read some.
+const MAX_PENDING_INPUT_BYTES: usize = 256 * 1024;
+
+/// Enough for a program that writes a few lines now and then, as most do.
+const QUIET_READ_BYTES: usize = 4 * 1024;
+/// With larger reads, the data would leave the processor's cache before it is in the log.
+const BUSY_READ_BYTES: usize = 128 * 1024;
+/// The program fills one half of its pipe while the shim writes the other half to the log.
+const BUSY_PIPE_BYTES: i32 = 256 * 1024;
+
+pub(super) struct ContainerStreams {
+    sources: Vec<OutputSource>,
+    /// The output that was read last.
+    buffer: Vec<u8>,
+    log: Option<LogWriter>,
+    stdin: Stdin,
+    input: Option<OwnedFd>,
+    /// Input from clients that the container has not read yet.
+    pending: Vec<u8>,
+    /// True if the input is to be closed once `pending` is empty.
+    closing: bool,
+    terminal: bool,
+}
+
+struct OutputSource {
+    fd: OwnedFd,
+    stream: Stream,
+}
+
+/// The result of reading from an output.
+pub(super) enum OutputRead<'a> {
+    Data(StreamTag, &'a [u8]),
+    WouldBlock,
+    Eof,
+}
+
+impl ContainerStreams {
+    pub(super) fn new(log: Option<LogWriter>, stdin: Stdin) -> Self {
+        Self {
+            sources: Vec::new(),
+            buffer: vec![0; QUIET_READ_BYTES],
+            log,
+            stdin,
+            input: None,
+            pending: Vec::new(),
+            closing: false,
+            terminal: false,
+        }
+    }
+
+    pub(super) fn add_source(&mut self, fd: OwnedFd, stream: Stream) -> Result<(), RuntimeError> {
+        set_nonblocking(&fd)?;
+        self.sources.push(OutputSource { fd, stream });
+        Ok(())
+    }
+
+    pub(super) fn set_input(&mut self, fd: OwnedFd) -> Result<(), RuntimeError> {
+        set_nonblocking(&fd)?;
+        self.input = Some(fd);
+        Ok(())
+    }
+
+    /// Sets the engine's end of the container's terminal, for output and input.
+    pub(super) fn set_terminal(&mut self, master: OwnedFd) -> Result<(), RuntimeError> {
+        let input = master.try_clone().context("duplicate terminal", "")?;
+        self.set_input(input)?;
+        self.terminal = true;
+        self.add_source(master, Stream::Stdout)
+    }
+
+    pub(super) fn resize(&self, rows: u16, columns: u16) -> Result<(), RuntimeError> {
+        match self.input.as_ref().filter(|_| self.terminal) {
+            Some(terminal) => kernel::set_terminal_size(terminal, rows, columns)
+                .context("resize the terminal", ""),
+            None => Err(RuntimeError::new(
+                "resize",
+                "",
+                "the container has no terminal",
+            )),
+        }
+    }
+
+    pub(super) fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.sources.iter().map(|source| source.fd.as_fd())
+    }
+
+    /// Reads from the source with this index, and writes the data to the log.
+    pub(super) fn read(&mut self, index: usize) -> OutputRead<'_> {
+        let Some(source) = self.sources.get(index) else {
+            return OutputRead::WouldBlock;
+        };
+        let mut length = match read(&source.fd, &mut self.buffer) {
+            Ok(length) if length > 0 => length,
+            Err(errno) if would_block(errno) => return OutputRead::WouldBlock,
+            // The end; a terminal returns EIO once no process has it open.
+            Ok(_) | Err(_) => {
+                self.sources.remove(index);
+                return OutputRead::Eof;
+            }
+        };
+        if length == self.buffer.len() && !self.is_busy() {
+            self.buffer.resize(BUSY_READ_BYTES, 0);
+            // A terminal has no pipe, and the kernel may refuse: the output only takes longer then.
+            let _ = fcntl(&source.fd, FcntlArg::F_SETPIPE_SZ(BUSY_PIPE_BYTES));
+            // One write to the log for all that has waited.
+            length += read(&source.fd, &mut self.buffer[length..]).unwrap_or(0);
+        }
+        let (stream, data) = (source.stream, &self.buffer[..length]);
+        if let Some(log) = &mut self.log {
+            // If the disk is full, log lines are lost, but the container keeps running.
+            let _ = log.write(stream, data, wall_time());
+        }
+        let tag = match stream {
+            Stream::Stdout => StreamTag::Stdout,
+            Stream::Stderr => StreamTag::Stderr,
+        };
+        OutputRead::Data(tag, data)
+    }
+
+    /// True while the buffers have the size for much output.
+    pub(super) fn is_busy(&self) -> bool {
+        self.buffer.len() > QUIET_READ_BYTES
+    }
+
+    /// Frees the memory that a burst of output needed.
+    pub(super) fn release_memory(&mut self) {
+        self.buffer = vec![0; QUIET_READ_BYTES];
+        if let Some(log) = &mut self.log {
+            log.release_memory();
+        }
+        kernel::release_memory();
+    }
+
+    pub(super) fn finish_log(&mut self) {
+        if let Some(log) = &mut self.log {
+            let _ = log.finish(wall_time());
+        }
+    }
+
+    /// The input's descriptor while input is waiting to be written.
+    pub(super) fn blocked_input(&self) -> Option<BorrowedFd<'_>> {
+        self.input
+            .as_ref()
+            .filter(|_| !self.pending.is_empty())
+            .map(AsFd::as_fd)
+    }
+
+    /// True if the shim reads more input from clients.
+    pub(super) fn accepts_input(&self) -> bool {
+        self.pending.len() < MAX_PENDING_INPUT_BYTES
+    }
+
+    pub(super) fn write_input(&mut self, bytes: &[u8]) {
+        // Without an open standard input, the clients' input is discarded.
+        if self.stdin == Stdin::Closed || self.input.is_none() || self.closing {
+            return;
+        }
+        self.pending.extend_from_slice(bytes);
+        self.flush_input();
+    }
+
+    /// Writes pending input to the container until its pipe is full.
+    pub(super) fn flush_input(&mut self) {
+        let Some(input) = &self.input else {
+            return;
+        };
+        while !self.pending.is_empty() {
+            match write(input, &self.pending) {
+                Ok(length) => drop(self.pending.drain(..length)),
+                Err(Errno::EINTR) => {}
+                Err(Errno::EAGAIN) => return,
+                // The container has closed its standard input.
+                Err(_) => self.pending.clear(),
+            }
+        }
+        if self.closing {
+            self.input = None;
+        }
+    }
+
+    /// An attached client has disconnected, or has ended its input. A terminal stays open for the next client:
+    /// users detach from it and come back.
+    pub(super) fn input_client_done(&mut self) {
+        if self.stdin == Stdin::OpenOnce && !self.terminal {
+            self.closing = true;
+            self.flush_input();
+        }
+    }
+}
+
+fn set_nonblocking(fd: &OwnedFd) -> Result<(), RuntimeError> {
+    fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
+        .map(drop)
+        .context("configure stream", "")
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::unistd::pipe2;
+
+    use super::*;
+
+    #[test]
+    fn much_output_is_read_at_once_until_it_is_quiet_again() {
+        let (output, program) = pipe2(OFlag::O_CLOEXEC).unwrap();
+        let mut streams = ContainerStreams::new(None, Stdin::Closed);
+        streams.add_source(output, Stream::Stdout).unwrap();
+        let mut check = |written: usize, is_busy: bool| {
+            let text: Vec<u8> = (0..written).map(|at| (at % 251) as u8).collect();
+            write(&program, &text).unwrap();
+            let OutputRead::Data(tag, data) = streams.read(0) else {
+                panic!("no output");
+            };
+            assert!(tag == StreamTag::Stdout && data == text, "{written}");
+            assert_eq!(streams.is_busy(), is_busy);
+            if written > QUIET_READ_BYTES {
+                streams.release_memory();
+            }
+        };
+        check(10, false);
+        check(60_000, true);
+        check(10, false);
+        check(QUIET_READ_BYTES - 1, false);
+    }
+}

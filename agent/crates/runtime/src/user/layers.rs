@@ -1,0 +1,163 @@
+//! Resolves a path in an overlay of layers without mounting it.
+//!
+//!     layers, uppermost first      path                     result
+//!     a/etc/passwd (0:0)           /etc/passwd              deleted: a whiteout hides b's
+//!     b/etc/passwd                 /etc/group               b/etc/group
+//!     b/etc/group
+//!
+//! A path is resolved one component at a time, and only through real directories. A symlink of the image is
+//! resolved within the layers, and never leads outside of them.
+
+use std::ffi::OsString;
+use std::fs::{self, Metadata};
+use std::io::Read;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Component, Path, PathBuf};
+
+use wharfie_sys::xattrs::overlay_opaque;
+
+/// The kernel's limit for symlinks in one path. Source: path_resolution(7).
+const MAX_LINKS: u32 = 40;
+
+/// Account files have a few kilobytes; a larger one is not read at all.
+const MAX_BYTES: u64 = 16 << 20;
+
+/// Reads the regular file that an overlay of `layers` (uppermost first) has at `path`.
+///
+/// `None` if it does not exist, is larger than 16 MiB, or cannot be read.
+pub fn read(layers: &[PathBuf], path: &Path) -> Option<Vec<u8>> {
+    let (file, metadata) = find(layers, path)?;
+    if metadata.len() > MAX_BYTES {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    fs::File::open(file)
+        .ok()?
+        .take(MAX_BYTES)
+        .read_to_end(&mut bytes)
+        .ok()?;
+    Some(bytes)
+}
+
+/// The directories that an overlay of `layers` (uppermost first) merges at `path`, or the single file that it
+/// has there; empty if neither exists.
+pub fn locate(layers: &[PathBuf], path: &Path) -> Vec<PathBuf> {
+    match walk(layers, path) {
+        Some(OverlayEntry::Directory(merged)) => merged,
+        Some(OverlayEntry::File(file, _)) => vec![file],
+        Some(OverlayEntry::Link(_) | OverlayEntry::Special(_)) | None => Vec::new(),
+    }
+}
+
+/// One component of a path in the overlay.
+pub enum OverlayEntry {
+    /// The directories that are merged, uppermost first.
+    Directory(Vec<PathBuf>),
+    File(PathBuf, Metadata),
+    /// A symlink: the link itself, not its target.
+    Link(PathBuf),
+    /// A FIFO, socket or device.
+    Special(PathBuf),
+}
+
+fn find(layers: &[PathBuf], path: &Path) -> Option<(PathBuf, Metadata)> {
+    match walk(layers, path)? {
+        OverlayEntry::File(file, metadata) => Some((file, metadata)),
+        OverlayEntry::Directory(_) | OverlayEntry::Link(_) | OverlayEntry::Special(_) => None,
+    }
+}
+
+fn walk(layers: &[PathBuf], path: &Path) -> Option<OverlayEntry> {
+    // The merged directories from the root down to the current one, so that `..` is a pop.
+    let mut stack = vec![layers.to_vec()];
+    let mut todo = components(path);
+    let mut links = 0;
+    while let Some(component) = todo.pop() {
+        let PathStep::Into(name) = component else {
+            stack.truncate(if matches!(component, PathStep::Root) {
+                1
+            } else {
+                (stack.len() - 1).max(1)
+            });
+            continue;
+        };
+        match look_up(stack.last()?, &name)? {
+            OverlayEntry::Directory(merged) => stack.push(merged),
+            OverlayEntry::File(file, metadata) => {
+                return todo
+                    .is_empty()
+                    .then_some(OverlayEntry::File(file, metadata));
+            }
+            OverlayEntry::Special(_) => return None,
+            OverlayEntry::Link(link) => {
+                links += 1;
+                if links > MAX_LINKS {
+                    return None;
+                }
+                todo.extend(components(&fs::read_link(link).ok()?));
+            }
+        }
+    }
+    stack.pop().map(OverlayEntry::Directory)
+}
+
+enum PathStep {
+    Root,
+    Up,
+    Into(OsString),
+}
+
+/// The components of a path in reverse order.
+fn components(path: &Path) -> Vec<PathStep> {
+    path.components()
+        .rev()
+        .filter_map(|component| match component {
+            Component::RootDir => Some(PathStep::Root),
+            Component::ParentDir => Some(PathStep::Up),
+            Component::Normal(name) => Some(PathStep::Into(name.to_owned())),
+            Component::CurDir | Component::Prefix(_) => None,
+        })
+        .collect()
+}
+
+/// Finds a name in merged directories, as overlayfs does.
+pub fn look_up(merged: &[PathBuf], name: &OsString) -> Option<OverlayEntry> {
+    let mut directories = Vec::new();
+    for directory in merged {
+        let path = directory.join(name);
+        let Ok(metadata) = fs::symlink_metadata(&path) else {
+            continue;
+        };
+        let kind = metadata.file_type();
+        if kind.is_dir() {
+            let opaque = is_opaque(&path);
+            directories.push(path);
+            if opaque {
+                break;
+            }
+            continue;
+        }
+        // Any other file ends the merge, and is visible only if no directory above hides it. A whiteout
+        // (a character device 0:0) means that the name does not exist.
+        let whiteout = kind.is_char_device() && metadata.rdev() == 0;
+        if !directories.is_empty() || whiteout {
+            break;
+        }
+        return Some(if kind.is_symlink() {
+            OverlayEntry::Link(path)
+        } else if kind.is_file() {
+            OverlayEntry::File(path, metadata)
+        } else {
+            OverlayEntry::Special(path)
+        });
+    }
+    (!directories.is_empty()).then_some(OverlayEntry::Directory(directories))
+}
+
+/// True if the directory hides those of the same name in the layers below.
+pub fn is_opaque(directory: &Path) -> bool {
+    xattr::get(directory, overlay_opaque()).is_ok_and(|value| value.as_deref() == Some(b"y"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,608 @@
+//! Volumes: directories whose data outlives containers.
+//!
+//!     root/<name>/volume.json    the volume's record, with a second one in `volume.json.copy`: see [`durable`]
+//!     root/<name>/_data/         its data, and the mount point for its `driver_opts`
+//!     root/<name>/subpaths/…     bind mounts of subdirectories, for containers that use `subpath`
+//!     root/<name>/populating     exists while the volume is being filled from an image
+//!     root/.removing-<name>/     a volume that is being deleted
+//!     root/.copy-<id>/           a copy of a volume's data that is not complete yet: see [`staging`]
+//!     root/.restored-<name>/     a volume of a backup, which the next start puts in place
+//!
+//! | module | what it does | pure |
+//! |---|---|---|
+//! | [`options`] | translates `driver_opts` to arguments of mount(2) | yes |
+//! | [`mounts`] | mounts and unmounts, by the kernel's mount table | |
+//! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
+//! | [`populate`] | fills a new volume from an image | |
+//! | [`staging`] | replaces the data of a volume in one step | |
+//!
+//! There are no reference counts: the caller knows which containers use a volume.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
+
+pub mod secret;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use scheduler::model::id::ContainerId;
+use scheduler::model::time::Timestamp;
+use scheduler::model::volume::VolumeSpec;
+use scheduler::sha256::Sha256;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use wharfie_sys::durable;
+use wharfie_sys::tasks::blocking;
+
+use options::MountOptions;
+
+mod abandoned;
+mod by_name;
+mod mounts;
+mod options;
+mod populate;
+mod staging;
+
+pub use abandoned::Replica;
+pub use by_name::MountByName;
+pub use staging::{StagedVolume, install_restored};
+
+/// The record of a volume, as stored in `volume.json`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoredVolume {
+    pub spec: VolumeSpec,
+    /// `None` for a named volume.
+    pub anonymous: Option<AnonymousOwner>,
+    /// Other containers that have mounted the anonymous volume by its name, the latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounted_by: Vec<MountByName>,
+    pub created_at: Timestamp,
+}
+
+impl StoredVolume {
+    fn anonymous(name: String, owner: AnonymousOwner, created_at: Timestamp) -> Self {
+        let spec = VolumeSpec {
+            name,
+            driver: "local".to_owned(),
+            ..VolumeSpec::default()
+        };
+        Self {
+            spec,
+            anonymous: Some(owner),
+            mounted_by: Vec::new(),
+            created_at,
+        }
+    }
+}
+
+/// The container and the mount point that an anonymous volume belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnonymousOwner {
+    pub container: ContainerId,
+    /// Absolute path in the container.
+    pub target: String,
+    /// The container that had it before. It takes it back if it runs again, as after a failed update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<ContainerId>,
+    /// The containers that had it before that one, the latest first. A cluster that is restored from a backup runs one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<ContainerId>,
+    /// `None` for a container without a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<Replica>,
+    /// The container was removed although no user had asked for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_abandoned: bool,
+}
+
+impl AnonymousOwner {
+    fn new(container: &ContainerId, target: &str) -> Self {
+        Self {
+            container: container.clone(),
+            target: target.to_owned(),
+            before: None,
+            earlier: Vec::new(),
+            replica: None,
+            is_abandoned: false,
+        }
+    }
+
+    /// The containers that had the volume, the latest first.
+    fn former(&self) -> impl Iterator<Item = &ContainerId> {
+        self.before.iter().chain(&self.earlier)
+    }
+
+    /// Makes this container the successor of the current owner.
+    fn after(self, current: &Self) -> Self {
+        Self {
+            before: Some(current.container.clone()),
+            earlier: current.former().take(MAX_EARLIER_OWNERS).cloned().collect(),
+            ..self
+        }
+    }
+}
+
+/// The volumes below one root directory.
+#[derive(Clone)]
+pub struct Volumes {
+    root: Arc<Path>,
+    /// Serializes the changes of records, which are rare and short.
+    change_lock: Arc<Mutex<()>>,
+    /// Serializes the work on the data of each volume, which may wait for a server. Taken before `change_lock`.
+    data_locks: Arc<Mutex<BTreeMap<String, Weak<DataLock>>>>,
+}
+
+/// Counts how often the volume is attached while someone has a reference to this lock.
+type DataLock = Mutex<u64>;
+
+impl Volumes {
+    /// Opens the directory, finishes interrupted removals, and restores damaged records from their copies.
+    pub fn open(root: &Path) -> Result<Self, VolumeError> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(root)
+            .map_err(io_error("create", root))?;
+        for entry in fs::read_dir(root)
+            .map_err(io_error("read", root))?
+            .flatten()
+        {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let unfinished = [REMOVING, staging::COPY, staging::RESTORED];
+            if unfinished.iter().any(|prefix| name.starts_with(prefix)) {
+                if let Err(error) = delete(&entry.path()) {
+                    // The next start, or another removal by the user, retries.
+                    tracing::warn!(%error, "cannot delete the rest of a removed volume, retrying at the next start");
+                }
+            } else {
+                durable::restore::<StoredVolume>(&entry.path().join(RECORD));
+            }
+        }
+        let volumes = Self {
+            root: root.into(),
+            change_lock: Arc::default(),
+            data_locks: Arc::default(),
+        };
+        for (name, stored) in volumes.read_all()? {
+            if let (None, Err(error)) = (stored, volumes.read(&name)) {
+                // The other volumes are not affected.
+                tracing::warn!(%error, volume = name, "cannot use a volume");
+            }
+        }
+        Ok(volumes)
+    }
+
+    /// Creates a volume if it does not exist, and returns its data directory. An anonymous volume stays anonymous.
+    ///
+    /// # Errors
+    ///
+    /// [`VolumeError::OptionsDiffer`] if it exists with other `driver_opts`. Other labels replace the old ones.
+    pub async fn ensure(&self, spec: &VolumeSpec, now: Timestamp) -> Result<PathBuf, VolumeError> {
+        let stored = StoredVolume {
+            spec: spec.clone(),
+            anonymous: None,
+            mounted_by: Vec::new(),
+            created_at: now,
+        };
+        self.change(move |volumes| volumes.create(stored)).await
+    }
+
+    /// Creates the anonymous volume of a container at `target`, and returns its name.
+    ///
+    /// A second call returns the same volume. If `inherit` names the container that this one replaces, the
+    /// volume of that container is reused with its data.
+    pub async fn anonymous(
+        &self,
+        container: &ContainerId,
+        target: &str,
+        inherit: Option<&ContainerId>,
+        now: Timestamp,
+    ) -> Result<String, VolumeError> {
+        let owner = AnonymousOwner::new(container, target);
+        let inherit = inherit.cloned();
+        self.change(move |volumes| volumes.create_anonymous(owner, inherit, now))
+            .await
+    }
+
+    /// Passes all anonymous volumes of a replaced container to its successor, also those that the successor does not mount:
+    /// a rollback needs them again. Returns true if the successor has any.
+    pub async fn take_over(
+        &self,
+        container: &ContainerId,
+        replaced: &ContainerId,
+        now: Timestamp,
+    ) -> Result<bool, VolumeError> {
+        let (container, replaced) = (container.clone(), replaced.clone());
+        self.change(move |volumes| {
+            let all = volumes.read_all()?;
+            let is_party = |id: &ContainerId| *id == container || *id == replaced;
+            let targets: BTreeSet<&str> = (all.values().flatten())
+                .filter_map(|stored| stored.anonymous.as_ref())
+                .filter(|owner| is_party(&owner.container) || owner.former().any(is_party))
+                .map(|owner| owner.target.as_str())
+                .collect();
+            for target in &targets {
+                let owner = AnonymousOwner::new(&container, target);
+                volumes.create_anonymous(owner, Some(replaced.clone()), now)?;
+            }
+            Ok(!targets.is_empty())
+        })
+        .await
+    }
+
+    /// Mounts the volume's `driver_opts`, if it has any, and returns the directory to bind-mount into the
+    /// container.
+    ///
+    /// `subpath` must exist in the volume, and its links must not lead out of the volume.
+    pub async fn attach(&self, name: &str, subpath: Option<&str>) -> Result<PathBuf, VolumeError> {
+        let subpath = subpath.map(str::to_owned);
+        *self.data_lock(name).await.lock().await += 1;
+        self.with_data(name, move |volumes, name| {
+            let stored = {
+                let _lock = volumes.change_lock.blocking_lock();
+                volumes.read_or_restore(name)?
+            };
+            let data = volumes.data_path(name);
+            if let Some(options) = MountOptions::parse(&stored.spec)? {
+                mounts::mount(&options, &data)?;
+            }
+            match subpath {
+                None => Ok(data),
+                Some(subpath) => mounts::bind_subpath(&volumes.root.join(name), &data, &subpath),
+            }
+        })
+        .await
+    }
+
+    /// Undoes [`Self::attach`]. The caller makes sure that no container uses the volume any more.
+    pub async fn detach(&self, name: &str) -> Result<(), VolumeError> {
+        self.with_data(name, |volumes, name| {
+            mounts::unmount_below(&volumes.root.join(name))
+        })
+        .await
+    }
+
+    /// Copies the image's directory at `target` to an empty volume, with owners, modes and attributes.
+    ///
+    /// `layers` are the image's unpacked layers, the uppermost first; the volume is attached.
+    /// Does nothing if the volume is not empty, or the image has no directory there. A copy that was
+    /// interrupted starts from the beginning.
+    pub async fn populate(
+        &self,
+        name: &str,
+        layers: &[PathBuf],
+        target: &str,
+    ) -> Result<(), VolumeError> {
+        let (layers, target) = (layers.to_vec(), target.to_owned());
+        self.with_data(name, move |volumes, name| {
+            volumes.read(name)?;
+            populate::populate(
+                &volumes.root.join(name),
+                &volumes.data_path(name),
+                &layers,
+                &target,
+            )
+        })
+        .await
+    }
+
+    /// Deletes a volume with its data, if it exists.
+    ///
+    /// File systems that `driver_opts` have mounted are unmounted first, and keep their data.
+    pub async fn remove(&self, name: &str) -> Result<(), VolumeError> {
+        self.with_data(name, |volumes, name| {
+            let path = volumes.root.join(name);
+            mounts::unmount_below(&path)?;
+            let removing = volumes.root.join(format!("{REMOVING}{name}"));
+            // The rest of an earlier attempt that failed half way.
+            if removing.exists() {
+                delete(&removing)?;
+            }
+            let renamed = {
+                let _lock = volumes.change_lock.blocking_lock();
+                fs::rename(&path, &removing)
+            };
+            match renamed {
+                Ok(()) => delete(&removing),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                Err(error) => Err(io_error("remove", &path)(error)),
+            }
+        })
+        .await
+    }
+
+    /// All volumes, by name; `None` for one whose record is damaged.
+    pub async fn list(&self) -> Result<BTreeMap<String, Option<StoredVolume>>, VolumeError> {
+        let volumes = self.clone();
+        blocking(move || volumes.read_all()).await
+    }
+
+    pub async fn inspect(&self, name: &str) -> Result<StoredVolume, VolumeError> {
+        let (volumes, name) = (self.clone(), name.to_owned());
+        blocking(move || volumes.read(&name)).await
+    }
+
+    /// The data directory of a volume (Docker's `Mountpoint`). The volume need not exist.
+    pub fn data_path(&self, name: &str) -> PathBuf {
+        self.root.join(name).join("_data")
+    }
+
+    /// The name of the volume with this data directory.
+    pub fn name_of(&self, data: &Path) -> Option<String> {
+        let name = data.strip_prefix(&self.root).ok()?.parent()?.to_str()?;
+        (self.data_path(name) == data).then(|| name.to_owned())
+    }
+
+    async fn change<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, VolumeError> {
+        let lock = self.change_lock.clone().lock_owned().await;
+        let volumes = self.clone();
+        blocking(move || {
+            // The work goes on if its caller is cancelled.
+            let _lock = lock;
+            work(&volumes)
+        })
+        .await
+    }
+
+    /// Runs work on the data of one volume. Other volumes do not wait for it.
+    async fn with_data<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Self, &str) -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, VolumeError> {
+        let (volumes, name) = (self.clone(), checked(name)?.to_owned());
+        let lock = self.data_lock(&name).await.lock_owned().await;
+        blocking(move || {
+            // The work goes on if its caller is cancelled.
+            let _lock = lock;
+            work(&volumes, &name)
+        })
+        .await
+    }
+
+    async fn data_lock(&self, name: &str) -> Arc<DataLock> {
+        let mut locks = self.data_locks.lock().await;
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let in_use = locks.get(name).and_then(Weak::upgrade);
+        let lock = in_use.unwrap_or_default();
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
+
+    fn create(&self, mut stored: StoredVolume) -> Result<PathBuf, VolumeError> {
+        let name = checked(&stored.spec.name)?.to_owned();
+        if !matches!(stored.spec.driver.as_str(), "" | "local") {
+            return Err(VolumeError::Driver {
+                name,
+                driver: stored.spec.driver,
+            });
+        }
+        MountOptions::parse(&stored.spec)?;
+        match self.read_or_restore(&name) {
+            Ok(existing) if existing.spec.driver_opts != stored.spec.driver_opts => {
+                return Err(VolumeError::OptionsDiffer { name });
+            }
+            Ok(existing) => {
+                stored.created_at = existing.created_at;
+                stored.anonymous = stored.anonymous.or_else(|| existing.anonymous.clone());
+                stored.mounted_by.clone_from(&existing.mounted_by);
+                if existing != stored {
+                    self.write(&stored)?;
+                }
+            }
+            Err(error @ (VolumeError::NotFound { .. } | VolumeError::Damaged { .. })) => {
+                if let VolumeError::Damaged { path, .. } = &error {
+                    let path = path.display();
+                    tracing::warn!(volume = name, %path, "replacing the damaged record of a volume, its data is kept");
+                }
+                let data = self.data_path(&name);
+                fs::create_dir_all(&data).map_err(io_error("create", &data))?;
+                self.write(&stored)?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(self.data_path(&name))
+    }
+
+    fn create_anonymous(
+        &self,
+        owner: AnonymousOwner,
+        inherit: Option<ContainerId>,
+        now: Timestamp,
+    ) -> Result<String, VolumeError> {
+        let all = self.read_all()?;
+        let volume_of = |container: &ContainerId| anonymous_of(&all, container, &owner.target);
+        let known = volume_of(&owner.container).or_else(|| volume_of(inherit.as_ref()?));
+        if let Some((stored, holder)) = known {
+            if holder.container != owner.container {
+                self.write(&StoredVolume {
+                    anonymous: Some(owner.after(holder)),
+                    ..stored.clone()
+                })?;
+            }
+            return Ok(stored.spec.name.clone());
+        }
+        let mut hash = Sha256::new();
+        hash.update(owner.container.as_str());
+        hash.update([0]);
+        hash.update(&owner.target);
+        let name = hex::encode(hash.finalize());
+        self.create(StoredVolume::anonymous(name.clone(), owner, now))?;
+        Ok(name)
+    }
+
+    /// As [`Self::read`], but restores a missing or damaged record from its copy. The caller holds the
+    /// change lock.
+    fn read_or_restore(&self, name: &str) -> Result<StoredVolume, VolumeError> {
+        match self.read(name) {
+            Err(error @ (VolumeError::Damaged { .. } | VolumeError::NotFound { .. })) => {
+                durable::restore(&self.root.join(name).join(RECORD)).ok_or(error)
+            }
+            read => read,
+        }
+    }
+
+    fn read(&self, name: &str) -> Result<StoredVolume, VolumeError> {
+        let name = checked(name)?;
+        let path = self.root.join(name).join(RECORD);
+        match durable::read(&path) {
+            Ok(Some(stored)) => Ok(stored),
+            Ok(None) => Err(VolumeError::NotFound {
+                name: name.to_owned(),
+            }),
+            Err(durable::ReadError::Io(error)) => Err(io_error("read", &path)(error)),
+            Err(durable::ReadError::Damaged(source)) => Err(VolumeError::Damaged {
+                name: name.to_owned(),
+                path,
+                source,
+            }),
+        }
+    }
+
+    fn read_all(&self) -> Result<BTreeMap<String, Option<StoredVolume>>, VolumeError> {
+        let mut volumes = BTreeMap::new();
+        for entry in fs::read_dir(&self.root)
+            .map_err(io_error("read", &self.root))?
+            .flatten()
+        {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let stored = match self.read(&name) {
+                Ok(stored) => Some(stored),
+                // Not completely created, or no volume at all.
+                Err(VolumeError::NotFound { .. } | VolumeError::InvalidName { .. }) => continue,
+                // Other volumes are listed in spite of it.
+                Err(_) => None,
+            };
+            volumes.insert(name, stored);
+        }
+        Ok(volumes)
+    }
+
+    /// After a power cut there is the old or the new record.
+    fn write(&self, stored: &StoredVolume) -> Result<(), VolumeError> {
+        let path = self.root.join(&stored.spec.name).join(RECORD);
+        let written =
+            durable::write(&path, stored).and_then(|()| fs::File::open(&self.root)?.sync_all());
+        written.map_err(io_error("write", &path))
+    }
+}
+
+/// The anonymous volume of a container at a path, with the container that has it now: its own one, or else the one that
+/// its successor has taken over.
+fn anonymous_of<'a>(
+    all: &'a BTreeMap<String, Option<StoredVolume>>,
+    container: &ContainerId,
+    target: &str,
+) -> Option<(&'a StoredVolume, &'a AnonymousOwner)> {
+    let at_target: Vec<(&StoredVolume, &AnonymousOwner)> = (all.values().flatten())
+        .filter_map(|stored| Some((stored, stored.anonymous.as_ref()?)))
+        .filter(|(_, owner)| Path::new(&owner.target) == Path::new(target))
+        .collect();
+    let own = at_target
+        .iter()
+        .find(|(_, owner)| owner.container == *container);
+    let taken_over = || {
+        let mut volumes = at_target.iter();
+        volumes.find(|(_, owner)| owner.former().any(|former| former == container))
+    };
+    own.or_else(taken_over).copied()
+}
+
+/// More updates than a service has between two backups.
+const MAX_EARLIER_OWNERS: usize = 256;
+const RECORD: &str = "volume.json";
+const REMOVING: &str = ".removing-";
+
+/// Checks a name by Docker's rules. A valid one is a single component of a path.
+fn checked(name: &str) -> Result<&str, VolumeError> {
+    let is_valid = (1..=255 - REMOVING.len()).contains(&name.len())
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
+    if !is_valid {
+        return Err(VolumeError::InvalidName {
+            name: name.to_owned(),
+        });
+    }
+    Ok(name)
+}
+
+/// Unmounts everything below a directory, and deletes it.
+fn delete(path: &Path) -> Result<(), VolumeError> {
+    mounts::unmount_below(path)?;
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("remove", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
+    let path = path.to_owned();
+    move |source| VolumeError::Io {
+        action,
+        path,
+        source,
+    }
+}
+
+/// An error of an operation on a volume.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    #[error("volume `{name}` does not exist")]
+    NotFound { name: String },
+    #[error(
+        "`{name}` is not a valid volume name: a letter or digit, then letters, digits, `_`, `.` and `-`"
+    )]
+    InvalidName { name: String },
+    #[error("volume `{name}` has the driver `{driver}`, but only `local` is supported")]
+    Driver { name: String, driver: String },
+    #[error(
+        "the record of volume `{name}` ({path}) is damaged, but its data is kept; deploy the stack that declares the volume again, or remove the volume with its data by `wharfie volume rm {name}`"
+    )]
+    Damaged {
+        name: String,
+        path: PathBuf,
+        source: serde_json::Error,
+    },
+    #[error("volume `{name}` exists with other driver options")]
+    OptionsDiffer { name: String },
+    #[error("invalid driver options of volume `{name}`: {reason}")]
+    Options { name: String, reason: String },
+    #[error("the subpath `{subpath}` is not in the volume")]
+    Subpath { subpath: String, source: io::Error },
+    #[error("{path} is in use")]
+    Busy { path: PathBuf },
+    #[error(
+        "the data of volume `{name}` is where its driver options say, and cannot be replaced here"
+    )]
+    Mounted { name: String },
+    #[error("volume `{name}` was used during the copy, and keeps its data")]
+    UsedMeanwhile { name: String },
+    #[error("{path} has data from an earlier use of this host: move it away, or delete it")]
+    Leftover { path: PathBuf },
+    #[error("cannot {action} {path}")]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("the node is shutting down")]
+    Interrupted,
+}
+
+impl From<tokio::task::JoinError> for VolumeError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::Interrupted
+    }
+}
+
+#[cfg(test)]
+mod tests;

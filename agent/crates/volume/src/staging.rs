@@ -1,0 +1,209 @@
+//! Replaces the data of a volume in one step, when its successor is complete.
+//!
+//!     stage ─► root/.copy-<id>/_data receives the data ─► replace ─► root/<name>
+//!                 └──── dropped, or the process dies ─► deleted, at the latest by the next start
+//!
+//! The replacement is refused if a container has attached the volume meanwhile ([`UnusedVolume`]).
+//!
+//! A cluster that is restored from a backup gets its volumes together with its state: they wait as `root/.restored-<name>`
+//! until the next start ([`install_restored`]).
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use nix::unistd::syncfs;
+use scheduler::model::time::Timestamp;
+use scheduler::model::volume::VolumeSpec;
+use tokio::runtime::Handle;
+use wharfie_sys::durable;
+use wharfie_sys::tasks;
+
+use super::{
+    DataLock, RECORD, StoredVolume, VolumeError, Volumes, checked, delete, io_error, mounts,
+};
+
+pub(super) const COPY: &str = ".copy-";
+pub(super) const RESTORED: &str = ".restored-";
+
+/// An empty directory for the data of a volume. It is deleted with its content unless it becomes a volume.
+pub struct StagedVolume {
+    volumes: Volumes,
+    /// Also after the data has been put in place: then the former data is here.
+    path: PathBuf,
+}
+
+/// A volume that no container uses, and whose data may be replaced until one does.
+pub struct UnusedVolume {
+    name: String,
+    lock: Arc<DataLock>,
+    attachments: u64,
+}
+
+impl Volumes {
+    /// The caller makes sure that no container uses the volume now. It need not exist.
+    pub async fn unused(&self, name: &str) -> Result<UnusedVolume, VolumeError> {
+        let name = checked(name)?.to_owned();
+        let lock = self.data_lock(&name).await;
+        let attachments = *lock.lock().await;
+        Ok(UnusedVolume {
+            name,
+            lock,
+            attachments,
+        })
+    }
+
+    pub async fn stage(&self) -> Result<StagedVolume, VolumeError> {
+        self.change(|volumes| {
+            let name = format!("{COPY}{}", hex::encode(rand::random::<[u8; 8]>()));
+            let staged = StagedVolume {
+                volumes: volumes.clone(),
+                path: volumes.root.join(name),
+            };
+            let data = staged.data();
+            fs::create_dir_all(&data).map_err(io_error("create", &data))?;
+            Ok(staged)
+        })
+        .await
+    }
+}
+
+impl StagedVolume {
+    /// The directory that receives the data.
+    pub fn data(&self) -> PathBuf {
+        self.path.join("_data")
+    }
+
+    /// Makes this the data of a volume, which is created if it does not exist. After a power cut the volume has its former
+    /// data or the new one.
+    ///
+    /// # Errors
+    ///
+    /// [`VolumeError::UsedMeanwhile`] if a container has started with the volume, as it does when a copy is given up.
+    pub async fn replace(self, volume: UnusedVolume, now: Timestamp) -> Result<(), VolumeError> {
+        let staged = self.synced().await?;
+        let name = volume.name;
+        let attachments = volume.lock.lock_owned().await;
+        let volumes = staged.volumes.clone();
+        volumes
+            .change(move |volumes| {
+                // The closure owns the lock: no container starts until the exchange has ended.
+                if *attachments != volume.attachments {
+                    return Err(VolumeError::UsedMeanwhile { name });
+                }
+                let stored = match volumes.read_or_restore(&name) {
+                    Ok(stored) if !stored.spec.is_plain() => {
+                        return Err(VolumeError::Mounted { name });
+                    }
+                    Ok(stored) => stored,
+                    Err(VolumeError::NotFound { .. } | VolumeError::Damaged { .. }) => {
+                        new_record(&name, now)
+                    }
+                    Err(error) => return Err(error),
+                };
+                staged.write_record(&stored)?;
+                let target = volumes.root.join(&name);
+                mounts::unmount_below(&target)?;
+                staged
+                    .exchange(&target)
+                    .map_err(io_error("replace", &target))
+            })
+            .await
+    }
+
+    /// Leaves this for the next start, which makes it the volume. Until then nothing has changed.
+    pub async fn keep_for_restart(self, name: &str, now: Timestamp) -> Result<(), VolumeError> {
+        let name = checked(name)?.to_owned();
+        let staged = self.synced().await?;
+        let volumes = staged.volumes.clone();
+        volumes
+            .change(move |volumes| {
+                let former = volumes.root.join(&name);
+                if former.exists() {
+                    return Err(VolumeError::Leftover { path: former });
+                }
+                staged.write_record(&new_record(&name, now))?;
+                let target = volumes.root.join(format!("{RESTORED}{name}"));
+                staged
+                    .exchange(&target)
+                    .map_err(io_error("create", &target))
+            })
+            .await
+    }
+
+    /// Writes the data to the disk. That may take minutes, so it holds no lock.
+    async fn synced(self) -> Result<Self, VolumeError> {
+        tasks::blocking(move || {
+            // One call for all files: each on its own would take milliseconds.
+            let synced = File::open(&self.path).and_then(|directory| Ok(syncfs(&directory)?));
+            synced.map_err(io_error("write", &self.path))?;
+            Ok(self)
+        })
+        .await
+    }
+
+    fn write_record(&self, stored: &StoredVolume) -> Result<(), VolumeError> {
+        let path = self.path.join(RECORD);
+        durable::write(&path, stored).map_err(io_error("write", &path))
+    }
+
+    /// Exchanges the directory with another one, or renames it if there is none.
+    fn exchange(&self, target: &Path) -> io::Result<()> {
+        let exchange = RenameFlags::RENAME_EXCHANGE;
+        match renameat2(AT_FDCWD, &self.path, AT_FDCWD, target, exchange) {
+            Err(Errno::ENOENT) => fs::rename(&self.path, target)?,
+            exchanged => exchanged?,
+        }
+        File::open(&*self.volumes.root)?.sync_all()
+    }
+}
+
+fn new_record(name: &str, created_at: Timestamp) -> StoredVolume {
+    let spec = VolumeSpec {
+        name: name.to_owned(),
+        driver: "local".to_owned(),
+        ..VolumeSpec::default()
+    };
+    StoredVolume {
+        spec,
+        anonymous: None,
+        mounted_by: Vec::new(),
+        created_at,
+    }
+}
+
+impl Drop for StagedVolume {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.path);
+        let remove = move || {
+            if let Err(error) = delete(&path) {
+                tracing::warn!(%error, "cannot delete an old copy of a volume, retrying at the next start");
+            }
+        };
+        // Deleting may take long, and must not hold up the thread of a request.
+        if Handle::try_current().is_ok() {
+            drop(tasks::spawn_blocking(remove));
+        } else {
+            remove();
+        }
+    }
+}
+
+/// Puts the volumes of a restored cluster in place. A start that is interrupted does the rest at the next one.
+pub fn install_restored(root: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(root) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if let Some(name) = name.strip_prefix(RESTORED) {
+            fs::rename(entry.path(), root.join(name))?;
+        }
+    }
+    File::open(root)?.sync_all()
+}
