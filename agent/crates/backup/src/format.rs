@@ -203,7 +203,7 @@ pub fn read<'a>(
         return Err(BackupError::Version { version });
     }
     let state = json(&mut archive, STATE)?;
-    let mut next = archive.next()?;
+    let mut next = archive.next_entry()?;
     while let Some(entry) = next.take() {
         if entry.name == DIGEST.as_bytes() {
             check_digest(archive)?;
@@ -220,7 +220,7 @@ pub fn read<'a>(
             is_over: false,
         };
         take_volume(&name, &mut files)?;
-        while Archive::next(&mut files)?.is_some() {}
+        while Archive::next_entry(&mut files)?.is_some() {}
         next = files.next;
     }
     Err(BackupError::Incomplete)
@@ -246,7 +246,7 @@ fn json<T: DeserializeOwned>(
     archive: &mut Tarball<impl Read>,
     name: &'static str,
 ) -> Result<T, BackupError> {
-    let entry = archive.next()?;
+    let entry = archive.next_entry()?;
     if entry.is_none_or(|entry| entry.name != name.as_bytes()) {
         return Err(BackupError::Missing { name });
     }
@@ -280,13 +280,13 @@ pub struct VolumeFiles<'a, 'b> {
 }
 
 impl Archive for VolumeFiles<'_, '_> {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         if self.is_over {
             return Ok(None);
         }
         let entry = match self.next.take() {
             Some(entry) => Some(entry),
-            None => self.archive.next()?,
+            None => self.archive.next_entry()?,
         };
         let Some(mut entry) = entry else {
             self.is_over = true;
@@ -379,7 +379,7 @@ mod tests {
         let archive = archive(VERSION);
         let mut found = Vec::new();
         let (manifest, state) = read(archive.as_slice(), |volume, files| {
-            while let Some(entry) = Archive::next(files)? {
+            while let Some(entry) = Archive::next_entry(files)? {
                 let length = files.copy_content(&mut tempfile::tempfile()?)?;
                 let name = String::from_utf8(entry.name).unwrap();
                 found.push(format!("{volume} {name} {length}"));

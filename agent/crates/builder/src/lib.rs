@@ -36,6 +36,8 @@
 //!
 //! A step works in a container of its own: its writable layer becomes the layer of the image. Nothing of a build is left
 //! when it ends, but the cache.
+//!
+//! This crate never talks to clients: the API passes requests in, and events out.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 use std::collections::BTreeMap;
@@ -287,7 +289,7 @@ impl Builder {
             report_findings(&file, &first.plan, &reporter)?;
         }
         let _network = self.sandboxes.network.begin_build();
-        let _cgroup = KeptShimCgroup::new();
+        let _cgroup = KeptShimCgroup::acquire();
         let imports = self.import_caches(&request, &reporter).await?;
         let mut solving = Vec::new();
         for build in &builds {

@@ -179,7 +179,7 @@ pub(super) struct SentFiles {
 }
 
 impl Archive for SentFiles {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         // The sender reports its own errors.
         let Some((entry, content)) = self.entries.next() else {
             return Ok(None);

@@ -291,7 +291,9 @@ impl ArchiveFiles {
         let content = decompress(reader).map_err(ArchiveError::Read)?;
         let mut archive = Tarball::new(content);
         let mut files = Self::default();
-        while let Some(TarEntry { name, kind, .. }) = archive.next().map_err(ArchiveError::from)? {
+        while let Some(TarEntry { name, kind, .. }) =
+            archive.next_entry().map_err(ArchiveError::from)?
+        {
             let name = normalize(&String::from_utf8_lossy(&name));
             match kind {
                 TarKind::File { .. } => {

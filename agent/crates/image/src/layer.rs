@@ -126,7 +126,7 @@ fn unpack_entries<R: Read>(
 ) -> Result<(u64, R), LayerError> {
     let mut archive = Tarball::new(content);
     let (mut count, mut size) = (0, 0);
-    while let Some(entry) = archive.next()? {
+    while let Some(entry) = archive.next_entry()? {
         count += 1;
         if count > limits.entries {
             return Err(LayerError::TooManyEntries {

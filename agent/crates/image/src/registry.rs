@@ -500,7 +500,7 @@ impl Registry {
         limit: u64,
         what: &str,
     ) -> Result<Vec<u8>, FailedAttempt> {
-        let (mut body, mut throughput) = (Vec::new(), ThroughputGuard::new());
+        let (mut body, mut throughput) = (Vec::new(), ThroughputGuard::start());
         while let Some(chunk) = response
             .chunk()
             .await

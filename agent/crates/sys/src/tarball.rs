@@ -125,7 +125,7 @@ impl<R: Read> Tarball<R> {
     }
 
     /// The next entry; `None` at the end of the archive.
-    pub fn next(&mut self) -> Result<Option<TarEntry>, TarError> {
+    pub fn next_entry(&mut self) -> Result<Option<TarEntry>, TarError> {
         let mut extensions = Extensions::default();
         loop {
             self.skip_content()?;

@@ -221,7 +221,7 @@ impl SyncedFiles {
 }
 
 impl Archive for SyncedFiles {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         io::copy(self, &mut io::sink()).map_err(UnpackError::Read)?;
         self.request();
         let Some((number, entry)) = self.requested.pop_front() else {

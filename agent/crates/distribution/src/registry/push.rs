@@ -283,7 +283,7 @@ fn progress(
 /// Adds the body of a request. What has arrived stays if the connection breaks.
 async fn receive(upload: &mut ActiveUpload<'_>, body: Body) -> Result<(), Refusal> {
     let mut chunks = body.into_data_stream();
-    let mut throughput = ThroughputGuard::new();
+    let mut throughput = ThroughputGuard::start();
     loop {
         let chunk = timeout(STALL_TIMEOUT, chunks.next()).await;
         let Some(chunk) = chunk.map_err(|_| stalled())? else {

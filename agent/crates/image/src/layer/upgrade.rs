@@ -89,7 +89,7 @@ fn has_richer_entry(blob: File) -> io::Result<bool> {
             || matches!(&entry.kind, TarKind::Symlink { target } if normalized_target(target) != *target)
     };
     let mut archive = Tarball::new(BufReader::new(blob));
-    while let Some(entry) = archive.next().map_err(io::Error::other)? {
+    while let Some(entry) = archive.next_entry().map_err(io::Error::other)? {
         if is_richer(&entry) {
             return Ok(true);
         }

@@ -91,7 +91,7 @@ impl Registry {
         {
             return Err(wrong_length(blob, file.length() + length).into());
         }
-        let mut throughput = ThroughputGuard::new();
+        let mut throughput = ThroughputGuard::start();
         while let Some(chunk) = response
             .chunk()
             .await

@@ -16,7 +16,7 @@ pub struct ThroughputGuard {
 }
 
 impl ThroughputGuard {
-    pub fn new() -> Self {
+    pub fn start() -> Self {
         Self {
             window_start: Instant::now(),
             bytes: 0,
@@ -30,7 +30,7 @@ impl ThroughputGuard {
             return true;
         }
         let is_sufficient = self.bytes >= MIN_WINDOW_BYTES;
-        *self = Self::new();
+        *self = Self::start();
         is_sufficient
     }
 }

@@ -74,7 +74,7 @@ static KEEPERS: AtomicUsize = AtomicUsize::new(0);
 pub struct KeptShimCgroup(());
 
 impl KeptShimCgroup {
-    pub fn new() -> Self {
+    pub fn acquire() -> Self {
         KEEPERS.fetch_add(1, Ordering::SeqCst);
         Self(())
     }

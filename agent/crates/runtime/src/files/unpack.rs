@@ -48,7 +48,7 @@ pub enum UnpackError {
 /// Entries with their contents.
 pub trait Archive {
     /// The next entry; `None` at the end.
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError>;
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError>;
 
     /// Writes the content of the current entry to a file.
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64>;
@@ -61,8 +61,8 @@ pub trait Archive {
 }
 
 impl<R: Read> Archive for Tarball<R> {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
-        Ok(Tarball::next(self)?)
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        Ok(Tarball::next_entry(self)?)
     }
 
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
@@ -71,8 +71,8 @@ impl<R: Read> Archive for Tarball<R> {
 }
 
 impl<A: Archive> Archive for &mut A {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
-        A::next(self)
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        A::next_entry(self)
     }
 
     fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
@@ -117,8 +117,8 @@ struct OwnedByUser<'a, A> {
 }
 
 impl<A: Archive> Archive for OwnedByUser<'_, A> {
-    fn next(&mut self) -> Result<Option<TarEntry>, UnpackError> {
-        let Some(mut entry) = self.archive.next()? else {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        let Some(mut entry) = self.archive.next_entry()? else {
             return Ok(None);
         };
         (entry.uid, entry.gid) = (self.user.0.into(), self.user.1.into());
@@ -186,7 +186,7 @@ pub fn unpack_with(
         .map_err(UnpackError::Destination)?;
     let mut directories = Vec::new();
     let mut parent = None;
-    while let Some(mut entry) = archive.next()? {
+    while let Some(mut entry) = archive.next_entry()? {
         if let Some((uid, gid)) = options.owner {
             (entry.uid, entry.gid) = (uid.into(), gid.into());
         }

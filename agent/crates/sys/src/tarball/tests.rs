@@ -8,7 +8,7 @@ use super::*;
 fn read(bytes: &[u8]) -> Result<Vec<String>, TarError> {
     let mut archive = Tarball::new(bytes);
     let mut lines = Vec::new();
-    while let Some(entry) = archive.next()? {
+    while let Some(entry) = archive.next_entry()? {
         let mut content = String::new();
         archive
             .read_to_string(&mut content)
@@ -189,7 +189,7 @@ proptest::proptest! {
         bytes.truncate(length);
         let mut archive = Tarball::new(&bytes[..]);
         let mut count = 0;
-        while let Ok(Some(_)) = archive.next() {
+        while let Ok(Some(_)) = archive.next_entry() {
             // A file with holes may be longer than any disk.
             let _ = io::copy(&mut archive.by_ref().take(1 << 16), &mut io::sink());
             count += 1;
