@@ -14,6 +14,8 @@
 //!
 //! Docker's JSON types stay in [`docker`]; everything else uses the scheduler's types. Handlers keep no
 //! state between requests except in [`Context`]: they answer from the cluster's state and the drivers.
+//!
+//! This crate never changes the replicated state itself: every change is a command to the manager.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 use std::path::PathBuf;

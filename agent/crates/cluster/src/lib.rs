@@ -6,6 +6,8 @@
 //!
 //! A change of membership is written to disk, and takes effect when the process restarts ([`transition`]): so it takes
 //! the same path as after a crash. Containers outlive the process, and keep running.
+//!
+//! This crate never decides where a container runs, and never starts one: the scheduler decides, and the node loop acts.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod acme;

@@ -19,6 +19,8 @@
 //! blobs at a time and answers "busy" to the other nodes, which then pull from those served first.
 //!
 //! To other engines, a node can be a [`registry`]. What they push gets to the other nodes in the same way.
+//!
+//! This crate never stores an image itself: blobs go through the image store, which verifies them.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod follow;

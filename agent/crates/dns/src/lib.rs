@@ -19,6 +19,8 @@
 //!
 //! The sockets are opened inside the container's namespace. They keep the namespace alive, so [`NameServers::stop`]
 //! must be called when the container has exited.
+//!
+//! This crate never reads the state of the cluster: the host tells it the names that each container may resolve.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,5 +1,5 @@
-//! Executes the node's operations with the drivers. The drivers do not know each other; only this module
-//! combines them.
+//! Executes the node's operations with the drivers. The drivers do not know each other; this crate
+//! combines them. It never decides what to do: the node loop does.
 //!
 //! | file | operations |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | [`hosts`] | the text of `/etc/hosts` (pure) |
 //! | [`reachability`] | probes of the overlay networks |
 //! | [`node_info`] | the description of this machine for its registration |
+//! | [`monitoring`] | measurements of containers and of the host, metrics, and their history |
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod api_socket;

@@ -22,6 +22,8 @@
 //!
 //! No byte is used before its digest was verified. Nothing of an image is executed here, and
 //! no path of a layer is followed outside the directory that the layer is unpacked to.
+//!
+//! This crate never runs a container, and never depends on another driver.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -19,6 +19,8 @@
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
 //! | [`tls`] | chooses the certificate |
 //! | [`access_log`], [`requests`] | a line for each request, and their numbers |
+//!
+//! This crate never reads the state of the cluster or orders a certificate: the host gives it routes and keys.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod access_log;

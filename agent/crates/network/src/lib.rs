@@ -33,6 +33,8 @@
 //! The driver works in the network namespace of the calling thread. A network has IPv4 addresses, IPv6
 //! addresses, or both. Without IPv6 addresses, IPv6 is disabled on the bridge and in its containers, so that no
 //! packet bypasses the rules.
+//!
+//! This crate never allocates the addresses of containers, which come with the assignment, and never depends on another driver.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 use std::collections::{BTreeMap, HashMap};

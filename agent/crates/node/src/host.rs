@@ -1,7 +1,7 @@
 //! The interface between the node loop and the machine: a [`Host`] reports its state once after a start, and
 //! executes operations, one at a time for each object.
 //!
-//! [`LinuxHost`](linux::LinuxHost) implements it with the drivers. A host never decides what to do:
+//! `LinuxHost` in `wharfie-host` implements it with the drivers. A host never decides what to do:
 //! [`plan`](crate::plan) does.
 
 #[cfg(test)]

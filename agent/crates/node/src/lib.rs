@@ -10,6 +10,8 @@
 //! While no manager answers, the node keeps to its last assignment, also after a restart of its own
 //! ([`assignment_store`]): it deletes nothing, and restarts ended containers by their restart policy
 //! ([`offline_restart`]).
+//!
+//! This crate never calls a driver: every operation goes through the [`Host`](host::Host) trait.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod assignment_store;

@@ -7,6 +7,8 @@
 //! Between `create` and `start` the process waits inside its namespaces, so that the caller can
 //! connect its network. All state is on disk and in the kernel: after the agent was killed, `list`
 //! finds the containers and their shims again.
+//!
+//! This crate never pulls an image, connects a network or restarts a container: its caller does.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod apparmor;

@@ -1,4 +1,6 @@
-//! Small tools that several modules share: files, clocks, namespaces, netlink, errors.
+//! Linux for the other crates of the node: files, clocks, namespaces, netlink, listeners and errors.
+//!
+//! This crate never depends on another crate of the node.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod body;

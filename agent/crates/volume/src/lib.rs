@@ -15,8 +15,9 @@
 //! | [`by_name`] | tracks the containers that mount an anonymous volume by its name | |
 //! | [`populate`] | fills a new volume from an image | |
 //! | [`staging`] | replaces the data of a volume in one step | |
+//! | [`secret`] | the files of secrets and configs | |
 //!
-//! There are no reference counts: the caller knows which containers use a volume.
+//! This crate never counts references: the caller knows which containers use a volume.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod secret;
