@@ -66,7 +66,7 @@ fetch_docker_cli() {
 # The shell is the namespace's process 1, which reaps what the tests orphan: it must not become cargo.
 run_tests() {
     bounded unshare --pid --fork --kill-child --mount-proc \
-        sh -c 'cargo test --workspace --no-fail-fast -- "$@"; exit $?' sh "$@"
+        sh -c 'cargo test --locked --workspace --no-fail-fast -- "$@"; exit $?' sh "$@"
 }
 
 # What the log says of each test program that failed, and which tests had no end. Backtraces would push the messages
