@@ -15,8 +15,8 @@
 //!                                      distribution ──► other nodes, registries
 //! ```
 //!
-//! This crate never serves a request or touches a container itself. The decisions are in the `scheduler` crate, which has no
-//! clock and no I/O.
+//! This crate never serves a request itself, and stops containers only while no node loop runs. The decisions are in the
+//! `scheduler` crate, which has no clock and no I/O.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod daemon;

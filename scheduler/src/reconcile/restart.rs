@@ -7,7 +7,8 @@
 //! stopped first. Standalone containers are left alone, as in Docker.
 //!
 //! The policy does not apply to a container that no node could create: its image may be out of reach only while a node is
-//! down. It is retried if it replaces a running container, and otherwise once a node has returned.
+//! down. It is retried with the backoff and without a limit: at once if it replaces a running container, otherwise from the time
+//! that any node returns or joins.
 //!
 //! A container that shares a namespace loses it when the owner restarts (its network then only has a
 //! loopback). It is restarted too, whatever its policy says, to join the new namespace.

@@ -51,7 +51,7 @@ use self::locate::PullGrant;
 /// Blobs that this node sends at a time, to all nodes together: more would slow each of them down.
 const MAX_CONCURRENT_UPLOADS: usize = 4;
 
-/// The images of the other nodes, and this node's images for them: see the module.
+/// The images of the other nodes, and this node's images for them.
 pub struct PeerImages {
     membership: Arc<Membership>,
     images: Arc<Images>,
