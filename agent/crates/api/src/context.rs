@@ -27,10 +27,10 @@ use wharfie_node::{HostShutdown, OperationErrors};
 use wharfie_runtime::Containers;
 use wharfie_volume::Volumes;
 
-use super::docker::exec::Execs;
+use super::docker::exec::instance::Execs;
 use super::error::EngineError;
 use crate::docker::event_history::Events;
-use crate::read_consistency::QuorumBackoff;
+use crate::quorum_backoff::QuorumBackoff;
 
 /// Timeout for reporting routes, which takes milliseconds unless the cluster has no leader.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,6 +24,7 @@ pub(super) mod build;
 pub(super) mod commit;
 pub(crate) mod container_details;
 pub(super) mod containers;
+mod content_kind;
 pub(super) mod create;
 mod data_checks;
 pub(super) mod distribution;

@@ -60,6 +60,7 @@ mod listen;
 pub mod locked;
 pub mod proxy;
 mod query;
+mod quorum_backoff;
 mod read_consistency;
 pub mod remote;
 mod request;

@@ -18,10 +18,9 @@
 //! manager knows, and prints the warning. Requests that need only this host (logs, exec, files) are
 //! served as usual.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::{HeaderName, HeaderValue, Response, StatusCode};
-use parking_lot::Mutex;
 use wharfie_sys::body::Body;
 
 use super::Context;
@@ -32,31 +31,6 @@ use crate::request::{ApiRequest, Origin};
 /// The stale-read header. In a request, it means that the client accepts a stale read. In a
 /// response, it carries the warning that the response is stale.
 pub const HEADER: &str = "wharfie-stale";
-
-/// An election takes a second or two, and a few on a busy machine.
-const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// For this long after a timeout, requests wait only for [`SHORT_READ_INDEX_TIMEOUT`].
-const QUORUM_BACKOFF: Duration = Duration::from_secs(15);
-const SHORT_READ_INDEX_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// Remembers the last read that found no quorum, so that later requests fail fast.
-#[derive(Debug, Default)]
-pub struct QuorumBackoff(Mutex<Option<Instant>>);
-
-impl QuorumBackoff {
-    fn record(&self, timed_out_at: Option<Instant>) {
-        *self.0.lock() = timed_out_at;
-    }
-
-    fn timeout(&self) -> Duration {
-        let timed_out_at = *self.0.lock();
-        if timed_out_at.is_some_and(|at| at.elapsed() < QUORUM_BACKOFF) {
-            SHORT_READ_INDEX_TIMEOUT
-        } else {
-            READ_INDEX_TIMEOUT
-        }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Freshness {

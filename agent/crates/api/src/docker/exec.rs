@@ -10,25 +10,24 @@
 //! An instance is discarded some time after its process exits.
 
 pub(crate) mod id;
+pub(crate) mod instance;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::StatusCode;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use wharfie_api_types::docker::IdResponse;
 use wharfie_api_types::docker::exec::{ExecCreate, ExecInspect, ExecStart, ProcessConfig};
-use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::task::TaskState;
-use wharfie_runtime::{ContainerError, ExecControl, ExecRequest, ExecSession};
+use wharfie_runtime::{ContainerError, ExecRequest, ExecSession};
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
-use super::lookup::{self, ContainerRef};
+use self::instance::{AttachedStreams, Exec, ExecPhase, OnDisconnect};
+use super::lookup;
 use super::terminal::{parse_detach_keys, terminal_size};
 use crate::Context;
 use crate::detach::{DetachKeys, DetachScanner, ScannedInput};
@@ -40,90 +39,11 @@ use crate::response;
 use crate::response::ApiResult;
 use crate::sorted::Sorted;
 
-/// How long an exec instance can be inspected after it exits.
-const ENDED_EXEC_TTL: Duration = Duration::from_secs(300);
-
 /// How long a resize waits for the process to start, as in Docker.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of output chunks buffered for a slow client.
 const OUTPUT_QUEUE_LEN: usize = 16;
-
-/// The exec instances of this node.
-#[derive(Default)]
-pub struct Execs(Mutex<BTreeMap<String, Arc<Exec>>>);
-
-struct Exec {
-    id: String,
-    container: ContainerRef,
-    process: ExecRequest,
-    attach: AttachedStreams,
-    /// Keys that detach the client from a terminal while the process keeps running.
-    detach_keys: DetachKeys,
-    on_disconnect: OnDisconnect,
-    phase: watch::Sender<ExecPhase>,
-}
-
-/// What happens to a process when its client disconnects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum OnDisconnect {
-    /// The process keeps running, as in Docker.
-    Continue,
-    /// The process gets SIGHUP, as when a terminal is closed.
-    HangUp,
-}
-
-#[derive(Clone, Copy)]
-struct AttachedStreams {
-    stdin: bool,
-    stdout: bool,
-    stderr: bool,
-}
-
-#[derive(Clone)]
-enum ExecPhase {
-    Created,
-    Starting,
-    Running { pid: u32, control: ExecControl },
-    Ended { code: i32, at: Instant },
-}
-
-impl Execs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Exec>>> {
-        self.0.lock()
-    }
-
-    /// Returns the IDs of a container's instances that have not exited.
-    pub(crate) fn of(&self, container: &ContainerId) -> Vec<String> {
-        let is_active = |exec: &Exec| {
-            let has_ended = matches!(*exec.phase.borrow(), ExecPhase::Ended { .. });
-            exec.container.id == *container && !has_ended
-        };
-        self.lock()
-            .iter()
-            .filter(|(_, exec)| is_active(exec))
-            .map(|(id, _)| id.clone())
-            .collect()
-    }
-
-    fn add(&self, node: &NodeId, exec: impl FnOnce(String) -> Exec) -> String {
-        let id = id::new(node);
-        let mut execs = self.lock();
-        execs.retain(|_, exec| match *exec.phase.borrow() {
-            ExecPhase::Ended { at, .. } => at.elapsed() < ENDED_EXEC_TTL,
-            ExecPhase::Created | ExecPhase::Starting | ExecPhase::Running { .. } => true,
-        });
-        execs.insert(id.clone(), Arc::new(exec(id.clone())));
-        id
-    }
-
-    fn get(&self, id: &str) -> Result<Arc<Exec>, EngineError> {
-        self.lock()
-            .get(id)
-            .cloned()
-            .ok_or_else(|| EngineError::NoSuchExec(id.to_owned()))
-    }
-}
 
 /// `POST /containers/{id}/exec`
 pub(crate) async fn create(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
@@ -210,34 +130,6 @@ pub(crate) async fn start(context: Arc<Context>, mut request: ApiRequest, id: &s
     let (pending, response) = hijack::hijack(&mut request, encoding);
     tasks::spawn(async move { run(&context, &exec, process, encoding, pending).await });
     Ok(response)
-}
-
-impl Exec {
-    /// Moves from `Created` to `Starting`; fails if the instance was started before.
-    fn claim_start(&self) -> Result<(), EngineError> {
-        let mut conflict = None;
-        self.phase.send_if_modified(|phase| match phase {
-            ExecPhase::Created => {
-                *phase = ExecPhase::Starting;
-                true
-            }
-            ExecPhase::Starting | ExecPhase::Running { .. } => {
-                conflict = Some("is already running");
-                false
-            }
-            ExecPhase::Ended { .. } => {
-                conflict = Some("has already run");
-                false
-            }
-        });
-        match conflict {
-            None => Ok(()),
-            Some(reason) => Err(EngineError::Conflict(format!(
-                "Error: Exec command {} {reason}",
-                self.id
-            ))),
-        }
-    }
 }
 
 /// Starts the process. If that fails, the instance ends with the exit code of the failure.

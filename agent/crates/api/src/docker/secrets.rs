@@ -1,24 +1,20 @@
 //! Secrets and configs, created by a user or a stack; `external: true` refers to them by name. A
 //! secret's contents are never returned.
-//!
-//! Swarm identifies them by random IDs. Here, names are unique and the ID is derived from the name.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use scheduler::control_plane::Command;
-use scheduler::state::State;
 use wharfie_api_types::docker::secret::{SecretCreated, SecretInspect, SecretSpec, TemplateDriver};
 use wharfie_api_types::docker::swarm::ObjectVersion;
 use wharfie_model::content_template;
 use wharfie_model::service::Service;
-use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::{ContentSpec, FORMER_MARK, StoredContent};
+use wharfie_model::stack::{ContentSpec, StoredContent};
 use wharfie_sys::time_format;
 
+use super::content_kind::ContentKind;
 use super::swarm::{labels_with_stack, out_of_sequence, version_of, wait_for_removed_services};
 use crate::Context;
 use crate::endpoint::ContentEndpoint;
@@ -32,14 +28,6 @@ use crate::sorted::Sorted;
 /// Swarm's limits.
 const MAX_SECRET_BYTES: usize = 500 << 10;
 const MAX_CONFIG_BYTES: usize = 1000 << 10;
-/// Length of Swarm's IDs, in characters.
-const ID_LENGTH: usize = 25;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ContentKind {
-    Secret,
-    Config,
-}
 
 /// Routes requests under `/secrets` and `/configs`.
 pub(crate) async fn route(
@@ -63,70 +51,29 @@ pub(crate) async fn route(
     }
 }
 
-impl ContentKind {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Secret => "secret",
-            Self::Config => "config",
-        }
-    }
-
-    /// Returns all objects of this kind, excluding superseded contents that containers of earlier
-    /// versions still use.
-    fn all(self, state: &State) -> impl Iterator<Item = &Arc<StoredContent>> {
-        let all = match self {
-            Self::Secret => state.secrets.values(),
-            Self::Config => state.configs.values(),
-        };
-        all.filter(|content| !content.spec.name.contains(FORMER_MARK))
-    }
-
-    pub(super) fn id(self, name: &str) -> String {
-        let digest = Sha256::digest(format!("{} {name}", self.as_str()));
-        let mut id = hex::encode(digest);
-        id.truncate(ID_LENGTH);
-        id
-    }
-
-    /// Finds a secret or config by name, id, or unique prefix of its id.
-    fn find(self, state: &State, text: &str) -> Result<Arc<StoredContent>, EngineError> {
-        if let Some(content) = self.all(state).find(|content| content.spec.name == text) {
-            return Ok(content.clone());
-        }
-        let mut matches = self
-            .all(state)
-            .filter(|content| self.id(&content.spec.name).starts_with(text));
-        match (matches.next(), matches.next()) {
-            (Some(content), None) => Ok(content.clone()),
-            (Some(_), Some(_)) => Err(EngineError::Ambiguous(text.to_owned())),
-            (None, _) => Err(EngineError::NotFound(format!(
-                "{} {text} not found",
-                self.as_str()
-            ))),
-        }
-    }
-
-    fn describe(self, content: &StoredContent) -> SecretInspect {
-        let spec = &content.spec;
-        let created_at = time_format::rfc3339(content.created_at);
-        let data = spec.content.as_ref().filter(|_| self == Self::Config);
-        SecretInspect {
-            id: self.id(&spec.name),
-            version: ObjectVersion {
-                index: version_of(&spec.labels),
-            },
-            updated_at: created_at.clone(),
-            created_at,
-            spec: SecretSpec {
-                name: spec.name.clone(),
-                labels: labels(content),
-                data: data.map(|bytes| STANDARD.encode(bytes)),
-                driver: None,
-                templating: spec.is_template.then(|| TemplateDriver {
-                    name: content_template::DRIVER.to_owned(),
-                }),
-            },
-        }
+fn describe(kind: ContentKind, content: &StoredContent) -> SecretInspect {
+    let spec = &content.spec;
+    let created_at = time_format::rfc3339(content.created_at);
+    let data = spec
+        .content
+        .as_ref()
+        .filter(|_| kind == ContentKind::Config);
+    SecretInspect {
+        id: kind.id(&spec.name),
+        version: ObjectVersion {
+            index: version_of(&spec.labels),
+        },
+        updated_at: created_at.clone(),
+        created_at,
+        spec: SecretSpec {
+            name: spec.name.clone(),
+            labels: labels(content),
+            data: data.map(|bytes| STANDARD.encode(bytes)),
+            driver: None,
+            templating: spec.is_template.then(|| TemplateDriver {
+                name: content_template::DRIVER.to_owned(),
+            }),
+        },
     }
 }
 
@@ -147,14 +94,14 @@ fn list(context: &Context, request: &ApiRequest, kind: ContentKind) -> ApiResult
                 && filters.any("id", |id| kind.id(&spec.name).starts_with(id))
                 && filters.any("names", |name| spec.name == name)
         })
-        .map(|content| kind.describe(content))
+        .map(|content| describe(kind, content))
         .collect();
     response::json(&Sorted(rows))
 }
 
 fn inspect(context: &Context, kind: ContentKind, name: &str) -> ApiResult {
     let content = kind.find(&context.state(), name)?;
-    response::json(&Sorted(kind.describe(&content)))
+    response::json(&Sorted(describe(kind, &content)))
 }
 
 async fn create(context: &Context, mut request: ApiRequest, kind: ContentKind) -> ApiResult {

@@ -25,9 +25,9 @@ use wharfie_model::service::{
 };
 use wharfie_model::stack::current_name;
 
+use crate::docker::content_kind::ContentKind;
 use crate::docker::create::DEFAULT_NETWORK;
 use crate::docker::network_ids::predefined_id;
-use crate::docker::secrets::ContentKind;
 use crate::docker::{inspect, mounts};
 
 /// The label that `docker stack deploy` uses to detect whether the image in the file has changed.

@@ -17,7 +17,7 @@ use wharfie_model::stack::FORMER_MARK;
 use wharfie_model::time::Timestamp;
 
 use super::{Event, EventType};
-use crate::docker::secrets::ContentKind;
+use crate::docker::content_kind::ContentKind;
 use crate::docker::swarm::ServiceName;
 
 type Attributes = BTreeMap<String, String>;

@@ -6,7 +6,7 @@ use wharfie_model::container::{Device, LogDriver};
 use wharfie_model::service::{Dependency, DependencyCondition};
 
 use super::*;
-use crate::docker::secrets::ContentKind;
+use crate::docker::content_kind::ContentKind;
 
 /// Returns a state with networks `front` and `back` (IDs `id-front` and `id-back`) and a volume
 /// `disk` with options.
