@@ -46,6 +46,7 @@ mod progress;
 pub(super) mod prune;
 pub(super) mod redefine;
 pub(super) mod secrets;
+mod service_name;
 pub(super) mod swarm;
 pub(super) mod system;
 mod terminal;

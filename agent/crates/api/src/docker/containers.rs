@@ -27,7 +27,7 @@ use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
 use super::phase::{Phase, known_health};
-use super::swarm::ServiceName;
+use super::service_name::ServiceName;
 use super::volumes;
 use crate::Context;
 use crate::error::{EngineError, bad_request};

@@ -11,7 +11,6 @@
 //! | [`services`], [`tasks`], [`logs`], [`nodes`], [`cluster`] | the read-only endpoints |
 //! | [`change`], [`membership`] | creating, updating and removing services; `docker swarm` |
 //! | [`spec`] | unsupported fields in Docker's service spec |
-//! | [`name`] | `shop_web` is the service `web` in the stack `shop` |
 //!
 //! `docker stack` has no endpoints: it finds services, networks, secrets and configs by the label of their stack. A host
 //! without a cluster is a manager of its own services.
@@ -21,7 +20,6 @@ mod cluster;
 mod describe;
 mod logs;
 mod membership;
-mod name;
 mod nodes;
 mod services;
 mod spec;
@@ -40,6 +38,7 @@ use wharfie_model::task::Task;
 use self::logs::LogSource;
 use self::membership::SwarmChange;
 use super::lifecycle::wait_for_state;
+use super::service_name::ServiceName;
 use crate::Context;
 use crate::endpoint::SwarmEndpoint;
 use crate::error::EngineError;
@@ -50,7 +49,6 @@ use crate::x;
 
 pub(super) use self::cluster::{info, ping_status};
 pub(super) use self::describe::labels_with_stack;
-pub(super) use self::name::ServiceName;
 
 /// Containers have ten seconds to stop, unless their definition says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);

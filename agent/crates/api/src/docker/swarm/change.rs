@@ -20,11 +20,11 @@ use wharfie_model::service::{ServiceMode, ServiceSpec};
 use wharfie_model::stack::{ContentSpec, Stack};
 use wharfie_model::volume::VolumeSpec;
 
-use super::name::ServiceName;
 use super::{services, spec, translate};
 use crate::Context;
 use crate::docker::create;
 use crate::docker::lifecycle::wait_for_state;
+use crate::docker::service_name::ServiceName;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response;

@@ -21,9 +21,9 @@ use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_sys::time_format::rfc3339;
 
-use super::name::ServiceName;
 use super::{describe, services, version_of};
 use crate::Context;
+use crate::docker::service_name::ServiceName;
 use crate::error::EngineError;
 use crate::filters::Filters;
 use crate::request::ApiRequest;

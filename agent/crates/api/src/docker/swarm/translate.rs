@@ -33,9 +33,9 @@ use wharfie_model::service::{
 use wharfie_model::volume::VolumeSpec;
 
 use super::describe::{self, IMAGE_LABEL, SECRETS_DIRECTORY};
-use super::name::ServiceName;
 use crate::docker::create::{self, DEFAULT_NETWORK, environment, text};
 use crate::docker::network_ids::predefined_id;
+use crate::docker::service_name::ServiceName;
 use crate::docker::{lookup, mounts};
 use crate::error::{EngineError, bad_request};
 

@@ -18,7 +18,7 @@ use wharfie_model::time::Timestamp;
 
 use super::{Event, EventType};
 use crate::docker::content_kind::ContentKind;
-use crate::docker::swarm::ServiceName;
+use crate::docker::service_name::ServiceName;
 
 type Attributes = BTreeMap<String, String>;
 
