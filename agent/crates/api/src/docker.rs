@@ -14,6 +14,7 @@
 //! | [`distribution`] | images in registries |
 //! | [`images`], [`volumes`], [`networks`], [`secrets`], [`prune`] | the other objects |
 //! | [`swarm`] | services, tasks and nodes of the cluster |
+//! | [`service_name`], [`swarm_labels`], [`object_version`], [`content_kind`], [`service_removal`] | none: Swarm's conventions, which the other objects follow too |
 //!
 //! [`create`] translates Docker's types into the scheduler's, and [`inspect`] back. Both use the types of
 //! [`config`](wharfie_api_types::docker::config), so that a container can be created again from the output of `inspect`.
@@ -39,6 +40,7 @@ pub(crate) mod lookup;
 mod mounts;
 mod network_ids;
 pub(super) mod networks;
+mod object_version;
 pub(super) mod phase;
 mod ports;
 pub(super) mod process;
@@ -47,7 +49,9 @@ pub(super) mod prune;
 pub(super) mod redefine;
 pub(super) mod secrets;
 mod service_name;
+mod service_removal;
 pub(super) mod swarm;
+mod swarm_labels;
 pub(super) mod system;
 mod terminal;
 pub(super) mod usage;

@@ -28,6 +28,7 @@ use self::network_settings::{describe_networks, network_settings};
 use super::container_details::{ContainerDetails, ImageDetails};
 use super::lookup::ContainerRef;
 use super::phase::{Phase, known_health};
+use super::swarm_labels::task_labels;
 use super::{mounts, ports};
 
 pub(super) use self::host_config::{host_config_of, log_config};
@@ -202,10 +203,7 @@ pub(crate) fn labels(
         container.spec(),
         &container.task,
     ));
-    labels.extend(super::swarm::task_labels(
-        &container.service,
-        &container.task,
-    ));
+    labels.extend(task_labels(&container.service, &container.task));
     if let (Some(_), Some(image)) = (&container.service.stack, image)
         && !container.service.is_from_docker_compose()
     {

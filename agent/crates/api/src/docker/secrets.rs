@@ -15,7 +15,9 @@ use wharfie_model::stack::{ContentSpec, StoredContent};
 use wharfie_sys::time_format;
 
 use super::content_kind::ContentKind;
-use super::swarm::{labels_with_stack, out_of_sequence, version_of, wait_for_removed_services};
+use super::object_version::{out_of_sequence, version_of};
+use super::service_removal::wait_for_removed_services;
+use super::swarm_labels::labels_with_stack;
 use crate::Context;
 use crate::endpoint::ContentEndpoint;
 use crate::error::{EngineError, bad_request};

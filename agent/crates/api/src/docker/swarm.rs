@@ -11,6 +11,7 @@
 //! | [`services`], [`tasks`], [`logs`], [`nodes`], [`cluster`] | the read-only endpoints |
 //! | [`change`], [`membership`] | creating, updating and removing services; `docker swarm` |
 //! | [`spec`] | unsupported fields in Docker's service spec |
+//! | [`task_state`] | when a task counts as running |
 //!
 //! `docker stack` has no endpoints: it finds services, networks, secrets and configs by the label of their stack. A host
 //! without a cluster is a manager of its own services.
@@ -23,35 +24,24 @@ mod membership;
 mod nodes;
 mod services;
 mod spec;
+mod task_state;
 mod tasks;
 mod translate;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use scheduler::control_plane::CommandError;
-use serde::Serialize;
-use wharfie_model::service::Service;
-use wharfie_model::sha256::Sha256;
-use wharfie_model::task::Task;
 
 use self::logs::LogSource;
 use self::membership::SwarmChange;
-use super::lifecycle::wait_for_state;
-use super::service_name::ServiceName;
 use crate::Context;
 use crate::endpoint::SwarmEndpoint;
 use crate::error::EngineError;
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
-use crate::sorted::Sorted;
 use crate::x;
 
 pub(super) use self::cluster::{info, ping_status};
-pub(super) use self::describe::labels_with_stack;
-
-/// Containers have ten seconds to stop, unless their definition says otherwise.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Dispatches a request under `/swarm`, `/nodes`, `/services` or `/tasks` to its handler.
 pub(crate) async fn route(
@@ -112,59 +102,4 @@ fn with_hint(error: EngineError) -> EngineError {
         },
         None => error,
     }
-}
-
-/// Returns Swarm's labels for a task's container. A standalone container gets none.
-pub(super) fn task_labels(service: &Service, task: &Task) -> Vec<(String, String)> {
-    let Some(name) = ServiceName::of(service).map(|name| name.full()) else {
-        return Vec::new();
-    };
-    // A worker does not know the ids of services: it uses `STACK/SERVICE` in their place.
-    let service_id = Some(service.id.to_string()).filter(|id| !id.contains('/'));
-    let labels = [
-        (
-            "task.name",
-            Some(format!("{name}.{}.{}", task.slot, task.id)),
-        ),
-        ("task.id", Some(task.id.to_string())),
-        ("service.name", Some(name)),
-        ("service.id", service_id),
-        ("node.id", task.node.as_ref().map(ToString::to_string)),
-    ];
-    labels
-        .into_iter()
-        .filter_map(|(key, value)| Some((format!("com.docker.swarm.{key}"), value?)))
-        .collect()
-}
-
-/// Returns a number that changes whenever the object does. Clients send it back with their updates.
-/// It has 31 bits so that it fits every client's integer type.
-pub(super) fn version_of(object: &impl Serialize) -> u64 {
-    let json = serde_json::to_vec(&Sorted(object));
-    let digest = Sha256::digest(json.expect("versioned objects only have string keys"));
-    let bytes = digest.iter().take(4);
-    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)) >> 1
-}
-
-/// Waits until removed services that use a resource are gone. `docker stack rm` removes the
-/// resources right after the services, which still have to stop. Gives up if a service does not
-/// stop; the error from removing the resource then names that service.
-pub(super) async fn wait_for_removed_services(
-    context: &Context,
-    uses: impl Fn(&Service) -> bool,
-) -> Result<(), EngineError> {
-    let gone = wait_for_state(context, |state| {
-        let mut services = state.services.values();
-        let is_leaving = services.any(|service| service.removal.is_some() && uses(service));
-        (!is_leaving).then_some(())
-    });
-    tokio::time::timeout(REMOVAL_TIMEOUT, gone)
-        .await
-        .unwrap_or(Ok(()))
-}
-
-/// Returns the error for an update to a definition that has changed since the client read it. Tools
-/// that retry match on Docker's wording.
-pub(super) fn out_of_sequence() -> EngineError {
-    EngineError::Internal("rpc error: code = Unknown desc = update out of sequence".into())
 }

@@ -23,8 +23,8 @@ use wharfie_model::node::{Node, Role};
 use wharfie_model::task_history::FORMER_TASKS_PER_SLOT;
 use wharfie_sys::time_format::rfc3339;
 
-use super::version_of;
 use crate::Context;
+use crate::docker::object_version::version_of;
 use crate::error::EngineError;
 use crate::response;
 use crate::response::ApiResult;

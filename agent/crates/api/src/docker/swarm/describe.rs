@@ -3,7 +3,6 @@
 //!
 //! Docker's format lacks some of wharfie's settings, such as `depends_on`, hooks and devices.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use scheduler::state::State;
@@ -402,17 +401,4 @@ pub(super) fn port(port: &PublishedPort) -> EndpointPort {
 
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// Returns a resource's labels plus its stack label, which `docker stack rm` uses to find it.
-pub(in crate::docker) fn labels_with_stack(
-    labels: &BTreeMap<String, String>,
-    stack: Option<&String>,
-) -> BTreeMap<String, String> {
-    let mut labels = labels.clone();
-    if let Some(stack) = stack {
-        let label = labels.entry(STACK_LABEL.to_owned());
-        label.or_insert_with(|| stack.clone());
-    }
-    labels
 }

@@ -16,9 +16,11 @@ use wharfie_model::node::{AddressPool, Availability, Role};
 use wharfie_model::service::Service;
 
 use super::cluster::{self, DATA_PATH_PORT, NANOS_PER_HOUR, NANOS_PER_MILLI};
-use super::{nodes, out_of_sequence, version_of, wait_for_removed_services};
+use super::nodes;
 use crate::Context;
 use crate::docker::create::text;
+use crate::docker::object_version::{out_of_sequence, version_of};
+use crate::docker::service_removal::wait_for_removed_services;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response;

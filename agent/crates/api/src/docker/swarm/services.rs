@@ -18,7 +18,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_sys::time_format::rfc3339;
 
 use super::describe;
-use super::tasks::{is_down, swarm_state};
+use super::task_state::{is_down, swarm_state};
 use crate::Context;
 use crate::docker::service_name::ServiceName;
 use crate::error::EngineError;

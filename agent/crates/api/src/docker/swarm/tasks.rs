@@ -14,16 +14,17 @@ use wharfie_api_types::docker::task::{
     TaskInspect, TaskMessage, TaskStatus,
 };
 use wharfie_model::container::PublishMode;
-use wharfie_model::id::NodeId;
 use wharfie_model::network::Attachment;
-use wharfie_model::node::NodeState;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
-use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_sys::time_format::rfc3339;
 
-use super::{describe, services, version_of};
+use super::task_state::swarm_state;
+use super::{describe, services};
 use crate::Context;
+use crate::docker::object_version::version_of;
 use crate::docker::service_name::ServiceName;
+use crate::docker::swarm_labels::labels_with_stack;
 use crate::error::EngineError;
 use crate::filters::Filters;
 use crate::request::ApiRequest;
@@ -79,27 +80,6 @@ impl<'a> ServiceTask<'a> {
     }
 }
 
-/// Returns a task's state in Swarm's terms, where `running` means ready to serve, because proxies
-/// send requests to all running tasks.
-pub(super) fn swarm_state(state: &State, task: &Task) -> TaskState {
-    let health = task.status.health.as_ref();
-    match task.status.state {
-        ended if ended.is_terminal() => ended,
-        _ if is_down(state, task.node.as_ref()) => TaskState::Orphaned,
-        TaskState::Running
-            if health.is_some_and(|health| health.status != HealthStatus::Healthy) =>
-        {
-            TaskState::Starting
-        }
-        other => other,
-    }
-}
-
-pub(super) fn is_down(state: &State, node: Option<&NodeId>) -> bool {
-    node.and_then(|id| state.nodes.get(id))
-        .is_some_and(|node| node.state() != NodeState::Ready)
-}
-
 /// `GET /tasks`
 pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     let known_filters = [
@@ -130,7 +110,7 @@ pub(super) fn list(context: &Context, request: &ApiRequest) -> ApiResult {
     }
     let matches = |found: &ServiceTask<'_>| {
         let (task, service) = (found.task, found.service);
-        let labels = describe::labels_with_stack(&service.spec.labels, service.stack.as_ref());
+        let labels = labels_with_stack(&service.spec.labels, service.stack.as_ref());
         let is_current = task.version == service.version;
         (service_ids.is_empty() || service_ids.contains(&&task.service))
             && (node_ids.is_empty() || node_ids.iter().any(|id| Some(*id) == task.node.as_ref()))
@@ -318,7 +298,7 @@ fn network_attachment(state: &State, attachment: &Attachment) -> Option<TaskAtta
         created_at,
         spec: SwarmNetworkSpec {
             name: network.spec.name.clone(),
-            labels: describe::labels_with_stack(&network.spec.labels, network.stack.as_ref()),
+            labels: labels_with_stack(&network.spec.labels, network.stack.as_ref()),
             driver_configuration: driver("overlay"),
             ipam_options: ipam(Vec::new()),
             scope: "swarm".into(),
@@ -345,25 +325,4 @@ fn generic_resources(task: &Task) -> Vec<NodeResource> {
         }
     }
     rows
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use scheduler::state::testing::draw;
-
-    #[test]
-    fn a_task_counts_as_running_once_it_is_healthy() {
-        for (drawing, expected) in [
-            ("c running", TaskState::Running),
-            ("c running health=starting", TaskState::Starting),
-            ("c running health=unhealthy", TaskState::Starting),
-            ("c running health=healthy", TaskState::Running),
-            ("c failed health=starting", TaskState::Failed),
-        ] {
-            let state = draw(drawing);
-            let task = state.tasks.values().next().unwrap();
-            assert_eq!(swarm_state(&state, task), expected, "{drawing}");
-        }
-    }
 }
