@@ -10,6 +10,7 @@
 //! files, terminals and statistics. A node never forwards a request that was forwarded to it.
 //! Workers know only their own containers and forward nothing.
 
+mod error;
 mod server;
 mod stream;
 mod subscription;
@@ -20,15 +21,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Request, StatusCode, header};
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 use tokio::io::AsyncBufRead;
 use tokio_util::io::StreamReader;
-use wharfie_cluster::peer::{ErrorBody, PeerError};
+use wharfie_cluster::peer::ErrorBody;
 use wharfie_sys::body;
 use wharfie_sys::body::Body;
-use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
+use self::error::ProxyError;
 use super::Context;
 use super::error::EngineError;
 use super::hijack::ParameterSource;
@@ -45,37 +45,6 @@ pub const PREFIX: &str = "/peer/api/";
 
 /// Maximum size of a buffered response. The largest is the details of every container on a node.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-
-/// An error while forwarding a request to the node of a container.
-#[derive(Debug, Error)]
-pub enum ProxyError {
-    #[error(
-        "node {node} has been down since {since}: the container {container} cannot be reached; see `wharfie node ls`"
-    )]
-    NodeDown {
-        node: String,
-        since: String,
-        container: String,
-    },
-    #[error(
-        "node {node} has not reported its address: the container {container} cannot be reached"
-    )]
-    NoAddress { node: String, container: String },
-    #[error("node {node} does not respond: the container {container} cannot be reached")]
-    NoResponse {
-        node: String,
-        container: String,
-        source: Box<PeerError>,
-    },
-    #[error("node {node} sent an invalid response: {reason}")]
-    InvalidResponse { node: String, reason: String },
-}
-
-impl From<ProxyError> for EngineError {
-    fn from(error: ProxyError) -> Self {
-        Self::Unavailable(ErrorChain(&error).to_string())
-    }
-}
 
 /// Forwards a request to the given path on a node and streams the response back.
 ///

@@ -40,12 +40,9 @@ use super::error::EngineError;
 use super::remote::{ServerTls, TlsFilesError, server_config};
 use super::response::{self, ApiResult};
 
+pub(super) use self::gateway::USER_HEADER;
 pub use self::gateway::{Connect, Connection, Gateway, SESSION_PATH};
 use self::gateway::{GatewayConfig, TokenUse};
-
-/// Header with the web UI user's name, set on requests that the node's gateway forwards. Only users
-/// with socket access can send it.
-pub(super) const USER_HEADER: &str = "wharfie-user";
 
 /// Retry interval for opening the listener. The address may belong to an interface that comes up
 /// later, and the certificate may not exist yet.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use scheduler::state::State;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -35,8 +35,10 @@ use wharfie_sys::tasks;
 use crate::docker::lookup::ContainerRef;
 
 mod diff;
+mod event;
 
 use diff::diff;
+pub(crate) use event::{Event, EventSource, EventType};
 
 /// Number of events retained. Docker keeps 256, which an update of fifty services exceeds. Each
 /// event takes half a kilobyte.
@@ -54,110 +56,6 @@ const SAVED: LogLimits = LogLimits {
     file_bytes: 512 * 1024,
     file_duration: Duration::MAX,
 };
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Event {
-    pub(crate) source: EventSource,
-    pub(crate) at: Timestamp,
-    pub(crate) kind: EventType,
-    /// `start`, `health_status: healthy`, `exec_start: ls`.
-    pub(crate) action: String,
-    /// The object's ID, or the name for a volume.
-    pub(crate) actor: String,
-    /// Event attributes, including a container's labels.
-    pub(crate) attributes: BTreeMap<String, String>,
-    /// The first replicated state version that reflects the event; 0 for events from a handler or a
-    /// worker.
-    #[serde(default)]
-    pub(crate) version: u64,
-    /// The version up to which all events have been published as of this event. Several events may
-    /// share a version.
-    #[serde(default)]
-    pub(crate) complete_version: u64,
-}
-
-impl Event {
-    /// Creates an event that every manager derives from the state.
-    fn of_state(
-        at: Timestamp,
-        kind: EventType,
-        action: &str,
-        actor: &str,
-        attributes: BTreeMap<String, String>,
-    ) -> Self {
-        Self {
-            source: EventSource::State,
-            at,
-            kind,
-            action: action.to_owned(),
-            actor: actor.to_owned(),
-            attributes,
-            version: 0,
-            complete_version: 0,
-        }
-    }
-
-    fn of_handler(
-        kind: EventType,
-        action: &str,
-        actor: &str,
-        attributes: BTreeMap<String, String>,
-    ) -> Self {
-        Self {
-            source: EventSource::Handler,
-            ..Self::of_state(wall_time(), kind, action, actor, attributes)
-        }
-    }
-}
-
-/// The part of a node that produced an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum EventSource {
-    /// A state change. Every manager produces the same event.
-    State,
-    /// A handler. Only the handler's node knows about the event.
-    Handler,
-}
-
-/// The type of the object that an event is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum EventType {
-    Builder,
-    Config,
-    Container,
-    Image,
-    Network,
-    Node,
-    Secret,
-    Service,
-    Volume,
-}
-
-impl EventType {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Builder => "builder",
-            Self::Config => "config",
-            Self::Container => "container",
-            Self::Image => "image",
-            Self::Network => "network",
-            Self::Node => "node",
-            Self::Secret => "secret",
-            Self::Service => "service",
-            Self::Volume => "volume",
-        }
-    }
-
-    /// Returns the Docker scope. Swarm objects belong to the whole cluster.
-    pub(crate) fn scope(self) -> &'static str {
-        match self {
-            Self::Builder | Self::Container | Self::Image | Self::Network | Self::Volume => "local",
-            Self::Config | Self::Node | Self::Secret | Self::Service => "swarm",
-        }
-    }
-}
 
 /// An event stored as JSON, because container labels need many small allocations and are rarely
 /// read.

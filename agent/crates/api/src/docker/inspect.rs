@@ -4,11 +4,12 @@
 
 mod host_config;
 mod network_settings;
+mod view;
 
 use std::collections::BTreeMap;
 
 use scheduler::state::State;
-use wharfie_api_types::docker::config::{CommandLine, Config, CreateBody, Empty, HealthConfig};
+use wharfie_api_types::docker::config::{CommandLine, Config, Empty, HealthConfig};
 use wharfie_api_types::docker::container::{
     ContainerSummary, HealthSummary, HostConfigSummary, Mount, NetworkSettingsSummary,
 };
@@ -18,13 +19,13 @@ use wharfie_api_types::docker::inspect::{
 use wharfie_model::container::{ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode};
 use wharfie_model::node::Node;
 use wharfie_model::service::inherited_labels;
-use wharfie_model::time::Timestamp;
 use wharfie_runtime::apparmor;
 use wharfie_runtime::health::ProbeResult;
 use wharfie_sys::time_format::{rfc3339, rfc3339_or_never, unix_seconds};
 
 use self::host_config::host_config;
 use self::network_settings::{describe_networks, network_settings};
+use self::view::{container_spec, create_request};
 use super::container_details::{ContainerDetails, ImageDetails};
 use super::lookup::ContainerRef;
 use super::phase::{Phase, known_health};
@@ -32,17 +33,7 @@ use super::swarm_labels::task_labels;
 use super::{mounts, ports};
 
 pub(super) use self::host_config::{host_config_of, log_config};
-
-/// All information about one container.
-pub(crate) struct View<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) container: &'a ContainerRef,
-    pub(crate) details: &'a ContainerDetails,
-    /// See [`labels`].
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) phase: Phase,
-    pub(crate) now: Timestamp,
-}
+pub(super) use self::view::View;
 
 /// Builds the response to `GET /containers/{id}/json`.
 pub(crate) fn inspect(view: &View<'_>) -> ContainerInspect {
@@ -166,15 +157,6 @@ fn quoted(argument: String) -> String {
     } else {
         argument
     }
-}
-
-/// Returns the request that created the container, or `None` if a stack created it.
-fn create_request(view: &View<'_>) -> Option<CreateBody> {
-    CreateBody::from_record(container_spec(view).requested.as_deref()?)
-}
-
-fn container_spec<'a>(view: &View<'a>) -> &'a ContainerSpec {
-    &view.container.definition
 }
 
 fn image_id(view: &View<'_>) -> String {

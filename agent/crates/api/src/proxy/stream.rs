@@ -12,7 +12,7 @@ use tokio::io::{AsyncWriteExt as _, copy, split};
 use wharfie_model::node::NodeStatus;
 use wharfie_sys::body::Body;
 
-use super::ProxyError;
+use super::error::ProxyError;
 use crate::Context;
 use crate::proxy::target::{Target, node_down};
 use crate::response::ERROR_TRAILER;

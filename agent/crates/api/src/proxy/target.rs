@@ -10,7 +10,7 @@ use wharfie_model::node::{Node, NodeStatus, Role};
 use wharfie_runtime::spec::parse_signal;
 use wharfie_sys::time_format;
 
-use super::ProxyError;
+use super::error::ProxyError;
 use crate::Context;
 use crate::docker::exec::id;
 use crate::docker::lookup::{self, ContainerRef};

@@ -41,8 +41,8 @@ use wharfie_sys::listener::{self, ConnectionPermits, Listener, PermitLimits};
 use wharfie_sys::tasks;
 use wharfie_sys::time_format::unix_seconds;
 
+use super::guard;
 use super::session::{self, PassKind};
-use super::{USER_HEADER, guard};
 use crate::endpoint::SessionAccess;
 use crate::error::{Dialect, EngineError, bad_request};
 use crate::read_consistency;
@@ -69,6 +69,10 @@ const TICKET_SECONDS: u64 = 3 * 60;
 const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of queued logins. Further logins are rejected.
 const MAX_WAITING_LOGINS: usize = 8;
+
+/// Header with the web UI user's name, set on requests that the node's gateway forwards. Only users
+/// with socket access can send it.
+pub(crate) const USER_HEADER: &str = "wharfie-user";
 
 pub const SESSION_PATH: &str = "/ui/session";
 const TICKET_PATH: &str = "/ui/ticket";

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
+use futures::stream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use scheduler::control_plane::{Command, find_node};
@@ -34,6 +34,7 @@ use wharfie_model::volume::Volume;
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 
+use self::host::Chunks;
 use self::lease::CopyLease;
 use self::users::VolumeUsers;
 use super::host_paths;
@@ -51,9 +52,6 @@ pub(crate) use self::lease::abort_leftovers;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Two blocks of zeros end an archive.
 const ARCHIVE_END: &[u8] = &[0; 1024];
-
-/// A stream of volume data.
-type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
 
 /// How files are kept consistent during a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use wharfie_model::task::{HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_runtime::spec::parse_signal;
 
-use super::{Event, EventType};
+use super::event::{Event, EventType};
 
 /// Returns the events between two states, in chronological order.
 pub(super) fn diff(before: &State, after: &State) -> Vec<Event> {

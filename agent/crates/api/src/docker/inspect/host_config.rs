@@ -10,7 +10,7 @@ use wharfie_model::container::{
 use wharfie_model::service::{RestartCondition, RestartPolicy, ServiceMode};
 use wharfie_runtime::spec::confinement::SystemPaths;
 
-use super::{View, create_request};
+use super::view::{View, create_request};
 use crate::docker::create::{DEFAULT_NETWORK, OWN_RUNTIME};
 use crate::docker::{mounts, ports};
 

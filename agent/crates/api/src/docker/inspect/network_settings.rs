@@ -8,7 +8,7 @@ use wharfie_model::container::{ContainerSpec, NetworkAttachment, NetworkMode};
 use wharfie_model::network::{Attachment, Network};
 
 use super::host_config::network_mode;
-use super::{View, create_request};
+use super::view::{View, create_request};
 use crate::docker::create::DEFAULT_NETWORK;
 use crate::docker::network_ids::{endpoint_id, predefined_id};
 use crate::docker::ports;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -37,7 +38,6 @@ use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
 
-use super::Chunks;
 use crate::Context;
 use crate::docker::archive::ChannelWriter;
 use crate::error::{EngineError, bad_request};
@@ -50,6 +50,9 @@ const DUE_HOOKS: &str = "due-after-copy";
 const CHUNK_QUEUE_LEN: usize = 16;
 /// Timeout for a post-backup command. A slower command continues without the client.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A stream of volume data.
+pub(super) type Chunks = BoxStream<'static, std::io::Result<Bytes>>;
 
 /// Reads a volume as tar entries, without the end-of-archive marker.
 pub(super) async fn read(

@@ -29,7 +29,7 @@ use wharfie_model::id::NodeId;
 use wharfie_model::volume::VolumeCopy;
 use wharfie_sys::tasks;
 
-use super::Chunks;
+use super::host::Chunks;
 use super::users::VolumeUsers;
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;

@@ -16,8 +16,8 @@ use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::stack::FORMER_MARK;
 use wharfie_model::time::Timestamp;
 
-use super::{Event, EventType};
 use crate::docker::content_kind::ContentKind;
+use crate::docker::event_history::event::{Event, EventType};
 use crate::docker::service_name::ServiceName;
 
 type Attributes = BTreeMap<String, String>;

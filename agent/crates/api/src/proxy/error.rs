@@ -1,0 +1,38 @@
+//! Why a request could not be forwarded to another node.
+
+use thiserror::Error;
+use wharfie_cluster::peer::PeerError;
+use wharfie_sys::error_chain::ErrorChain;
+
+use crate::error::EngineError;
+
+/// An error while forwarding a request to the node of a container.
+#[derive(Debug, Error)]
+pub(crate) enum ProxyError {
+    #[error(
+        "node {node} has been down since {since}: the container {container} cannot be reached; see `wharfie node ls`"
+    )]
+    NodeDown {
+        node: String,
+        since: String,
+        container: String,
+    },
+    #[error(
+        "node {node} has not reported its address: the container {container} cannot be reached"
+    )]
+    NoAddress { node: String, container: String },
+    #[error("node {node} does not respond: the container {container} cannot be reached")]
+    NoResponse {
+        node: String,
+        container: String,
+        source: Box<PeerError>,
+    },
+    #[error("node {node} sent an invalid response: {reason}")]
+    InvalidResponse { node: String, reason: String },
+}
+
+impl From<ProxyError> for EngineError {
+    fn from(error: ProxyError) -> Self {
+        Self::Unavailable(ErrorChain(&error).to_string())
+    }
+}
