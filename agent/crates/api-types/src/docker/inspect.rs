@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{Config, EndpointAddresses, HostConfig, PortBinding};
-use super::container::Mount;
+use super::config::{Config, HostConfig, PortBinding};
+use super::container::{EndpointSettings, Mount};
 use super::go::{null_is_default, without_nulls};
 
 /// The response to `GET /containers/{id}/json`.
@@ -153,34 +153,4 @@ pub struct NetworkSettings {
 pub struct SecondaryAddress {
     pub addr: String,
     pub prefix_len: u8,
-}
-
-/// A container's connection to a network. The addresses are empty unless the container is running.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct EndpointSettings {
-    #[serde(rename = "IPAMConfig")]
-    pub ipam_config: Option<EndpointAddresses>,
-    pub links: Option<Vec<String>>,
-    pub aliases: Option<Vec<String>>,
-    #[serde(rename = "DNSNames")]
-    pub dns_names: Option<Vec<String>>,
-    #[serde(rename = "NetworkID")]
-    pub network_id: String,
-    #[serde(rename = "EndpointID")]
-    pub endpoint_id: String,
-    pub gateway: String,
-    #[serde(rename = "IPAddress")]
-    pub ip_address: String,
-    #[serde(rename = "IPPrefixLen")]
-    pub ip_prefix_len: u8,
-    #[serde(rename = "IPv6Gateway")]
-    pub ipv6_gateway: String,
-    #[serde(rename = "GlobalIPv6Address")]
-    pub global_ipv6_address: String,
-    #[serde(rename = "GlobalIPv6PrefixLen")]
-    pub global_ipv6_prefix_len: u8,
-    pub mac_address: String,
-    pub driver_opts: Option<BTreeMap<String, String>>,
-    pub gw_priority: i32,
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use wharfie_api_types::docker::config::{EndpointAddresses, EndpointConfig};
-use wharfie_api_types::docker::inspect::{EndpointSettings, NetworkSettings};
+use wharfie_api_types::docker::container::EndpointSettings;
+use wharfie_api_types::docker::inspect::NetworkSettings;
 use wharfie_model::container::{ContainerSpec, NetworkAttachment, NetworkMode};
 use wharfie_model::network::{Attachment, Network};
 
