@@ -14,9 +14,10 @@ use futures::stream::{self, BoxStream};
 use crate::BuildKit;
 use crate::build::{EXPORT_STEP, build, only_dockerfiles, unknown_frontend};
 use crate::content_store::ClientCaches;
+use crate::export::send_outputs;
 use crate::grpc::Status;
 use crate::job::{Job, SolveRequest};
-use crate::output::{Output, send_outputs};
+use crate::output::Output;
 use crate::target_input::TargetInputs;
 
 /// `Control/Solve`

@@ -14,8 +14,8 @@ use wharfie_builder::{Builder, ContextOptions, TemporaryContext, read_dockerfile
 use wharfie_sys::error_chain::ErrorChain;
 
 use crate::file_sync::{self, Selection};
+use crate::frontend_options::below;
 use crate::grpc::Status;
-use crate::local_build::below;
 use crate::secrets;
 use crate::session::Session;
 

@@ -8,11 +8,12 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`server`] | the state that all calls share |
 //! | [`grpc`], [`route`] | calls over HTTP/2, and the handler of each method |
 //! | [`session`], [`tunnel`], [`file_sync`], [`packet`], [`secrets`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | the services that the client provides to a build |
-//! | [`output`], [`file_send`] | results that are sent to the client |
+//! | [`output`], [`export`], [`file_send`] | the results that a client requests, and their delivery |
 //! | [`control`], [`gateway`], [`worker`], [`job`], [`build`] | client calls, and the builds that they refer to |
-//! | [`definition`], [`local_build`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](wharfie_builder::BuildRequest) |
+//! | [`definition`], [`local_build`], [`frontend_options`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](wharfie_builder::BuildRequest) |
 //! | [`target_input`] | builds that start from the result of another build |
 //! | [`progress`], [`progress_line`] | progress in BuildKit's format |
 //!
@@ -48,8 +49,10 @@ mod build;
 mod content_store;
 mod control;
 mod definition;
+mod export;
 mod file_send;
 mod file_sync;
+mod frontend_options;
 mod gateway;
 mod grpc;
 mod job;
@@ -60,6 +63,7 @@ mod progress;
 mod progress_line;
 mod route;
 mod secrets;
+mod server;
 mod session;
 mod ssh;
 mod target_input;
@@ -67,97 +71,13 @@ mod tunnel;
 mod uploads;
 mod worker;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
-use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_util::sync::CancellationToken;
-use wharfie_builder::Builder;
-use wharfie_image::{ContainerUse, Image, ImageId, Images};
-use wharfie_model::id::NodeId;
-
 pub use definition::Origin;
+pub use export::send_outputs;
 pub use grpc::Status;
 pub use local_build::{LocalFiles, receive_files};
-pub use output::{Output, send_outputs};
+pub use output::Output;
 pub use progress::Progress;
 pub use progress_line::ProgressLine;
+pub use server::{Backend, BuildKit};
 pub use session::{Session, Sessions};
 pub use uploads::Uploads;
-
-/// The parts of the node that builds need.
-pub struct Backend {
-    /// Reported to clients as the ID of the only worker.
-    pub node: NodeId,
-    pub builder: Arc<Builder>,
-    pub images: Arc<Images>,
-    /// Called for each image that a build over gRPC has created.
-    pub image_created: Box<dyn Fn(&Image) + Send + Sync>,
-    /// Reports whether a container uses an image. An image in use is never removed.
-    pub used_by: Box<dyn Fn(&ImageId) -> ContainerUse + Send + Sync>,
-}
-
-/// Open sessions and the builds from the last few minutes.
-pub struct BuildKit {
-    pub sessions: Sessions,
-    pub uploads: Uploads,
-    backend: Backend,
-    jobs: job::Jobs,
-    /// Cancellation tokens for `POST /build` builds, keyed by the client-assigned ID.
-    cancellations: Mutex<VecDeque<(String, CancellationToken)>>,
-}
-
-/// Upper bound on the number of concurrent builds.
-const MAX_CANCELLATIONS: usize = 256;
-
-impl BuildKit {
-    /// Creates a server with no sessions and no builds.
-    pub fn new(backend: Backend) -> Arc<Self> {
-        Arc::new(Self {
-            sessions: Sessions::default(),
-            uploads: Uploads::default(),
-            backend,
-            jobs: job::Jobs::default(),
-            cancellations: Mutex::default(),
-        })
-    }
-
-    /// Serves a connection from `POST /session` until the client closes it.
-    pub async fn serve_session(
-        &self,
-        id: String,
-        connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) {
-        self.sessions.serve(id, connection).await;
-    }
-
-    /// Serves a connection from `POST /grpc` until the client closes it, which cancels the builds that it started.
-    pub async fn serve_control(
-        self: &Arc<Self>,
-        connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) {
-        let buildkit = self.clone();
-        grpc::serve(connection, move |call| {
-            Box::pin(route::answer(buildkit.clone(), call))
-        })
-        .await;
-    }
-
-    /// Registers a `POST /build` build, and returns the token that [`Self::cancel`] triggers.
-    pub fn cancellation(&self, build: &str) -> CancellationToken {
-        let cancel = CancellationToken::new();
-        let mut known = self.cancellations.lock();
-        known.truncate(MAX_CANCELLATIONS - 1);
-        known.push_front((build.to_owned(), cancel.clone()));
-        cancel
-    }
-
-    /// Cancels the registered builds with this ID. An unknown ID is ignored.
-    pub fn cancel(&self, build: &str) {
-        let known = self.cancellations.lock();
-        for (_, cancel) in known.iter().filter(|(id, _)| id == build) {
-            cancel.cancel();
-        }
-    }
-}

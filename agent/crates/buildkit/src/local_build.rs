@@ -16,13 +16,14 @@ use wharfie_builder::{
 use wharfie_dockerfile::Dockerfile;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::subrequest::{Answer, Subrequest};
-use wharfie_model::notation::option::{OptionError, parse_extra_host, parse_ulimit};
+use wharfie_model::notation::option::{parse_extra_host, parse_ulimit};
 use wharfie_model::stack::SecretBytes;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::value::parse_bytes;
 
 use crate::definition::{self, Definition, Origin, subdirectory};
 use crate::file_sync::{self, Selection};
+use crate::frontend_options::{below, parse_list, platforms};
 use crate::grpc::Status;
 use crate::job::SolveRequest;
 use crate::session::Session;
@@ -261,31 +262,4 @@ pub(crate) async fn answer(
     };
     let answered = wharfie_builder::answer(&request, question, Color::Plain);
     answered.map_err(|error| Status::new(format!("{error}\n{}", error.detail())))
-}
-
-/// Returns the options whose names start with `prefix`, keyed by the rest of the name.
-pub(crate) fn below(options: &BTreeMap<String, String>, prefix: &str) -> BTreeMap<String, String> {
-    let named = options.iter();
-    named
-        .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())))
-        .collect()
-}
-
-fn platforms(options: &BTreeMap<String, String>) -> Vec<String> {
-    let list = options
-        .get("platform")
-        .map(String::as_str)
-        .unwrap_or_default();
-    let platforms = list.split(',').filter(|platform| !platform.is_empty());
-    platforms.map(str::to_owned).collect()
-}
-
-/// Parses the comma-separated items of an option.
-fn parse_list<T, C: FromIterator<T>>(
-    list: Option<&String>,
-    parse: fn(&str) -> Result<T, OptionError>,
-) -> Result<C, Status> {
-    let items = list.into_iter().flat_map(|list| list.split(','));
-    let parsed: Result<C, _> = items.filter(|item| !item.is_empty()).map(parse).collect();
-    parsed.map_err(Status::invalid)
 }

@@ -14,14 +14,29 @@ use bollard_buildkit_proto::moby::buildkit::v1::{
     DiskUsageRequest, InfoRequest, ListWorkersRequest,
 };
 use futures::future::ok;
+use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::grpc::{Call, Reply, Status, server_streaming, streaming, unary};
+use crate::grpc::{self, Call, Reply, Status, server_streaming, streaming, unary};
 use crate::{BuildKit, control, gateway, tunnel, worker};
 
 const CONTROL: &str = "/moby.buildkit.v1.Control";
 const GATEWAY: &str = "/moby.buildkit.v1.frontend.LLBBridge";
 
-pub(crate) async fn answer(buildkit: Arc<BuildKit>, call: Call) -> Reply {
+impl BuildKit {
+    /// Serves a connection from `POST /grpc` until the client closes it, which cancels the builds that it started.
+    pub async fn serve_control(
+        self: &Arc<Self>,
+        connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) {
+        let buildkit = self.clone();
+        grpc::serve(connection, move |call| {
+            Box::pin(answer(buildkit.clone(), call))
+        })
+        .await;
+    }
+}
+
+async fn answer(buildkit: Arc<BuildKit>, call: Call) -> Reply {
     let (buildkit, backend) = (&buildkit, &buildkit.backend);
     let path = call.uri().path().to_owned();
     let build = header(&call, "buildkit-controlapi-buildid");
