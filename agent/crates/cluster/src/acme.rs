@@ -13,23 +13,27 @@
 //!
 //! Source: RFC 8555.
 
+mod account;
 mod any_certificate;
+mod config;
+mod domains;
 mod due;
+mod error;
 mod order;
 mod renewal;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use scheduler::control_plane::command::Command;
 use scheduler::state::State;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use wharfie_model::http_route::{AcmeFailure, ChallengeKind, HostCertificate};
+use wharfie_model::http_route::{AcmeFailure, HostCertificate};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 
-use self::order::AcmeError;
+pub use self::config::AcmeConfig;
+use self::error::AcmeError;
 use self::renewal::RenewalTimes;
 use crate::manager::ManagerHandle;
 
@@ -37,38 +41,26 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 /// Maximum time between checks, since the leader may change.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// The CA that issues certificates for domains.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AcmeConfig {
-    /// The ACME directory URL. `None` means Let's Encrypt.
-    pub directory: Option<String>,
-    /// PEM file with the CA certificate for the ACME server itself, if that is not a public CA.
-    pub ca: Option<PathBuf>,
-    /// Contact address for messages from the CA.
-    pub email: Option<String>,
-    /// The challenge type that the CA validates domains with. `None` tries both in turn.
-    pub challenge: Option<ChallengeKind>,
-}
-
 /// Runs on every manager; only the leader orders certificates.
 pub async fn run(manager: ManagerHandle, config: AcmeConfig) {
     let mut states = manager.states();
     let mut renewals = RenewalTimes::default();
     loop {
         // Most clusters have no domains.
-        let has_work =
-            |state: &State| !state.certificates.is_empty() || due::hosts(state).next().is_some();
+        let has_work = |state: &State| {
+            !state.certificates.is_empty() || domains::hosts(state).next().is_some()
+        };
         if states.wait_for(|state| has_work(state)).await.is_err() {
             return;
         }
         let state = manager.state();
         let is_leader = manager.raft_status().borrow().is_leader;
         if is_leader {
-            for host in due::unused(&state, wall_time()) {
+            for host in domains::unused(&state, wall_time()) {
                 let _ = manager.command(Command::RemoveCertificate { host }).await;
             }
             renewals.update(&manager, &config).await;
-            let due: Vec<String> = due::hosts(&state)
+            let due: Vec<String> = domains::hosts(&state)
                 .filter(|host| due::is_due(state.certificates.get(*host), &renewals, wall_time()))
                 .cloned()
                 .collect();
@@ -79,8 +71,8 @@ pub async fn run(manager: ManagerHandle, config: AcmeConfig) {
         let state = manager.state();
         let next = due::next(&state, &renewals, wall_time()).filter(|_| is_leader);
         let pause = next.map_or(MAX_PAUSE, |next| next.min(MAX_PAUSE));
-        let known: Vec<String> = due::hosts(&state).cloned().collect();
-        let has_changed = |state: &State| !due::hosts(state).eq(&known);
+        let known: Vec<String> = domains::hosts(&state).cloned().collect();
+        let has_changed = |state: &State| !domains::hosts(state).eq(&known);
         let _ = timeout(
             pause.max(Duration::from_secs(1)),
             states.wait_for(|state| has_changed(state)),

@@ -1,13 +1,13 @@
-//! Decides which domains need a certificate, and when. Does no I/O.
+//! Decides when a certificate is due. Does no I/O.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::state::State;
-use wharfie_model::http_route::{HostCertificate, RouteTls};
+use wharfie_model::http_route::HostCertificate;
 use wharfie_model::time::Timestamp;
 
+use super::domains::hosts;
 use super::renewal::RenewalTimes;
 
 /// Initial backoff. Let's Encrypt allows five failures per hour for a domain.
@@ -16,17 +16,6 @@ const LAST_PAUSE: Duration = Duration::from_secs(12 * 60 * 60);
 /// Minimum age at which a renewal suggestion can make a certificate due. CAs backdate certificates
 /// by an hour.
 const MIN_AGE: Duration = Duration::from_secs(4 * 60 * 60);
-
-/// Returns the distinct domains that need a certificate from the CA.
-pub(super) fn hosts(state: &State) -> impl Iterator<Item = &String> {
-    let services = state.services.values();
-    let routes = services
-        .filter(|service| service.removal.is_none() && service.has_routes())
-        .flat_map(|service| &service.spec.routes)
-        .filter(|route| route.tls == RouteTls::Acme);
-    let hosts: BTreeSet<&String> = routes.map(|route| &route.host).collect();
-    hosts.into_iter()
-}
 
 pub(super) fn is_due(
     known: Option<&Arc<HostCertificate>>,
@@ -57,16 +46,6 @@ pub(super) fn next(state: &State, renewals: &RenewalTimes, now: Timestamp) -> Op
     let known = hosts(state).filter_map(|host| state.certificates.get(host));
     let due = known.map(|known| due_at(known, renewals.of(known)).since(now));
     due.min()
-}
-
-/// Returns the expired certificates for domains that no service uses anymore. Other certificates
-/// are kept because the next deployment may use them.
-pub(super) fn unused(state: &State, now: Timestamp) -> Vec<String> {
-    let wanted: BTreeSet<&String> = hosts(state).collect();
-    let rows = state.certificates.values();
-    rows.filter(|row| !wanted.contains(&row.host) && row.not_after <= now)
-        .map(|row| row.host.clone())
-        .collect()
 }
 
 /// Returns the backoff after the given number of consecutive failures.

@@ -1,56 +1,29 @@
-//! A single certificate order: account, challenge, domain validation, certificate.
+//! A single certificate order: challenge, domain validation, certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, LetsEncrypt,
-    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus,
+    RetryPolicy,
 };
-use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::Command;
-use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 use wharfie_model::cluster::Secret;
-use wharfie_model::http_route::{
-    AcmeAccount, AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate,
-};
+use wharfie_model::http_route::{AcmeChallenge, AcmeFailure, ChallengeKind, HostCertificate};
 use wharfie_sys::certificate::ACME_TLS;
 use wharfie_sys::certificate::validity;
 
+use super::account::account;
 use super::any_certificate::AnyCertificate;
-use super::{AcmeConfig, renewal};
+use super::config::AcmeConfig;
+use super::error::AcmeError;
+use super::renewal;
 use crate::manager::ManagerHandle;
 
 /// Timeout for this host to reach the domain while the challenge propagates to all nodes.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 const REACH_INTERVAL: Duration = Duration::from_millis(250);
-
-/// An error obtaining a certificate.
-#[derive(Debug, Error)]
-pub(super) enum AcmeError {
-    #[error("the certificate authority did not finish in time")]
-    Timeout,
-    #[error("the domain has no address in DNS")]
-    NoAddress(#[source] std::io::Error),
-    #[error("the domain points to another server, not to this cluster")]
-    OtherServer,
-    #[error("the certificate authority does not offer the {} challenge", match .0 {
-        ChallengeKind::Http => "http-01",
-        ChallengeKind::TlsAlpn => "tls-alpn-01",
-    })]
-    NoChallenge(ChallengeKind),
-    #[error("the certificate authority rejected the domain: {reason}")]
-    Refused { reason: String },
-    #[error("the certificate authority's certificate cannot be read")]
-    BadCertificate,
-    #[error("the request to the certificate authority failed")]
-    Authority(#[from] instant_acme::Error),
-    #[error("cannot read the certificate authority account")]
-    Account(#[from] serde_json::Error),
-    #[error("cannot record the order")]
-    Record(#[from] CommandError),
-}
 
 pub(super) async fn order(
     manager: &ManagerHandle,
@@ -102,41 +75,6 @@ async fn begin(
         }
     }
     Ok(account.new_order(&order).await?)
-}
-
-/// Returns the cluster's ACME account, creating it for the first order.
-pub(super) async fn account(
-    manager: &ManagerHandle,
-    config: &AcmeConfig,
-) -> Result<Account, AcmeError> {
-    let builder = match &config.ca {
-        Some(path) => Account::builder_with_root(path)?,
-        None => Account::builder()?,
-    };
-    let public = LetsEncrypt::Production.url();
-    let directory = config.directory.as_deref().unwrap_or(public).to_owned();
-    if let Some(known) = manager.state().acme_accounts.get(&directory) {
-        let credentials: AccountCredentials = serde_json::from_str(known.credentials.reveal())?;
-        return Ok(builder.from_credentials(credentials).await?);
-    }
-    let contact = config.email.as_ref().map(|email| format!("mailto:{email}"));
-    let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
-    let wanted = NewAccount {
-        contact: &contact,
-        terms_of_service_agreed: true,
-        only_return_existing: false,
-    };
-    let (account, credentials) = builder.create(&wanted, directory.clone(), None).await?;
-    let credentials = Secret::new(serde_json::to_string(&credentials)?);
-    let account_row = AcmeAccount {
-        directory,
-        credentials,
-    };
-    let record = Command::SetAcmeAccount {
-        account: account_row,
-    };
-    manager.command(record).await?;
-    Ok(account)
 }
 
 /// Makes all nodes respond to the CA's challenges, then tells the CA to validate them.

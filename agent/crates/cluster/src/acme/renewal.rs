@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Nothing is persisted: a new leader asks again and arrives at the same time. If the CA does not
-//! respond, the rule in [`due`] applies.
+//! respond, the rule in [`due`](super::due) applies.
 //!
 //! Source: RFC 9773.
 
@@ -26,7 +26,9 @@ use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
 
-use super::{AcmeConfig, due, order};
+use super::account::account;
+use super::config::AcmeConfig;
+use super::domains;
 use crate::manager::ManagerHandle;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,7 +66,7 @@ impl RenewalTimes {
         if outdated.is_empty() {
             return;
         }
-        let account = timeout(ASK_TIMEOUT, order::account(manager, config)).await;
+        let account = timeout(ASK_TIMEOUT, account(manager, config)).await;
         let account = account.ok().and_then(Result::ok);
         for known in outdated {
             let answer = match &account {
@@ -85,7 +87,7 @@ impl RenewalTimes {
     }
 
     fn outdated(&self, state: &State, now: Timestamp) -> Vec<Arc<HostCertificate>> {
-        let known = due::hosts(state).filter_map(|host| state.certificates.get(host));
+        let known = domains::hosts(state).filter_map(|host| state.certificates.get(host));
         let is_outdated = |known: &&Arc<HostCertificate>| {
             let time = self.0.get(&known.host);
             let is_fresh =
