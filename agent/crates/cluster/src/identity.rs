@@ -12,6 +12,7 @@ mod ca;
 mod certificate;
 mod clock_skew;
 mod cross_signing;
+mod error;
 mod store;
 mod tls;
 mod token;
@@ -26,7 +27,6 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ServerConfig};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Role;
 
@@ -36,24 +36,10 @@ pub use self::ca::{
 };
 pub use self::certificate::{NodeCertificate, subject_and_key};
 pub use self::cross_signing::{cross_sign, import_ca};
+pub use self::error::IdentityError;
 pub use self::store::{IdentityStoreError, Store};
 pub(crate) use self::tls::{Pin, joining_client, server_name};
 pub use self::token::{JoinToken, TokenError, digest_of, digest_of_pem};
-
-/// An invalid certificate, key or certificate request.
-#[derive(Debug, Error)]
-pub enum IdentityError {
-    #[error("cannot create a key or a certificate")]
-    Create(#[from] rcgen::Error),
-    #[error("invalid certificate: {reason}")]
-    Certificate { reason: &'static str },
-    #[error("invalid private key")]
-    Key,
-    #[error("TLS does not accept the key and the certificate")]
-    Tls(#[from] rustls::Error),
-    #[error("TLS does not accept the trusted certificates")]
-    Verifier(#[from] rustls::server::VerifierBuilderError),
-}
 
 /// The part of an identity that is stored on disk.
 #[derive(Clone, Serialize, Deserialize)]

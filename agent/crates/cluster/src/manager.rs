@@ -20,7 +20,9 @@
 //! [`ManagerHandle::deliver`].
 
 mod assignment_changes;
+mod config;
 mod disk;
+mod error;
 pub mod forward;
 pub mod outbox;
 mod read_index;
@@ -30,20 +32,18 @@ mod wal;
 pub mod worker;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scheduler::assignment::PublishedAssignments;
-use scheduler::control_plane::force_new_cluster::{RecoverError, recover};
+use scheduler::control_plane::force_new_cluster::recover;
 use scheduler::control_plane::{
     Answer, Command, CommandError, ControlPlane, Input, Output, RaftProgress, RaftStatus,
 };
-use scheduler::raft::{self, EntryKind, Message, PersistedState, RaftError, TICK, Write};
+use scheduler::raft::{self, EntryKind, Message, PersistedState, TICK, Write};
 use scheduler::state::{Batch, Change, RequestId, State};
-use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use wharfie_model::id::NodeId;
@@ -55,9 +55,11 @@ use wharfie_sys::encryption::NodeKey;
 use wharfie_sys::tasks;
 
 use self::assignment_changes::AssignmentChanges;
+pub use self::config::{ManagerConfig, StartMode};
 use self::disk::{Disk, DiskEvent};
+pub use self::error::ManagerError;
 use self::forward::LeaderForwarder;
-use self::outbox::{Outbox, RaftTransport};
+use self::outbox::Outbox;
 use self::read_index::ReadIndex;
 pub use self::wal::WalError;
 pub use self::wal::is_log_readable;
@@ -76,63 +78,6 @@ const MIN_BATCH_PAUSE: Duration = Duration::from_millis(1);
 /// Upper bound on the batching delay, well below raft's tick.
 const MAX_BATCH_PAUSE: Duration = Duration::from_millis(20);
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The node that a manager runs on, and its connection to the others.
-#[derive(Clone)]
-pub struct ManagerConfig {
-    /// Directory for the log and snapshot. Created if missing; no other program may write to it.
-    pub dir: PathBuf,
-    pub node: NodeId,
-    /// The key that encrypts the log and snapshot.
-    pub key: NodeKey,
-    pub start_mode: StartMode,
-    /// `None` on a standalone host.
-    pub transport: Option<Arc<dyn RaftTransport>>,
-}
-
-/// The initial state of a manager without a log. A manager with a log resumes from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartMode {
-    /// The only manager of a host that is not in a cluster. Its log must be its own, not written by
-    /// another node.
-    Standalone,
-    /// The first manager of a cluster.
-    NewCluster,
-    /// Waits for the leader's snapshot.
-    Join,
-}
-
-/// An error starting the manager.
-#[derive(Debug, Error)]
-pub enum ManagerError {
-    #[error("cannot create the manager's directory {path}")]
-    Directory { path: PathBuf, source: io::Error },
-    #[error("another process uses the manager's directory {path}")]
-    Locked { path: PathBuf },
-    #[error("cannot read the manager's log")]
-    Wal(#[from] WalError),
-    #[error(
-        "the manager's log belongs to node {node}, which was this host's id before it was lost"
-    )]
-    OtherNode { node: NodeId },
-    #[error("the manager's log in {dir} belongs to another node: restore the file node-id beside it, or move {dir} and {dir}.copy away to start without its state", dir = .dir.display())]
-    UnknownNode { dir: PathBuf },
-    /// A manager that has forgotten its votes and entries could undo what the cluster has committed.
-    #[error(
-        "its log is damaged, but its containers keep running (move `manager`, `manager.copy`, `cluster` and `node-id` \
-         out of the data root and start the node; then join again or, if there are no other managers, run `wharfie \
-         cluster restore`)"
-    )]
-    DamagedLog { source: WalError },
-    #[error("cannot resume from the manager's log")]
-    Raft(#[from] RaftError),
-    #[error("cannot start the manager's disk thread")]
-    Thread { source: io::Error },
-    #[error("cannot create a new cluster from the state of this manager")]
-    Recover(#[from] RecoverError),
-    #[error("cannot write the recovered state: {reason}")]
-    NotWritten { reason: String },
-}
 
 /// A handle for sending requests to the manager. Cheap to clone; the manager shuts down when the
 /// last handle is dropped.

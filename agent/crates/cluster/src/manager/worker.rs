@@ -9,7 +9,6 @@
 
 mod view;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::assignment::PublishedAssignments;
@@ -17,16 +16,12 @@ use scheduler::control_plane::CommandError;
 use scheduler::state::State;
 use tokio::sync::{mpsc, watch};
 use wharfie_model::assignment::Assignment;
-use wharfie_model::id::TaskId;
 use wharfie_model::node::Node;
-use wharfie_model::task::TaskStatus;
 use wharfie_sys::tasks;
 
+pub use self::view::Statuses;
 use self::view::WorkerState;
 use super::{ManagerHandle, ManagerRequest, REQUEST_QUEUE_LEN};
-
-/// The latest status of each task of this node.
-pub type Statuses = Arc<BTreeMap<TaskId, TaskStatus>>;
 
 /// Starts the stand-in. `node` is this node's own row, as far as it knows it itself.
 ///

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use scheduler::state::{State, Table};
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
-use wharfie_model::id::ServiceId;
+use wharfie_model::id::{ServiceId, TaskId};
 use wharfie_model::lease::Leases;
 use wharfie_model::network::{Attachment, ChildKind, Network, NetworkDriver, NetworkSpec};
 use wharfie_model::node::Node;
@@ -25,7 +25,8 @@ use wharfie_model::task::{StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::Volume;
 
-use super::Statuses;
+/// The latest status of each task of this node.
+pub type Statuses = Arc<BTreeMap<TaskId, TaskStatus>>;
 
 /// Builds a new state each time the assignment or a status has changed.
 pub(super) struct WorkerState {
