@@ -12,6 +12,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`sampler`], [`schedule`] | samples all containers periodically; the sampling schedule (pure) |
+//! | [`sample`] | the result of one measurement |
 //! | [`host_usage`] | resource usage of this host and of the node's process |
 //! | [`volume_sizes`] | measures volume sizes at a low rate |
 //! | [`exporter`], [`page`] | collects the metrics, and renders them (pure); start here to add a metric |
@@ -25,6 +26,7 @@ pub mod history;
 pub mod host_health;
 mod host_usage;
 mod page;
+mod sample;
 mod sampler;
 mod schedule;
 mod server;

@@ -31,7 +31,7 @@ pub use self::series::SeriesQuery;
 
 use self::interval::Interval;
 use self::series::Collector;
-use super::sampler::Sample;
+use super::sample::Sample;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);

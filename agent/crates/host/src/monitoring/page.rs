@@ -24,7 +24,7 @@ use wharfie_model::time::Timestamp;
 use super::exposition::MetricType::{Counter, Gauge, Histogram};
 use super::exposition::{Labels, PageWriter, TextFormat};
 use super::host_usage::{DiskUsage, ProcessUsage};
-use super::sampler::{ContainerSample, Sample};
+use super::sample::{ContainerSample, Sample};
 
 /// Buffer sizes for one container's lines and for all other lines, so that a page is written
 /// without reallocation.

@@ -18,36 +18,16 @@ use wharfie_cluster::manager::ManagerHandle;
 use wharfie_model::id::{ContainerId, NodeId, TaskId};
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
-use wharfie_model::time::Timestamp;
-use wharfie_network::{ContainerTraffic, Networks};
+use wharfie_network::Networks;
 use wharfie_runtime::{Containers, Usage, UsageBuffer, UsageReader};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
 use super::history::History;
 use super::host_usage::HostUsage;
+use super::sample::{ContainerSample, Sample};
 use super::schedule::Schedule;
 use crate::Drivers;
-
-/// This node's resource usage at one point in time.
-#[derive(Clone, Debug)]
-pub(super) struct Sample {
-    pub(super) at: Timestamp,
-    /// Monotonic time for computing durations, since the system clock may be changed.
-    pub(super) taken: Instant,
-    pub(super) host: HostUsage,
-    /// The running containers.
-    pub(super) containers: BTreeMap<ContainerId, ContainerSample>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct ContainerSample {
-    pub(super) task: Arc<Task>,
-    pub(super) service: Arc<Service>,
-    pub(super) usage: Usage,
-    /// `None` if the container has no interfaces of its own.
-    pub(super) traffic: Option<ContainerTraffic>,
-}
 
 pub(super) struct Sampler {
     node: NodeId,

@@ -13,7 +13,7 @@ use wharfie_runtime::Usage;
 use wharfie_sys::time_format::unix_seconds;
 
 use crate::monitoring::host_usage::HostUsage;
-use crate::monitoring::sampler::{ContainerSample, Sample};
+use crate::monitoring::sample::{ContainerSample, Sample};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Interval<'a> {

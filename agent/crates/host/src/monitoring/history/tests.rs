@@ -3,7 +3,7 @@ use std::time::Instant;
 
 use super::*;
 use crate::monitoring::host_usage::HostUsage;
-use crate::monitoring::sampler::ContainerSample;
+use crate::monitoring::sample::ContainerSample;
 use scheduler::state::testing::draw;
 use wharfie_api_types::x::history::Point;
 use wharfie_model::id::ContainerId;
