@@ -32,7 +32,7 @@ use wharfie_sys::listener::ConnectionPermit;
 
 use super::body::SharedBody;
 use super::http1::ContainerBody;
-use super::proxy::Reply;
+use super::reply::Reply;
 use super::requests::RequestCounters;
 use super::table::Route;
 

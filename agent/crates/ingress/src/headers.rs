@@ -7,6 +7,9 @@
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
+/// Maximum number of headers in a request or response. Parsing one allocates memory for this many.
+pub(super) const MAX_HEADERS: usize = 200;
+
 /// Headers that belong to one connection.
 const HOP_BY_HOP: [HeaderName; 7] = [
     header::CONNECTION,

@@ -28,7 +28,7 @@ use wharfie_sys::tasks;
 
 use super::body::SharedBody;
 use super::connection::{ContainerStream, RequestError, connect};
-use super::proxy::MAX_HEADERS;
+use super::headers::MAX_HEADERS;
 
 /// Idle timeout for pooled connections. Servers close idle connections themselves, some after two
 /// seconds, and a request may race with that.

@@ -19,8 +19,9 @@
 //! | [`server`] | client connections, on several threads |
 //! | [`table`] | which service a request belongs to (pure) |
 //! | [`proxy`], [`framing`], [`headers`], [`body`] | forwards a request, and retries it on a second container |
+//! | [`reply`] | the responses that the ingress sends itself |
 //! | [`connection`], [`http1`], [`http2`] | connections to containers |
-//! | [`tls`] | selects the certificate |
+//! | [`tls`], [`certificate`] | selects the certificate; reads and ranks certificates |
 //! | [`access_log`], [`requests`] | one log line per request, and request counters |
 //!
 //! This crate never reads the cluster state or orders a certificate: the host gives it routes and
@@ -46,6 +47,7 @@
 
 mod access_log;
 mod body;
+mod certificate;
 mod connection;
 mod control;
 mod driver;
@@ -56,16 +58,17 @@ mod http2;
 mod privileges;
 mod process;
 mod proxy;
+mod reply;
 mod requests;
 mod server;
 mod table;
 mod tls;
 
+pub use certificate::{CertificateError, is_for_other_hosts, preference};
 pub use driver::{IngressError, IngressProcess};
 pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
-pub use tls::{CertificateError, is_for_other_hosts, preference};
 
 /// The `argv[0]` that tells the program to run as the ingress.
 const NAME: &str = "wharfie-ingress";
@@ -76,7 +79,7 @@ const NAME: &str = "wharfie-ingress";
 ///
 /// Returns the reason why they cannot be used.
 pub fn check_certificate(chain: &str, key: &str) -> Result<(), CertificateError> {
-    tls::certified_key(chain, key).map(drop)
+    certificate::certified_key(chain, key).map(drop)
 }
 
 /// Returns whether this is the name of an ingress process, as the kernel shows it.

@@ -16,11 +16,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Uri, Version, request};
-use http_body_util::{Either, Full};
+use http_body_util::Either;
 use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
@@ -32,10 +31,11 @@ use wharfie_sys::listener::ConnectionPermit;
 use wharfie_sys::tasks;
 
 use super::access_log::{AccessLine, AccessLog, LoggedBody};
-use super::body::{BodyError, SharedBody};
+use super::body::SharedBody;
 use super::connection::RequestError;
 use super::http1::{self, ContainerBody, Http1Client};
 use super::http2::{self, Http2Client};
+use super::reply::{Reply, bad_body, broken_off, redirect, text, unavailable, unknown};
 use super::table::{Route, RouteTable, host_name};
 use super::{framing, headers};
 
@@ -45,12 +45,6 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Retry interval after all containers have refused the connection.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Maximum number of headers in a request or response. Parsing one allocates memory for this many.
-pub(super) const MAX_HEADERS: usize = 200;
-
-/// A response from a container or from the ingress itself.
-pub(super) type Reply = Response<Either<ContainerBody, Full<Bytes>>>;
 
 /// The connection that a request came on.
 #[derive(Debug)]
@@ -317,69 +311,4 @@ async fn join(client: TokioIo<Upgraded>, server: TokioIo<Upgraded>) {
         () = upload => {}
     }
     let _ = to_client.shutdown().await;
-}
-
-fn text(status: StatusCode, text: impl Into<String>) -> Reply {
-    let mut line = text.into();
-    if status != StatusCode::OK {
-        line.push('\n');
-    }
-    let mut reply = Response::new(Either::Right(Full::from(line)));
-    *reply.status_mut() = status;
-    let headers = reply.headers_mut();
-    headers.insert(
-        header::CONTENT_TYPE,
-        HeaderValue::from_static("text/plain; charset=utf-8"),
-    );
-    headers.insert(
-        header::X_CONTENT_TYPE_OPTIONS,
-        HeaderValue::from_static("nosniff"),
-    );
-    reply
-}
-
-fn bad_body(error: BodyError) -> Reply {
-    let status = match error {
-        BodyError::Broken => StatusCode::BAD_REQUEST,
-        BodyError::TimedOut => StatusCode::REQUEST_TIMEOUT,
-    };
-    text(status, error.to_string())
-}
-
-fn broken_off() -> Reply {
-    text(
-        StatusCode::BAD_GATEWAY,
-        "the container closed the connection without a response",
-    )
-}
-
-fn unknown(host: &str) -> Reply {
-    text(
-        StatusCode::NOT_FOUND,
-        format!("no service matches the domain {host} and this path"),
-    )
-}
-
-fn unavailable(route: &Route) -> Reply {
-    let service = &route.service;
-    let reason = match route.backends.first() {
-        None => format!("{service} has no running container"),
-        Some(backend) => format!(
-            "the containers of {service} do not accept connections on port {}",
-            backend.port()
-        ),
-    };
-    let mut reply = text(StatusCode::SERVICE_UNAVAILABLE, reason);
-    let headers = reply.headers_mut();
-    headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
-    reply
-}
-
-fn redirect(host: &str, uri: &Uri) -> Reply {
-    let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    let mut reply = text(StatusCode::PERMANENT_REDIRECT, "use https");
-    if let Ok(target) = HeaderValue::try_from(format!("https://{host}{path}")) {
-        reply.headers_mut().insert(header::LOCATION, target);
-    }
-    reply
 }

@@ -36,7 +36,8 @@ use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLim
 use wharfie_sys::tasks;
 
 use super::access_log::AccessLog;
-use super::proxy::{MAX_HEADERS, Origin, Proxy};
+use super::headers::MAX_HEADERS;
+use super::proxy::{Origin, Proxy};
 use super::table::RouteTable;
 use super::tls;
 

@@ -12,7 +12,7 @@ use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
 use wharfie_model::http_route::BackendProtocol;
 use wharfie_sys::error_chain::ErrorChain;
 
-use super::tls;
+use super::certificate::{certified_key, challenge_key, preference};
 
 #[derive(Debug, Default)]
 pub(super) struct RouteTable {
@@ -53,9 +53,9 @@ impl RouteTable {
         }
         let mut problems = Vec::new();
         let mut certificates = Vec::from_iter(&http.certificates);
-        certificates.sort_by_cached_key(|each| tls::preference(&each.chain, &each.host));
+        certificates.sort_by_cached_key(|each| preference(&each.chain, &each.host));
         for certificate in certificates {
-            match tls::certified_key(&certificate.chain, certificate.key.reveal()) {
+            match certified_key(&certificate.chain, certificate.key.reveal()) {
                 Ok(key) => {
                     (table.certificates).insert(certificate.host.clone(), Arc::new(key));
                 }
@@ -69,7 +69,7 @@ impl RouteTable {
             }
         }
         for (host, answer) in &http.tls_challenges {
-            match tls::challenge_key(host, answer) {
+            match challenge_key(host, answer) {
                 Ok(key) => {
                     (table.challenge_certificates).insert(host.clone(), Arc::new(key));
                 }
