@@ -1,5 +1,6 @@
 //! The command line: global options and the command.
 
+mod examples;
 mod help;
 
 use std::collections::BTreeMap;
@@ -64,10 +65,11 @@ impl Cli {
             Ok(cli) => return cli,
             Err(refused) => refused,
         };
-        // Grouping builds every subcommand, which only the help text is worth.
+        // Grouping builds every subcommand, so it is done only when help is requested.
         let refused = match refused.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                parse(help::with_groups(command())).err().unwrap_or(refused)
+                let command = help::with_groups(examples::with_examples(command()));
+                parse(command).err().unwrap_or(refused)
             }
             _ => refused,
         };

@@ -113,11 +113,20 @@ fn the_help_lists_every_command() {
       -V, --version                   Print version
 
     Examples:
-      wharfie up -d --wait    Start the stack in compose.yaml and wait until it is healthy
-      wharfie logs -f web     Follow the logs of the web service
-      wharfie plan            Preview what `up` would change
-      wharfie rollback web    Revert the web service to its previous version
-      wharfie cluster init    Create a cluster and print the command that joins other hosts
+      # Start the stack in compose.yaml and wait until it is healthy
+      wharfie up -d --wait
+
+      # Follow the logs of the web service
+      wharfie logs -f web
+
+      # Preview what `up` would change
+      wharfie plan
+
+      # Revert the web service to its previous version
+      wharfie rollback web
+
+      # Create a cluster and print the command that joins other hosts
+      wharfie cluster init
 
     Run `wharfie COMMAND --help` for more information on a command.
     ");
@@ -146,6 +155,13 @@ fn the_help_of_a_command_explains_its_options() {
           --no-log-prefix  Don't print prefix in logs
           --index <NUM>    Index of the container if service has multiple replicas
       -h, --help           Print help
+
+    Examples:
+      # Follow the logs of the web service
+      wharfie logs -f web
+
+      # Show the last 10 minutes of all logs, with timestamps
+      wharfie logs --since 10m --timestamps
     "#);
 }
 

@@ -69,14 +69,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
 ];
 
-const EXAMPLES: &str =
-    "  wharfie up -d --wait    Start the stack in compose.yaml and wait until it is healthy
-  wharfie logs -f web     Follow the logs of the web service
-  wharfie plan            Preview what `up` would change
-  wharfie rollback web    Revert the web service to its previous version
-  wharfie cluster init    Create a cluster and print the command that joins other hosts
-
-Run `wharfie COMMAND --help` for more information on a command.";
+const FOOTER: &str = "Run `wharfie COMMAND --help` for more information on a command.";
 
 /// Returns the root command with a help text that groups its subcommands.
 pub(super) fn with_groups(root: Command) -> Command {
@@ -90,7 +83,7 @@ pub(super) fn with_groups(root: Command) -> Command {
         )
     });
     root.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{heading}Options:{heading:#}\n{{options}}\n\n{heading}Examples:{heading:#}\n{EXAMPLES}",
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{heading}Options:{heading:#}\n{{options}}{{after-help}}\n\n{FOOTER}",
         groups.concat()
     ))
 }
@@ -129,5 +122,13 @@ mod tests {
         expected.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, expected);
+    }
+
+    #[test]
+    fn the_examples_come_between_the_options_and_the_footer() {
+        let root = Cli::command().after_help("Examples");
+        let help = with_groups(root).render_help().to_string();
+        let ending = format!("Print version\n\nExamples\n\n{FOOTER}\n");
+        assert!(help.ends_with(&ending), "{help}");
     }
 }
