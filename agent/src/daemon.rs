@@ -82,10 +82,10 @@ pub enum RunError {
     MissingFeatures(Vec<preflight::MissingFeature>),
     #[error(transparent)]
     Rootless(#[from] rootless::RootlessError),
-    #[error("another node already uses {root}")]
+    #[error("another node is already using {root}")]
     InUse { root: PathBuf },
     #[error(
-        "wharfie {last} has written the files in {root}, which {own} cannot read: reinstall {last}, or the release before it",
+        "wharfie {last} wrote the files in {root}, which {own} cannot read: reinstall {last}, or the release before it",
         own = env!("CARGO_PKG_VERSION")
     )]
     NewerData { root: PathBuf, last: String },

@@ -62,7 +62,7 @@ impl EncryptionArgs {
             return Ok(None);
         }
         let passphrase = ask("Passphrase: ")?;
-        if ask("Repeat the passphrase: ")? != passphrase {
+        if ask("Confirm the passphrase: ")? != passphrase {
             return Err(CliError::new("the passphrases do not match"));
         }
         if passphrase.is_empty() {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 1 | any other error |
 //! | 2 | invalid command line (clap) |
-//! | 125 | the container of `run` could not be created or started |
+//! | 125 | the container of `run` could not be created or started; invalid `container` command line |
 //! | 126, 127 | its command could not be executed, or was not found |
 //! | 130 | interrupted by Ctrl-C |
 

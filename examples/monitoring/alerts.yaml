@@ -5,7 +5,7 @@ groups:
         expr: up{job="wharfie"} == 0
         for: 2m
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
+          summary: "{{ $labels.instance }} is not responding to Prometheus"
       - alert: NodeDown
         expr: wharfie_node_down == 1
         for: 1m

@@ -122,7 +122,7 @@ fn an_attribute_is_explained() {
     let output = TestProject::empty().run("check --explain runtime");
     assert_eq!(
         output,
-        "services.*.runtime: yes: `runc`, which means wharfie's own; refused: every other, since wharfie makes containers itself and calls no program for it\n"
+        "services.*.runtime: yes: `runc` selects wharfie's built-in runtime. Other values are refused, because wharfie does not use external runtimes\n"
     );
     let output = TestProject::empty().run("check --explain bananas");
     assert!(

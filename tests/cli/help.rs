@@ -153,7 +153,7 @@ fn the_help_of_a_command_explains_its_options() {
       -t, --timestamps     Show timestamps
           --no-color       Produce monochrome output
           --no-log-prefix  Don't print prefix in logs
-          --index <NUM>    Index of the container if service has multiple replicas
+          --index <NUM>    Index of the container if the service has multiple replicas
       -h, --help           Print help
 
     Examples:

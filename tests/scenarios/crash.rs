@@ -211,7 +211,7 @@ fn two_nodes_cannot_share_a_data_root_but_coexist_with_separate_ones() {
     let refused = second("data").0.output().unwrap();
     assert!(!refused.status.success());
     assert!(
-        String::from_utf8_lossy(&refused.stderr).contains("another node already uses"),
+        String::from_utf8_lossy(&refused.stderr).contains("another node is already using"),
         "{}",
         String::from_utf8_lossy(&refused.stderr)
     );

@@ -138,7 +138,7 @@ fn a_browser_needs_a_token_and_can_do_what_the_web_ui_offers() {
         binary()
     );
     let logins = host.shell(&once).says("page_token");
-    logins.says("this link was already used");
+    logins.says("this link has already been used");
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }

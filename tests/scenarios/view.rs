@@ -260,7 +260,7 @@ fn a_container_on_a_down_node_is_reported_as_unreachable() {
         let ran = cluster.host(0).wharfie(words);
         assert_ne!(ran.code, 0, "{ran}");
         ran.says("node node1 has been down since")
-            .says("the container app-db-1 cannot be reached");
+            .says("cannot reach container app-db-1");
     }
     cluster
         .host(0)

@@ -57,7 +57,7 @@ async fn hand_over(channels: &mut ShutdownChannels) {
     let moved = async { drop(assignments.wait_for(|next| next.is_handed_over).await) };
     tokio::select! {
         () = moved => {}
-        () = no_manager(&mut channels.manager_link_rx) => warn!("no manager responds: containers are not moved"),
+        () = no_manager(&mut channels.manager_link_rx) => warn!("no manager is responding: containers are not moved"),
         () = sleep(HANDOVER_TIMEOUT) => warn!("not all containers have moved in time"),
     }
     let has_stepped_down =

@@ -300,7 +300,7 @@ impl Tasks {
         match result {
             Ok(result) => Ok(result?),
             Err(error) => {
-                warn!(%error, "the node loop has panicked");
+                warn!(%error, "the node loop panicked");
                 Ok(())
             }
         }

@@ -106,8 +106,8 @@ async fn send_directory(
         .post_lines("/x/build/contexts", &headers, Some(body))
         .await?;
     let missing = answer.next().await?;
-    let missing = missing
-        .ok_or_else(|| CliError::new("the node did not report which files it is missing"))?;
+    let missing =
+        missing.ok_or_else(|| CliError::new("the node did not report which files it needs"))?;
     let sent = SentContext {
         directory: missing.directory,
         _open: answer,

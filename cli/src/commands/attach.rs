@@ -17,7 +17,7 @@ use crate::project::Context;
 pub(crate) struct Args {
     #[command(flatten)]
     options: AttachOptions,
-    /// Index of the container if service has multiple replicas
+    /// Index of the container if the service has multiple replicas
     #[arg(long, value_name = "NUM")]
     index: Option<u32>,
     service: String,

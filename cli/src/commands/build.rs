@@ -34,7 +34,7 @@ pub(crate) struct Args {
     /// Add a provenance attestation
     #[arg(long, value_name = "true|false|mode=max")]
     provenance: Option<String>,
-    /// Add a SBOM attestation
+    /// Add an SBOM attestation
     #[arg(long, value_name = "true|false")]
     sbom: Option<String>,
     /// Check build configuration
@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Suppress the build output
     #[arg(short, long)]
     quiet: bool,
-    /// Set SSH authentications used when building service images, as `default`, ID=SOCKET or ID=KEY
+    /// SSH credentials to use when building service images, as `default`, ID=SOCKET or ID=KEY
     #[arg(long, value_name = "SSH")]
     ssh: Vec<String>,
     /// Also build dependencies (transitively)

@@ -59,7 +59,7 @@ enum Command {
     Restore(backup::RestoreArgs),
     /// Display the state of the cluster
     Info,
-    /// Force create a new cluster from this manager's state after a permanent loss of quorum
+    /// Create a new cluster from this manager's state after a permanent loss of quorum
     Recover {
         /// Confirm that the other managers will be removed and rejected from then on
         #[arg(long)]
@@ -181,7 +181,7 @@ fn show(info: &ClusterInfo) {
     line("Nodes", &count(info.node_count));
     line("Managers", &count(info.manager_count));
     let leader = match (info.role, info.leader.as_str()) {
-        (Some(Role::Manager), "") => "unknown: the cluster cannot be changed now",
+        (Some(Role::Manager), "") => "unknown: the cluster cannot accept changes right now",
         (_, leader) => leader,
     };
     line("Leader", leader);

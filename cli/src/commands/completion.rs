@@ -25,7 +25,7 @@ use crate::project::Context;
 /// Generate the autocompletion script for the specified shell
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Load it with `source <(wharfie completion bash)`. The Debian package already installs it."
+    after_help = "To load the script, run `source <(wharfie completion bash)`. The Debian package already installs it."
 )]
 pub(crate) struct Args {
     #[arg(value_enum)]

@@ -45,7 +45,7 @@ const PIPE_LEN: usize = 64 * 1024;
 pub(crate) struct Args {
     #[command(flatten)]
     options: CopyOptions,
-    /// Index of the container if service has multiple replicas [default: all when writing, the first when reading]
+    /// Index of the container if the service has multiple replicas [default: all when writing, the first when reading]
     #[arg(long, value_name = "NUM")]
     index: Option<u32>,
     /// Include containers created by the run command

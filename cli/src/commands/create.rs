@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// Build images before starting containers
     #[arg(long)]
     build: bool,
-    /// Don't build an image, even if it's policy
+    /// Don't build images, even if the pull policy is `build`
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
     /// Suppress the build output

@@ -449,7 +449,7 @@ async fn timeout_error(client: &Client, project: &str, waited: Duration) -> CliE
     CliError::new(format!(
         "project \"{project}\" was not removed within {seconds} seconds: {remaining}"
     ))
-    .hint("The node keeps trying: see its log, or wait again with `wharfie down`.")
+    .hint("The node keeps trying. Check its log, or run `wharfie down` again to keep waiting.")
 }
 
 /// Warns about services that are not in the Compose files, and are therefore kept along with the

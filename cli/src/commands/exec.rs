@@ -31,7 +31,7 @@ pub(crate) struct Args {
     /// Set environment variables; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE")]
     env: Vec<String>,
-    /// Index of the container if service has multiple replicas
+    /// Index of the container if the service has multiple replicas
     #[arg(long, value_name = "NUM")]
     index: Option<u32>,
     /// Disable pseudo-TTY allocation
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// Run the command as this user
     #[arg(short, long)]
     user: Option<String>,
-    /// Path to workdir directory for this command
+    /// Working directory for the command
     #[arg(short, long, value_name = "PATH")]
     workdir: Option<String>,
     /// Override the key sequence for detaching from the command [default: none]

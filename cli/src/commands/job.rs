@@ -137,7 +137,7 @@ fn last_run(job: &JobState) -> String {
     )
 }
 
-/// Returns an outcome such as `failed: exit code 1, 2 times skipped since`.
+/// Returns an outcome such as `failed: exit code 1, skipped 2 times since then`.
 fn outcome(job: &JobState) -> String {
     let last = job.runs.last().map(|run| run.outcome.as_ref());
     let mut text = match last {
@@ -154,8 +154,8 @@ fn outcome(job: &JobState) -> String {
     }
     match job.skipped {
         0 => {}
-        1 => text += ", skipped once since",
-        times => text += &format!(", skipped {times} times since"),
+        1 => text += ", skipped once since then",
+        times => text += &format!(", skipped {times} times since then"),
     }
     text
 }
@@ -453,11 +453,11 @@ mod tests {
         assert_eq!(
             describe(&job(JobResult::Failed)),
             "runs at `@every 1m`, next run 1970-01-01 00:03:00 UTC, \
-             last run 1970-01-01 00:01:00 UTC: failed: exit code 3, skipped once since"
+             last run 1970-01-01 00:01:00 UTC: failed: exit code 3, skipped once since then"
         );
         let mut stopped = job(JobResult::Completed);
         stopped.stop();
-        assert_eq!(outcome(&stopped), "completed, skipped once since");
+        assert_eq!(outcome(&stopped), "completed, skipped once since then");
         assert_eq!(next_run(&stopped), "stopped");
         stopped.runs.clear();
         assert!(describe(&stopped).ends_with("next run stopped, no run yet"));

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Join a cluster as a worker or manager
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Token for entry into the cluster, from `wharfie cluster join-token`; determines the node's
+    /// Join token, as printed by `wharfie cluster join-token`; determines the node's
     /// role
     #[arg(long)]
     token: String,

@@ -49,7 +49,7 @@ pub(crate) struct Args {
     /// Don't print prefix in logs
     #[arg(long)]
     no_log_prefix: bool,
-    /// Index of the container if service has multiple replicas
+    /// Index of the container if the service has multiple replicas
     #[arg(long, value_name = "NUM")]
     index: Option<u32>,
     /// Services to show [default: all]

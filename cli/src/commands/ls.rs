@@ -13,7 +13,7 @@ use crate::project::Context;
 /// List running Compose projects
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Show all stopped Compose projects
+    /// Show all Compose projects, including stopped ones
     #[arg(short, long)]
     all: bool,
     /// Only display project names

@@ -47,7 +47,7 @@ enum Command {
         #[arg(default_value = "self")]
         nodes: Vec<String>,
     },
-    /// List containers running on one or more nodes, defaults to current node
+    /// List containers running on one or more nodes (by default, the current node)
     Ps(ps::Args),
     /// Update a node
     Update {
@@ -60,7 +60,7 @@ enum Command {
         /// Add or update a node label (KEY=VALUE); may be repeated
         #[arg(long, value_name = "KEY=VALUE")]
         label_add: Vec<String>,
-        /// Remove a node label if exists; may be repeated
+        /// Remove a node label if it exists; may be repeated
         #[arg(long, value_name = "KEY")]
         label_rm: Vec<String>,
         node: String,
@@ -77,7 +77,7 @@ enum Command {
     },
     /// Remove one or more nodes from the cluster
     Rm {
-        /// Force remove a node that is still running, is a manager, or holds data
+        /// Remove a node even if it is still running, is a manager, or holds data
         #[arg(short, long)]
         force: bool,
         #[arg(required = true)]

@@ -16,7 +16,7 @@ pub(crate) struct Args {
     /// Protocol of the port
     #[arg(long, value_enum, default_value = "tcp")]
     protocol: PortProtocol,
-    /// Index of the container if service has multiple replicas
+    /// Index of the container if the service has multiple replicas
     #[arg(long, value_name = "NUM")]
     index: Option<u32>,
     service: String,

@@ -26,7 +26,7 @@ pub(super) mod ports;
 /// List containers
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Show all stopped containers (including those created by the run command)
+    /// Show all containers, including stopped ones and those created by the run command
     #[arg(short, long)]
     all: bool,
     /// Only display IDs
@@ -234,7 +234,7 @@ fn print_stale_containers(containers: &[ContainerSummary], nodes: &KnownNodes) {
                 NodeState::Ready | NodeState::Down => "down",
             };
             output::note(format!(
-                "{name}: node {} has been {state} since {since}; the current state is not known",
+                "{name}: node {} has been {state} since {since}; the current state is unknown",
                 node.hostname
             ));
         }

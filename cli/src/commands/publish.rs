@@ -216,7 +216,7 @@ type Question = (&'static str, &'static str, Vec<String>);
 fn check(name: &str, service: &Value) -> Result<(), CliError> {
     if service.get("image").is_none() && service.get("build").is_some() {
         return Err(CliError::new(format!(
-            "service {name} has no `image` name that others could pull"
+            "service {name} has no `image` name that others can pull"
         ))
         .hint(format!(
             "Add `image: REGISTRY/NAME` to {name}; `publish` pushes what `wharfie build` has built."

@@ -22,7 +22,7 @@ use crate::project::{Context, ServiceSelection, Warnings, dependencies};
 /// Pull service images
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Pull what it can and ignore images with pull failures
+    /// Continue if an image cannot be pulled
     #[arg(long)]
     ignore_pull_failures: bool,
     /// Ignore images that can be built

@@ -18,7 +18,7 @@ use crate::project::{Context, ServiceSelection, Warnings, dependencies};
 /// Push service images
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Push what it can and ignore images with push failures
+    /// Continue if an image cannot be pushed
     #[arg(long)]
     ignore_push_failures: bool,
     /// Also push images of services declared as dependencies
@@ -46,7 +46,7 @@ impl Args {
                 images.extend(std::iter::once(&build.image).chain(&build.tags));
             } else {
                 output::note(format!(
-                    "Service {service} Skipped: `image` does not say where to push it"
+                    "Service {service} Skipped: `image` does not specify where to push it"
                 ));
             }
         }

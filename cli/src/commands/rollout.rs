@@ -122,7 +122,7 @@ fn describe(service: &ServiceStatus) -> String {
             "stopped during its update: `wharfie start` resumes it".to_owned()
         }
         (None, ServicePhase::Settled) if service.can_roll_back => {
-            "not completed: the new containers have yet to become healthy or finish".to_owned()
+            "not completed: waiting for the new containers to become healthy or finish".to_owned()
         }
         (None, ServicePhase::Settled) => "up to date".to_owned(),
         (None, _) => service.reason.clone(),
@@ -134,7 +134,7 @@ async fn history(context: &Context, format: ListFormat) -> CommandResult {
     let client = context.client().await?;
     let rows: Vec<DeploymentSummary> = client.get(&stack_path(&project, "/deployments")).await?;
     if rows.is_empty() {
-        let message = format!("no deployment of project \"{project}\" is known");
+        let message = format!("no deployments found for project \"{project}\"");
         return Err(CliError::new(message).hint("Start it with `wharfie up -d`."));
     }
     if format == ListFormat::Json {

@@ -74,7 +74,7 @@ pub(crate) struct Args {
     /// Publish a container's port(s) to the host; may be repeated
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Run command with all service's ports enabled and mapped to the host
+    /// Publish all of the service's ports on the host
     #[arg(short = 'P', long)]
     service_ports: bool,
     /// Disable pseudo-TTY allocation

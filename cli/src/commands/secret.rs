@@ -32,7 +32,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a secret from a file or STDIN as content
+    /// Create a secret from a file or STDIN
     Create {
         /// Secret labels (KEY=VALUE); may be repeated
         #[arg(short, long = "label", value_name = "KEY=VALUE")]

@@ -32,7 +32,7 @@ enum Command {
     DialStdio,
     /// Remove unused data
     Prune {
-        /// Remove all unused images not just dangling ones
+        /// Remove all unused images, not just dangling ones
         #[arg(short, long)]
         all: bool,
         /// Prune anonymous volumes

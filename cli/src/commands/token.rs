@@ -34,7 +34,7 @@ enum Action {
     Create {
         /// Name of the user
         name: String,
-        /// Prevent the user from making changes in the web UI
+        /// Don't allow changes in the web UI
         #[arg(long)]
         read_only: bool,
     },
@@ -86,7 +86,7 @@ fn table(tokens: &[UiTokenView]) -> String {
         let access = if token.is_read_only {
             "read-only"
         } else {
-            "read, and write in the web UI"
+            "read-write (web UI)"
         };
         table.row(vec![token.name.clone(), access.to_owned(), created]);
     }

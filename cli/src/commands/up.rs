@@ -82,10 +82,10 @@ pub(crate) struct Args {
     /// Recreate anonymous volumes instead of retrieving data from the previous containers
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
     pub(super) renew_anon_volumes: bool,
-    /// Stops all containers if any container was stopped
+    /// Stop all containers if any container stops
     #[arg(long, conflicts_with = "detach")]
     pub(super) abort_on_container_exit: bool,
-    /// Stops all containers if any container exited with failure
+    /// Stop all containers if any container exits with a failure
     #[arg(long, conflicts_with_all = ["detach", "abort_on_container_exit"])]
     pub(super) abort_on_container_failure: bool,
     /// Return the exit code of the selected service container. Implies --abort-on-container-exit
@@ -115,7 +115,7 @@ pub(crate) struct Args {
     /// Build images before starting containers
     #[arg(long)]
     pub(super) build: bool,
-    /// Don't build an image, even if it's policy
+    /// Don't build images, even if the pull policy is `build`
     #[arg(long, conflicts_with = "build")]
     pub(super) no_build: bool,
     /// Suppress the build output

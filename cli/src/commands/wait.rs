@@ -14,7 +14,7 @@ use crate::project::Context;
 /// Block until containers of the specified services stop, and print their exit codes
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Drop project when the first container stops
+    /// Remove the project when the first container stops
     #[arg(long)]
     down_project: bool,
     #[arg(required = true)]

@@ -144,7 +144,7 @@ async fn explain_all(client: &Client, stack: &str) -> Result<Vec<Why>, CliError>
         }
     }
     if services.is_empty() {
-        let message = format!("no service of project \"{stack}\" is deployed");
+        let message = format!("project \"{stack}\" has no deployed services");
         return Err(CliError::new(message).hint("Start it with `wharfie up -d`."));
     }
     services.sort_by_key(severity);
@@ -225,7 +225,7 @@ fn text(why: &Why, lines: &[LastLine], now: Timestamp) -> String {
         ));
     }
     if !why.failures.is_empty() {
-        text.push_str("\nLast failures:\n");
+        text.push_str("\nRecent failures:\n");
         for (failure, line) in why.failures.iter().zip(lines) {
             text.push_str(&failure_lines(failure, line.as_deref(), now));
         }
@@ -435,7 +435,7 @@ mod tests {
 
         containers on node0 cannot reach containers on node1 (for 30 seconds); check that UDP port 4789 is open, or 51830 for encrypted networks
 
-        Last failures:
+        Recent failures:
           shop-web-3 on node1, about a minute ago: exit code 3: exited
             | cannot reach db
         ");

@@ -31,7 +31,7 @@ use crate::state::draft::Voters;
 use crate::state::{Change, Draft, State};
 
 /// Status of a new node before its first heartbeat.
-const NOT_CONNECTED: &str = "has joined, but not connected yet";
+const NOT_CONNECTED: &str = "joined, but has not connected yet";
 
 /// The data of a joining node.
 pub(super) struct JoiningNode {

@@ -130,7 +130,7 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     let mut services = users.iter().filter_map(|task| state.service_of(task));
     if (services.clone()).any(|service| place::violates_constraints(&service.spec, node)) {
         return Some(
-            "the placement constraints of a service that uses it exclude the node; change them, and run `wharfie up` first",
+            "the node is excluded by the placement constraints of a service that uses it; change them, and run `wharfie up` first",
         );
     }
     services

@@ -462,7 +462,7 @@ fn of_restart(state: &State, service: &Service) -> PhaseAndReason {
     let rest = restart.containers;
     match restart.gate {
         Gate::Failed(reason) => PhaseAndReason::failed(format!(
-            "{reason}; containers not restarted and running as before: {rest}"
+            "{reason}; containers that were not restarted and are still running: {rest}"
         )),
         Gate::Waiting(reason) => PhaseAndReason {
             phase: ServicePhase::Waiting,

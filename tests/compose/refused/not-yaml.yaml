@@ -1,2 +1,2 @@
-# unexpected second `: ` in this line
+# unexpected second `: ` on this line
 a: b: c

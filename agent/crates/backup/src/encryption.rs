@@ -27,7 +27,7 @@ const MAX_WORK_FACTOR: u8 = 20;
 #[derive(Debug, Error)]
 pub(super) enum DecryptionError {
     #[error(
-        "the file is encrypted in the format of an earlier version of wharfie: restore it with the version that made it, then make a new backup"
+        "the file is encrypted in the format of an earlier version of wharfie: restore it with the version that created it, then create a new backup"
     )]
     OldFormat,
     #[error(

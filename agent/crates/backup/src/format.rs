@@ -56,9 +56,11 @@ pub struct Manifest {
 /// An error reading a backup.
 #[derive(Debug, Error)]
 pub enum BackupError {
-    #[error("the backup has version {version}, and this program reads versions up to {VERSION}")]
+    #[error(
+        "the backup has format version {version}, but this program supports only versions up to {VERSION}"
+    )]
     Version { version: u32 },
-    #[error("this is not the backup of a cluster: the entry `{name}` is missing")]
+    #[error("this is not a cluster backup: the entry `{name}` is missing")]
     Missing { name: &'static str },
     #[error("the backup has an invalid entry `{name}`")]
     Invalid {
@@ -67,13 +69,13 @@ pub enum BackupError {
     },
     #[error("the backup has an unknown entry `{name}`")]
     Unknown { name: String },
-    #[error("the backup of the cluster has no data of volume `{volume}`: it has {known}")]
+    #[error("the cluster backup has no data for volume `{volume}`: it has {known}")]
     NoVolume { volume: String, known: String },
     #[error("the backup is empty")]
     Empty,
-    #[error("the backup is incomplete: its end is missing")]
+    #[error("the backup is incomplete: the file is truncated")]
     Incomplete,
-    #[error("the backup is damaged: its content does not have the digest that it names")]
+    #[error("the backup is damaged: its content does not match its digest")]
     Digest,
     #[error("cannot read the backup")]
     Read(#[source] Box<dyn Error + Send + Sync>),
@@ -433,6 +435,6 @@ mod tests {
         changed[at] ^= 1;
         assert!(text_of(&changed).contains("damaged"), "byte {at}");
         assert!(text_of(&archive(VERSION + 1)).contains("version 2"));
-        assert!(text_of(&entry("other", b"", NOW)).contains("not the backup"));
+        assert!(text_of(&entry("other", b"", NOW)).contains("not a cluster backup"));
     }
 }

@@ -33,10 +33,10 @@ impl CachePart {
     /// Returns the part's ID, its BuildKit type, and its description.
     fn names(self) -> [&'static str; 3] {
         match self {
-            Self::Contexts => ["contexts", "source.local", "files of clients"],
-            Self::Downloads => ["downloads", "source.http", "downloads of ADD"],
-            Self::Layers => ["layers", "regular", "layers of steps"],
-            Self::Mounts => ["mounts", "exec.cachemount", "caches of RUN"],
+            Self::Contexts => ["contexts", "source.local", "build contexts"],
+            Self::Downloads => ["downloads", "source.http", "ADD downloads"],
+            Self::Layers => ["layers", "regular", "build step layers"],
+            Self::Mounts => ["mounts", "exec.cachemount", "RUN cache mounts"],
         }
     }
 }

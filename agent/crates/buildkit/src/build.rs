@@ -39,8 +39,7 @@ pub(crate) async fn build(
         request.dockerfile.display()
     ));
     if let Some(policy) = files.policy() {
-        let text =
-            format!("{policy} is not obeyed: wharfie has no policies for the sources of builds");
+        let text = format!("{policy} is ignored: wharfie does not support source policies");
         job.report(BuildEvent::Warning { text });
     }
     for kind in &caches.unsupported {
@@ -97,6 +96,6 @@ pub(crate) fn only_dockerfiles() -> Status {
 
 pub(crate) fn unknown_frontend(name: &str) -> Status {
     Status::unimplemented(format!(
-        "wharfie has no frontend {name}: it builds Dockerfiles, whose syntax is built in"
+        "frontend {name} is not supported: wharfie has only its built-in Dockerfile frontend"
     ))
 }

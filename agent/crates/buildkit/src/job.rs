@@ -137,7 +137,7 @@ impl Job {
         let mut requests = self.request.subscribe();
         let request = requests.wait_for(Option::is_some).await;
         let request = request.ok().and_then(|request| request.clone());
-        request.unwrap_or_else(|| Err(Status::new("the build has not begun")))
+        request.unwrap_or_else(|| Err(Status::new("the build has not started")))
     }
 
     pub(crate) fn report(&self, event: BuildEvent) {

@@ -42,7 +42,7 @@ impl Output {
             "local" => OutputKind::Directory,
             other => {
                 return Err(Status::unimplemented(format!(
-                    "wharfie has no output of type {other}: use image, docker, oci, tar or local"
+                    "output type {other} is not supported: use image, docker, oci, tar or local"
                 )));
             }
         };
@@ -85,7 +85,7 @@ fn refuse_unsupported(attributes: &BTreeMap<String, String>) -> Result<(), Statu
             _ => continue,
         };
         return Err(Status::unimplemented(format!(
-            "wharfie has no output with {name}={value}: {advice}"
+            "output option {name}={value} is not supported: {advice}"
         )));
     }
     Ok(())

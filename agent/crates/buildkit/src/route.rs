@@ -81,7 +81,7 @@ async fn answer(buildkit: Arc<BuildKit>, call: Call) -> Reply {
         Some((GATEWAY, "Evaluate")) => {
             unary(call, |_: EvaluateRequest| ok(EvaluateResponse {})).await
         }
-        _ => tonic::Status::unimplemented(format!("wharfie does not answer {path}")).into_http(),
+        _ => tonic::Status::unimplemented(format!("wharfie does not implement {path}")).into_http(),
     }
 }
 

@@ -48,7 +48,7 @@ impl Uploads {
             _ => None,
         };
         self.remove(build);
-        upload.unwrap_or_else(|| Err(Status::new("the client has sent no archive")))
+        upload.unwrap_or_else(|| Err(Status::new("the client did not send an archive")))
     }
 
     fn remove(&self, build: &str) {

@@ -47,7 +47,7 @@ pub enum ClusterError {
     AmbiguousAddress { candidates: Vec<IpAddr> },
     #[error("a CA needs both a certificate and its private key")]
     IncompleteCa,
-    #[error("the manager has issued a certificate for another node")]
+    #[error("the manager issued a certificate for a different node")]
     WrongCertificate,
     #[error(transparent)]
     Token(#[from] TokenError),
@@ -61,7 +61,7 @@ pub enum ClusterError {
     Listen(#[from] ListenError),
     #[error(transparent)]
     Peer(#[from] PeerError),
-    #[error("no manager responds: {}", list(.errors))]
+    #[error("no manager is responding: {}", list(.errors))]
     NoManagerAnswered { errors: Vec<PeerError> },
     #[error("cannot {action} {path}")]
     Io {
@@ -69,7 +69,7 @@ pub enum ClusterError {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("this node was demoted, but the other managers have not removed its vote in time")]
+    #[error("this node was demoted, but the other managers did not remove it as a voter in time")]
     DemotionPending,
     #[error("this node is a worker; run this command on a manager ({})", list(.managers))]
     NotManager { managers: Vec<SocketAddr> },
@@ -97,7 +97,7 @@ impl ClusterError {
                 Some("Use `--advertise-addr` to choose the address that the other hosts can reach.".into())
             }
             Self::NoUsableAddress => Some("Specify an address with `--advertise-addr`.".into()),
-            Self::DemotionPending => Some("Try again after the other managers have removed its vote.".into()),
+            Self::DemotionPending => Some("Try again after the other managers have removed it as a voter.".into()),
             Self::Refused(error) => error.hint(),
             Self::Listen(_) => Some("Choose another address with `--listen-addr`.".into()),
             Self::Peer(error) => peer_hint(error),

@@ -166,7 +166,7 @@ pub fn warning(state: &State, raft_status: &RaftStatus) -> Option<String> {
     let managers = state.nodes.values().filter(|row| row.role == Role::Manager);
     let count = managers.count();
     (count > 0 && count % 2 == 0).then(|| {
-        format!("There are {count} managers. An even number tolerates no more failures than {}: use an odd number.", count - 1)
+        format!("The cluster has {count} managers, which tolerate no more failures than {}. Use an odd number of managers.", count - 1)
     })
 }
 

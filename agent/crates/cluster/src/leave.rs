@@ -52,7 +52,7 @@ impl Membership {
             Ok(LeaveProgress::Standalone) => Transition::Standalone,
             Ok(LeaveProgress::Removed | LeaveProgress::Demoted) => Transition::Left,
             Err(error) if force == Force::Yes && !is_refusal(&error) => {
-                warn!(%error, "no manager responds: leaving anyway; the cluster still lists this node");
+                warn!(%error, "no manager is responding: leaving anyway; the cluster still lists this node");
                 Transition::Left
             }
             Err(error) => return Err(error),

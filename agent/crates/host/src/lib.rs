@@ -283,7 +283,7 @@ impl LinuxHost {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        warn!(container = %id, "the shim of a killed container does not exit");
+        warn!(container = %id, "the shim of a killed container has not exited");
     }
 
     /// Releases the interfaces, ports and secrets of containers that ended while no agent was running.

@@ -102,7 +102,7 @@ pub struct PeerSources<'a> {
 pub enum PeerPullError {
     #[error("a node sent a manifest that cannot be read")]
     Manifest(#[from] ManifestError),
-    #[error("a node sent the manifest of another image")]
+    #[error("a node sent the manifest of a different image")]
     OtherImage,
     #[error("all nodes that have it are busy with uploads to other nodes")]
     Busy,
@@ -367,7 +367,7 @@ impl PeerPull<'_> {
         }
         let (digest, _, file) = target.file.finish();
         if digest != blob.digest {
-            return Err(provider_error("the content has a wrong digest"));
+            return Err(provider_error("the content does not match its digest"));
         }
         Ok(file.into_temp_path())
     }
@@ -390,7 +390,7 @@ impl PeerPull<'_> {
             let chunk = chunk.map_err(|error| provider_error(&error.to_string()))?;
             if target.file.length() + chunk.len() as u64 > blob.size {
                 return Err(provider_error(
-                    "the content is longer than the manifest says",
+                    "the content exceeds the size in the manifest",
                 ));
             }
             let path = self.images.store.blob_path(&blob.digest);

@@ -62,7 +62,7 @@ pub enum RegistryError {
     )]
     Denied { repository: String },
     #[error(
-        "push access to {repository} denied: requested access to the resource is denied; `docker login` stores a login"
+        "push access to {repository} denied: requested access to the resource is denied; log in with `docker login`"
     )]
     PushDenied { repository: String },
     #[error(
@@ -94,7 +94,7 @@ pub enum RegistryError {
     },
     #[error("the connection to registry {registry} was interrupted: {reason}")]
     ConnectionBroken { registry: String, reason: String },
-    #[error("registry {registry} redirects more than {MAX_REDIRECTS} times")]
+    #[error("registry {registry} redirected more than {MAX_REDIRECTS} times")]
     Redirects { registry: String },
     #[error("registry {registry} redirects to {target}, which is not allowed: {why}")]
     Redirect {

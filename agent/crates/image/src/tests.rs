@@ -799,7 +799,7 @@ fn pulls_survive_transient_faults_of_a_registry_and_name_the_others() {
     );
     check(
         Fault::RedirectLoop,
-        "registry REG redirects more than 5 times",
+        "registry REG redirected more than 5 times",
     );
     check(
         Fault::BadToken,

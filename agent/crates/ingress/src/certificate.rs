@@ -23,7 +23,7 @@ pub enum CertificateError {
     Key(#[source] pem::Error),
     #[error("the key type is not supported")]
     UnsupportedKey,
-    #[error("the key belongs to another certificate")]
+    #[error("the key does not match the certificate")]
     Mismatch,
     #[error(transparent)]
     Generate(#[from] rcgen::Error),

@@ -112,7 +112,7 @@ impl IngressProcess {
         match &state.applied {
             Some(applied) if !applied.routes.is_empty() => match self.configure(applied).await {
                 Ok(applied) => applied.problems,
-                Err(error) => vec![format!("the HTTP ingress does not respond: {error}")],
+                Err(error) => vec![format!("the HTTP ingress is not responding: {error}")],
             },
             Some(_) | None => Vec::new(),
         }

@@ -348,7 +348,7 @@ impl<H: Host> NodeLoop<H> {
         }
         if link == ManagerLink::Lost && self.manager_link != link {
             info!(
-                "no manager responds: the last assignment stays in effect, and this node restarts exited containers itself"
+                "no manager is responding: the last assignment stays in effect, and this node restarts exited containers itself"
             );
         }
         let is_expelled = matches!(link, ManagerLink::RefusedAsClone | ManagerLink::Removed);

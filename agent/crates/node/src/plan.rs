@@ -305,7 +305,7 @@ impl Planner<'_> {
                 ContainerPhase::Unadopted { .. } | ContainerPhase::Running { .. },
                 DesiredState::Shutdown | DesiredState::Remove,
             ) => {
-                self.stop(task, current, task.stop.as_ref(), "it must no longer run");
+                self.stop(task, current, task.stop.as_ref(), "it should no longer run");
             }
             (ContainerPhase::Unadopted { .. }, _) if is_of_this_task => self.adopt(task),
             (ContainerPhase::Unadopted { .. } | ContainerPhase::Running { .. }, _)

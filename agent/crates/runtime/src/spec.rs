@@ -197,7 +197,7 @@ pub enum SpecError {
     #[error("more than one mount has the target `{target}`")]
     TargetTwice { target: String },
     #[error(
-        "`{propagation}` is not a mount propagation: use private, shared or slave, or one of them with the prefix `r`"
+        "`{propagation}` is not a mount propagation mode: use private, shared or slave, or one of them with the prefix `r`"
     )]
     Propagation { propagation: String },
     #[error(

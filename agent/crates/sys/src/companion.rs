@@ -98,7 +98,7 @@ impl Companion {
             tracing::warn!(
                 pid,
                 name = self.name,
-                "killing a companion process that does not respond"
+                "killing an unresponsive companion process"
             );
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }

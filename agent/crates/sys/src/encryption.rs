@@ -56,7 +56,7 @@ pub enum EncryptionError {
          then deploy them again, join the cluster again or use `wharfie cluster restore`"
     )]
     Lost { root: PathBuf },
-    #[error("node.key and node.key.copy in {root} differ: move the damaged one away")]
+    #[error("node.key and node.key.copy in {root} differ: move the damaged file elsewhere")]
     Ambiguous { root: PathBuf },
     #[error(
         "the node's key {path} can be read by other users (mode {mode:o}): it must have mode 600"
@@ -66,7 +66,7 @@ pub enum EncryptionError {
     WrongKey,
     #[error("the data is not encrypted")]
     NotEncrypted,
-    #[error("the cipher has failed")]
+    #[error("the cipher failed")]
     Cipher,
 }
 

@@ -601,7 +601,7 @@ pub enum VolumeError {
         path: PathBuf,
         source: serde_json::Error,
     },
-    #[error("volume `{name}` exists with other driver options")]
+    #[error("volume `{name}` exists with different driver options")]
     OptionsDiffer { name: String },
     #[error("invalid driver options of volume `{name}`: {reason}")]
     Options { name: String, reason: String },
@@ -615,7 +615,7 @@ pub enum VolumeError {
     Mounted { name: String },
     #[error("volume `{name}` was used during the copy, so its data was not replaced")]
     UsedMeanwhile { name: String },
-    #[error("{path} has data from an earlier use of this host: move it away, or delete it")]
+    #[error("{path} has data from an earlier use of this host: move it elsewhere, or delete it")]
     Leftover { path: PathBuf },
     #[error("cannot {action} {path}")]
     Io {

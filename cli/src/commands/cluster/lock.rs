@@ -64,7 +64,7 @@ pub(super) async fn set_autolock(client: &Client, autolock: bool, quiet: bool) -
     match change(client, request).await?.unlock_key {
         Some(key) => show(key.reveal(), quiet),
         None if quiet => {}
-        None => output::line("The managers start without an unlock key."),
+        None => output::line("The managers now start without an unlock key."),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -27,7 +27,7 @@ pub(super) struct Args {
     /// Number of log entries between Raft snapshots
     #[arg(long, value_name = "ENTRIES", value_parser = clap::value_parser!(u64).range(1..))]
     snapshot_interval: Option<u64>,
-    /// Change manager autolocking setting, like `cluster lock`
+    /// Enable or disable manager autolocking, like `cluster lock`
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     autolock: Option<bool>,
     /// Encrypt traffic between hosts on all networks, not only on networks with the `encrypted`
@@ -60,7 +60,7 @@ impl Args {
             ..ClusterUpdate::default()
         };
         if update == ClusterUpdate::default() && self.autolock.is_none() {
-            return Err(CliError::new("no setting to update was given")
+            return Err(CliError::new("no settings were specified")
                 .hint("See `wharfie cluster update --help`."));
         }
         client

@@ -23,7 +23,7 @@ const MIN_STATE_WIDTH: u16 = 10;
 /// Number of lines for the full state of an unhealthy row.
 const REASON_LINES: u16 = 3;
 const KEYS: &str = "q quit  / filter  l logs";
-const SERVICE_KEYS: &str = "  r restart  s stop/start  +/- scale  b back  p promote";
+const SERVICE_KEYS: &str = "  r restart  s stop/start  +/- scale  b rollback  p promote";
 
 pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
     let (rows, index) = model.rows();

@@ -226,7 +226,7 @@ impl<'a> Assembler<'a> {
         let directory = directory.unwrap_or(&options.project_directory);
         let name = discover::default_project_name(directory);
         if name.is_empty() {
-            let title = "the name of the directory cannot be used as a project name";
+            let title = "the directory name cannot be used as a project name";
             self.problems
                 .error_without_location(title)
                 .set_help("set one with `-p`, or with `name:` in the file");

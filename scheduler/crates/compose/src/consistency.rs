@@ -31,7 +31,7 @@ pub(super) fn check(model: &Node, selection: &Selection, problems: &mut Problems
     let is_empty = services.is_empty() && selection.disabled.is_empty() && !selection.has_resources;
     if is_empty && problems.is_to_run() && !problems.has_errors() {
         problems
-            .error(model.span, "the files declare no service")
+            .error(model.span, "the files declare no services")
             .set_help("write `services: {NAME: {image: IMAGE}}`");
     }
     for (name, entry) in &services {
@@ -399,7 +399,7 @@ fn other_services(name: &str, services: &BTreeMap<&str, &Entry>) -> String {
         .map(|other| format!("`{other}`"))
         .collect();
     if others.is_empty() {
-        return "the project has no other service".to_owned();
+        return "the project has no other services".to_owned();
     }
     format!("the other services are {}", others.join(", "))
 }

@@ -80,7 +80,7 @@ pub(super) fn parse(text: &str) -> Result<Times, Mistake> {
         )),
         _ => Err(whole(
             "a schedule has five fields: minute, hour, day, month, day of the week",
-            "for example, write `0 3 * * *` for 3:00 every night, or `@daily`",
+            "for example, write `0 3 * * *` for 3:00 a.m. every day, or `@daily`",
         )),
     }
 }

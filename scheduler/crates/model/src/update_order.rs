@@ -62,7 +62,7 @@ impl fmt::Display for StopFirstReason {
                 f.write_str("two versions of a migration must not run at the same time")
             }
             Self::ReplicasPerNode => f.write_str("its number of containers per node is limited"),
-            Self::NoRoom(missing) => write!(f, "there is no room for both: {missing}"),
+            Self::NoRoom(missing) => write!(f, "there is no capacity for both: {missing}"),
         }
     }
 }

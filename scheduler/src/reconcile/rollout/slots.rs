@@ -436,7 +436,7 @@ fn overdue(
     let status = match &new.status.health {
         Some(health) if new.status.state == TaskState::Running => health
             .failures()
-            .unwrap_or_else(|| "its health is not known".to_owned()),
+            .unwrap_or_else(|| "its health is unknown".to_owned()),
         _ => new.status.reason.clone(),
     };
     SlotState::Failed(SlotFailure {

@@ -381,13 +381,13 @@ fn a_health_check_without_a_result_fails_the_update() {
         web,
         &fates,
         600,
-        "1:v1 2:v1 | paused: container 1 is not up after 10 minutes: its health is not known",
+        "1:v1 2:v1 | paused: container 1 is not up after 10 minutes: its health is unknown",
     );
     check(
         "x2 one-by-one start-first checked or-else rollback",
         &fates,
         660,
-        "1:v1 2:v1 | rollback_completed: container 1 is not up after 10 minutes: its health is not known",
+        "1:v1 2:v1 | rollback_completed: container 1 is not up after 10 minutes: its health is unknown",
     );
 }
 

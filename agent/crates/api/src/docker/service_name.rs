@@ -85,7 +85,7 @@ fn check(name: &str) -> Result<(), EngineError> {
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte));
     if bytes.len() > MAX_NAME_LEN {
         return Err(bad_request(format!(
-            "the name of a service must be {MAX_NAME_LEN} characters or fewer"
+            "a service name must be {MAX_NAME_LEN} characters or fewer"
         )));
     }
     if is_valid {

@@ -58,7 +58,7 @@ enum DeliveryError {
     Encode(#[source] serde_json::Error),
     #[error("cannot read the secret {path}: {reason}")]
     Secret { path: String, reason: String },
-    #[error("the receiver does not respond")]
+    #[error("the receiver is not responding")]
     NoAnswer(#[source] reqwest::Error),
     #[error("the receiver responded with {0}")]
     Status(StatusCode),

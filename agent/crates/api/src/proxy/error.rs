@@ -10,18 +10,16 @@ use crate::error::EngineError;
 #[derive(Debug, Error)]
 pub(crate) enum ProxyError {
     #[error(
-        "node {node} has been down since {since}: the container {container} cannot be reached; see `wharfie node ls`"
+        "cannot reach container {container}: node {node} has been down since {since}; see `wharfie node ls`"
     )]
     NodeDown {
         node: String,
         since: String,
         container: String,
     },
-    #[error(
-        "node {node} has not reported its address: the container {container} cannot be reached"
-    )]
+    #[error("cannot reach container {container}: node {node} has not reported its address")]
     NoAddress { node: String, container: String },
-    #[error("node {node} does not respond: the container {container} cannot be reached")]
+    #[error("cannot reach container {container}: node {node} is not responding")]
     NoResponse {
         node: String,
         container: String,

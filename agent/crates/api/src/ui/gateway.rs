@@ -257,10 +257,10 @@ impl Gateway {
     fn authorize(&self, user: &str, required: SessionAccess) -> Result<(), EngineError> {
         match required {
             SessionAccess::Deny => Err(EngineError::Forbidden(
-                "the web UI has no access to this part of the API".to_owned(),
+                "the web UI cannot access this part of the API".to_owned(),
             )),
             SessionAccess::Change if self.is_read_only(user) => Err(EngineError::Forbidden(
-                format!("the token of {user} is read-only"),
+                format!("the token for {user} is read-only"),
             )),
             SessionAccess::Public | SessionAccess::Read | SessionAccess::Change => Ok(()),
         }
@@ -361,7 +361,7 @@ impl Gateway {
             && self.has_logged_in.swap(true, Ordering::AcqRel)
         {
             let hint = "Run `wharfie ui` again.";
-            return Err(unauthorized("this link was already used", hint));
+            return Err(unauthorized("this link has already been used", hint));
         }
         let expires = now + SESSION_SECONDS;
         let Some(session) = session::sign(&access, PassKind::Session, user, expires) else {
@@ -486,7 +486,7 @@ impl Gateway {
             .body(Body::from(body))
             .map_err(|error| EngineError::internal(&error))?;
         let unavailable = |error: &dyn std::error::Error| {
-            EngineError::Unavailable(format!("the node does not respond: {error}"))
+            EngineError::Unavailable(format!("the node is not responding: {error}"))
         };
         let stream = (self.config.connect)().await;
         let stream = TokioIo::new(stream.map_err(|error| unavailable(&error))?);

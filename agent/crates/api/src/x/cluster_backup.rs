@@ -62,7 +62,7 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
             Ok(Err(error)) => io::Error::other(error),
             Err(error) => io::Error::other(error),
         };
-        warn!(%error, "cannot complete the backup of the cluster");
+        warn!(%error, "cannot complete the cluster backup");
         Some(Err(error))
     };
     let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)

@@ -88,7 +88,7 @@ fn missing_ipv6(stack: &Stack) -> Vec<Problem> {
         .iter()
         .filter(|(_, network)| network.enable_ipv6 && !network.external)
         .map(|(name, _)| Problem {
-            text: format!("network `{name}`: this host has no IPv6"),
+            text: format!("network `{name}`: IPv6 is not available on this host"),
             hint: format!(
                 "Enable it (`sysctl net.ipv6.conf.all.disable_ipv6=0`), or remove `enable_ipv6` from `{name}`."
             ),
@@ -169,7 +169,9 @@ fn missing_apparmor(name: &str, service: &ServiceSpec) -> Option<Problem> {
         return None;
     }
     Some(Problem {
-        text: format!("service `{name}`: this host has no AppArmor for the profile `{profile}`"),
+        text: format!(
+            "service `{name}`: the profile `{profile}` requires AppArmor, which this host does not have"
+        ),
         hint: format!("Remove `apparmor=…` from `security_opt:` of `{name}`."),
     })
 }

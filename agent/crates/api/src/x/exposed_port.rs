@@ -41,7 +41,7 @@ pub(super) async fn fill_in(
                 .ok_or(reason),
         };
         let port = port.map_err(|reason| EngineError::Host {
-            message: format!("service `{name}`: the port for {} is not known: {reason}", open.host),
+            message: format!("service `{name}`: the port for {} is unknown: {reason}", open.host),
             hint: format!(
                 "Specify the port that the containers listen on: `ingress: [{{host: {}, port: 8000}}]`.",
                 open.host

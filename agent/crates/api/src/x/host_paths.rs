@@ -81,7 +81,7 @@ pub(super) async fn ask(
             .nodes
             .get(node)
             .map_or(node.as_str(), |row| row.name());
-        EngineError::Unavailable(format!("node {name} does not respond"))
+        EngineError::Unavailable(format!("node {name} is not responding"))
     };
     let answer = async {
         if *node == context.node {
@@ -181,7 +181,7 @@ fn renamed_paths(
     let warning = |(former, home): (&str, &NodeId)| {
         let (new, node) = (&new.path, state.nodes.get(home)?.name());
         (!survey.has_files(home, new)).then(|| {
-            format!("{new} is new, and no service mounts {former} any more. The old files remain on node {node}.")
+            format!("{new} is new, and no service mounts {former} anymore. The old files remain on node {node}.")
         })
     };
     let left = left_behind(state, stack, survey).into_iter();

@@ -34,7 +34,7 @@ pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str)
                 images.pins.insert(name, pin);
             }
             Err(reason) => images.warnings.push(format!(
-                "{name}: its image currently cannot be pulled: {reason}"
+                "{name}: its image cannot be pulled right now: {reason}"
             )),
         }
     }

@@ -218,7 +218,9 @@ pub(super) async fn relocate(context: &Arc<Context>, mut request: ApiRequest) ->
         if volume.found_on.contains(&node) && !overwrite {
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
-                message: format!("node {wanted} already has other data in a volume named {name}"),
+                message: format!(
+                    "node {wanted} already has different data in a volume named {name}"
+                ),
                 hint: Some(format!(
                     "Use that data with `wharfie volume adopt {name} {wanted}`, or replace it with `--overwrite`."
                 )),

@@ -109,7 +109,7 @@ impl<T> Output<T> {
     /// Sends a message, waiting if the peer applies backpressure.
     pub(crate) async fn send(&self, message: T) -> Result<(), Status> {
         let sent = self.queue.send(message).await;
-        sent.map_err(|_| Status::new("the other side has ended the call"))
+        sent.map_err(|_| Status::new("the peer ended the call"))
     }
 
     /// Signals that no more messages follow. The peer may already have what it needs and have

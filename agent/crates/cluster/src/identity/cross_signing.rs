@@ -67,7 +67,7 @@ pub fn import_ca(
     }
     let key = KeyPair::from_pem(private_key).map_err(|_| IdentityError::Key)?;
     if key.subject_public_key_info() != parsed.public_key().raw {
-        return Err(invalid("the private key belongs to another certificate"));
+        return Err(invalid("the private key does not match the certificate"));
     }
     name_of(parsed.subject())?;
     let certificate = pem(der);

@@ -210,7 +210,7 @@ fn an_imported_ca_must_be_valid() {
         &own.certificate,
         &other,
         now,
-        "belongs to another certificate",
+        "does not match the certificate",
     );
     check(&own.certificate, "no key", now, "invalid private key");
     check(

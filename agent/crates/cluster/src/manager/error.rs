@@ -15,7 +15,7 @@ use super::wal::WalError;
 pub enum ManagerError {
     #[error("cannot create the manager's directory {path}")]
     Directory { path: PathBuf, source: io::Error },
-    #[error("another process uses the manager's directory {path}")]
+    #[error("another process is using the manager's directory {path}")]
     Locked { path: PathBuf },
     #[error("cannot read the manager's log")]
     Wal(#[from] WalError),

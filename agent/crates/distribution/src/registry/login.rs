@@ -171,7 +171,7 @@ impl Logins {
     async fn read_users(&self) -> Option<String> {
         let path = self.htpasswd.clone()?;
         let text = tasks::spawn_blocking(move || read(&path)).await.ok()?;
-        text.inspect_err(|error| tracing::warn!(%error, "the registry cannot check a login"))
+        text.inspect_err(|error| tracing::warn!(%error, "the registry cannot verify credentials"))
             .ok()
     }
 

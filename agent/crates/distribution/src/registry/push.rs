@@ -262,7 +262,7 @@ impl HostedRegistry {
             return Ok(());
         }
         let message = format!(
-            "this registry has another name: push to {}",
+            "this registry has a different name: push to {}",
             repository.repository()
         );
         Err(Refusal::new(Code::NameInvalid, message))

@@ -173,7 +173,7 @@ impl<R: Read> Copying<R> {
 impl<R: Read> Read for Copying<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.error.is_some() {
-            return Err(io::Error::other("an earlier read has failed"));
+            return Err(io::Error::other("an earlier read failed"));
         }
         let copied = loop {
             match self.from.read(buffer) {

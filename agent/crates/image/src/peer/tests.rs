@@ -210,11 +210,11 @@ fn the_last_providers_error_is_reported() {
     check(&[Fault::Gone], "config: it is gone");
     check(
         &[Fault::WrongByte, Fault::WrongByte],
-        "the content has a wrong digest",
+        "the content does not match its digest",
     );
     check(
         &[Fault::SendsTooMuch],
-        "the content is longer than the manifest says",
+        "the content exceeds the size in the manifest",
     );
     check(&[Fault::ClosesAfter(10)], "the connection was closed early");
     check(&[], "config: no node has it");
@@ -227,7 +227,7 @@ fn the_manifest_of_another_image_is_refused() {
     let refused = PeerManifest::parse(&manifest, &id).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "a node sent the manifest of another image"
+        "a node sent the manifest of a different image"
     );
     assert!(PeerManifest::parse(b"{}", &id).is_err());
     assert!(PeerManifest::parse(&oci_manifest(b"config", Vec::new()).to_json(), &id).is_ok());

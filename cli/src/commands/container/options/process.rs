@@ -40,7 +40,7 @@ pub(super) struct ProcessOptions {
     /// Run an init inside the container that forwards signals and reaps processes
     #[arg(long)]
     init: bool,
-    /// Set meta data on a container; may be repeated
+    /// Set metadata on a container; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
     /// Read in a line delimited file of labels; may be repeated

@@ -42,7 +42,7 @@ pub(super) fn explain(info: &str, text: &str, at: usize) -> SyntaxError {
             if line.rest.starts_with('-') {
                 error(
                     "a mapping cannot contain list items",
-                    "write either `KEY: VALUE` or `- VALUE` in all lines",
+                    "write either `KEY: VALUE` or `- VALUE` on every line",
                 )
             } else {
                 error(
@@ -115,7 +115,7 @@ impl<'a> Line<'a> {
         if let Some((key, _)) = before.split_once(": ") {
             let value = self.rest.split_once(": ").map_or("", |(_, value)| value);
             return SyntaxError {
-                title: "unexpected second `: ` in this line".to_owned(),
+                title: "unexpected second `: ` on this line".to_owned(),
                 help: Some(format!("write the value in quotes: `{key}: \"{value}\"`")),
                 range: at..at + 1,
             };

@@ -29,7 +29,7 @@ impl Resolver<'_> {
         let Some(node) = settings.get("schedule") else {
             for key in ["timezone", "overlap", "missed"] {
                 if let Some(node) = settings.get(key) {
-                    let title = format!("`{key}` has no meaning without `schedule`");
+                    let title = format!("`{key}` has no effect without `schedule`");
                     let help = "for example, add `schedule: \"0 3 * * *\"`";
                     self.problems.error(node.span, title).set_help(help);
                 }

@@ -78,7 +78,7 @@ fn refuses_files_that_are_not_compose_files() {
     );
     check(
         "services: {}",
-        "compose.yaml:1:1 the files declare no service\n",
+        "compose.yaml:1:1 the files declare no services\n",
     );
     check(
         "services: [a]",
@@ -86,7 +86,7 @@ fn refuses_files_that_are_not_compose_files() {
     );
     check(
         "a: b: c",
-        "compose.yaml:1:5 unexpected second `: ` in this line\n",
+        "compose.yaml:1:5 unexpected second `: ` on this line\n",
     );
     check(
         "services:\n  a: {image: x}\n  a: {image: y}",
@@ -462,7 +462,7 @@ fn schedule_errors_are_underlined() {
     );
     check(
         "services: {a: {image: b, x-wharfie: {timezone: UTC}}}",
-        "compose.yaml:1:48 `timezone` has no meaning without `schedule`\n",
+        "compose.yaml:1:48 `timezone` has no effect without `schedule`\n",
     );
 }
 

@@ -20,7 +20,7 @@ export async function request(path, { method = "GET", body, signal } = {}) {
     response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body), cache: "no-store" });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new ApiError(0, "the node does not respond");
+    throw new ApiError(0, "the node is not responding");
   }
   if (response.ok) return response;
   const answer = await response.json().catch(() => ({}));

@@ -88,7 +88,7 @@ function connection(manager, leader) {
   if (live.seenAt === 0) return ["busy", live.problem?.message ?? "Connecting…"];
   const others = live.others().map(({ ui_url: url }) => url);
   const elsewhere = others.length ? ` The web UI is also available at ${others.join(", ")}.` : "";
-  return ["bad", `${manager} does not respond. Showing data from ${clock(live.seenAt * 1e6)}.${elsewhere}`];
+  return ["bad", `${manager} is not responding. Showing data from ${clock(live.seenAt * 1e6)}.${elsewhere}`];
 }
 
 function askForLogin(problem) {
@@ -122,7 +122,7 @@ const KEYS = {
   o: ["Service overview", () => part("service").querySelector("nav a")?.click()],
   e: ["Events", () => { location.hash = "#/events"; }],
   s: ["Services", () => { location.hash = "#/"; }],
-  "?": ["These shortcuts", showKeys],
+  "?": ["Show shortcuts", showKeys],
 };
 
 function showKeys() {

@@ -88,7 +88,7 @@ export async function confirmChange({ title, verb, stack, action, body, note, fi
   const input = field && element("input", { type: "number", required: true, min: 0, max: MAX_CONTAINERS, value: field.value, "aria-label": field.label,
     oninput: ({ target }) => {
       if (!target.checkValidity()) {
-        withdraw(element("p", {}, `Type a whole number from 0 to ${MAX_CONTAINERS}.`));
+        withdraw(element("p", {}, `Enter a whole number from 0 to ${MAX_CONTAINERS}.`));
         return;
       }
       request.replicas = target.valueAsNumber;

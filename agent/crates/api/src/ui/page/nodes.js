@@ -10,7 +10,7 @@ import { keyOf, matches, stateOf } from "./picture.js";
 /** Above this number, containers are drawn without names. */
 const MAX_NAMED = 14;
 
-const ROLES = { leader: "leader", reachable: "manager", unreachable: "manager, not reached", catching_up: "manager, catching up" };
+const ROLES = { leader: "leader", reachable: "manager", unreachable: "manager, unreachable", catching_up: "manager, catching up" };
 
 /** `selected` is the key of the service whose containers are highlighted. */
 export function showNodes(parent, picture, history, filter, selected) {
@@ -82,16 +82,16 @@ function showUse(row, points, text, chart) {
   }
   const percent = Math.round((last.cpu / Math.max(1, row.cpu_millis)) * 100);
   const memory = Math.round((last.memory / Math.max(1, row.memory)) * 100);
-  setText(text, `CPU ${percent} %, memory ${memory} % of ${bytes(row.memory)}`);
+  setText(text, `CPU ${percent}%, memory ${memory}% of ${bytes(row.memory)}`);
   if (chart.dataset.at === String(last.at)) return;
   chart.dataset.at = last.at;
-  chart.replaceChildren(line(points, "cpu", `CPU usage of ${row.hostname} in the last hours, now ${percent} %`, row.cpu_millis));
+  chart.replaceChildren(line(points, "cpu", `CPU usage of ${row.hostname} in recent hours, now ${percent}%`, row.cpu_millis));
 }
 
 /** Previews the effect of losing a node on each stack. */
 async function showLoss(picture, node) {
   const title = `If ${node.hostname} fails`;
-  openDialog(title, element("p", {}, "Looking ahead…"));
+  openDialog(title, element("p", {}, "Loading preview…"));
   const stacks = picture.stacks().map(({ name }) => name).filter(Boolean);
   const parts = await Promise.all(stacks.map(async (stack) => {
     try {

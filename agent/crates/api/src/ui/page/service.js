@@ -143,8 +143,8 @@ function reasons(why, level) {
     ...list("Unhealthy", why.unhealthy),
     ...list("Nodes that cannot run another container", isAboutNodes ? where : []),
     ...list("Avoided nodes", avoided.map((node) => `${node.node}: ${node.avoided.reason}`)),
-    ...list("Interrupted connections", why.unreachable_peers.map(({ from, to, since }) => `${from} has been unable to reach ${to} for ${age(since)}`)),
-    ...list("Last failures", failures),
+    ...list("Connectivity problems", why.unreachable_peers.map(({ from, to, since }) => `${from} has been unable to reach ${to} for ${age(since)}`)),
+    ...list("Recent failures", failures),
     ...list("Warnings", why.warnings),
   ];
 }
@@ -164,7 +164,7 @@ function actions(service) {
   const isStopped = service.wanted === 0;
   return [
     phase === "canary" && button("Promote", "promote_rollout", { noun, note: "The remaining containers are replaced as well." }),
-    ["updating", "canary"].includes(phase) && button("Pause", "pause_rollout", { noun, note: "Containers that are being replaced become ready; the others keep their version." }),
+    ["updating", "canary"].includes(phase) && button("Pause", "pause_rollout", { noun, note: "Replacements that are in progress finish. The other containers keep their current version." }),
     phase === "paused" && button("Resume", "resume_rollout", { noun, note: "The update continues with the next container." }),
     ["updating", "canary", "paused"].includes(phase) && button("Abort", "abort_rollout", { noun }),
     !isStopped && button("Restart", "restart"),

@@ -126,7 +126,7 @@ function showUse(cell, points, name) {
   if (!last || cell.dataset.at === String(last.at)) return;
   cell.dataset.at = last.at;
   const text = `${cpus(last.cpu)}, ${bytes(last.memory)}`;
-  cell.replaceChildren(line(points, "cpu", `CPU usage of ${name} in the last hours`), element("span", {}, text));
+  cell.replaceChildren(line(points, "cpu", `CPU usage of ${name} in recent hours`), element("span", {}, text));
 }
 
 /** The deployments of a stack, with a button to roll back to each. */
@@ -145,7 +145,7 @@ async function showDeployments(stack) {
         element("td", {}, row.changed.join(", ") || "settings"), element("td", {}, outcome), element("td", {}, index > 0 && back));
     });
     const head = element("tr", {}, ...["", "When", "By", "Changed", "Result", ""].map((text) => element("th", { scope: "col" }, text)));
-    openDialog(title, rows.length ? element("table", { class: "plain" }, head, ...rows) : element("p", {}, "No deployments are recorded."));
+    openDialog(title, rows.length ? element("table", { class: "plain" }, head, ...rows) : element("p", {}, "No deployments yet."));
   } catch (error) {
     openDialog(title, element("p", { class: "error" }, error.message));
   }

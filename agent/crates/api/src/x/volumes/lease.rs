@@ -113,13 +113,13 @@ impl CopyLease {
         match timeout(STOP_TIMEOUT, has_stopped).await {
             Ok(stopped) => {
                 if !stopped? {
-                    let text = format!("the node with volume {volume} does not respond");
+                    let text = format!("the node with volume {volume} is not responding");
                     return Err(EngineError::Unavailable(text));
                 }
             }
             Err(_) => {
                 let text = format!(
-                    "the containers with volume {volume} have not stopped within {} minutes",
+                    "the containers that use volume {volume} did not stop within {} minutes",
                     STOP_TIMEOUT.as_secs() / 60
                 );
                 return Err(EngineError::Conflict(text));

@@ -83,7 +83,7 @@ impl VolumeUsers {
         Err(EngineError::Hinted {
             status: StatusCode::CONFLICT,
             message: format!(
-                "node {} has disk pressure: the containers with volume {volume} might not start again after the copy",
+                "node {} has disk pressure: the containers that use volume {volume} might not start again after the copy",
                 node.name()
             ),
             hint: Some(

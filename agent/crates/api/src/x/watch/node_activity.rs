@@ -179,7 +179,8 @@ impl RemoteActivity {
             if let Some(node) = container.node.as_deref()
                 && unresponsive.contains(node)
             {
-                container.waits_for_node = Some(format!("for node {node}, which does not respond"));
+                container.waits_for_node =
+                    Some(format!("for node {node}, which is not responding"));
             }
         }
     }
@@ -263,7 +264,7 @@ mod tests {
 
     #[test]
     fn reports_the_unresponsive_node_that_a_container_waits_for() {
-        let unresponsive = |host: &str| format!("for node {host}, which does not respond");
+        let unresponsive = |host: &str| format!("for node {host}, which is not responding");
         check(
             "host-a",
             "assigned",

@@ -22,7 +22,7 @@ fn dependencies() {
     2 |   web: {image: nginx, depends_on: [cache]}
       |                                    ^^^^^
       |
-    help: the project has no other service
+    help: the project has no other services
     ");
     assert_snapshot!(shown("services:\n  web:\n    image: nginx\n    depends_on: db\n  db: {image: postgres}\n"), @"
     error: `depends_on` of service `web` must be a list of names or a mapping, not a string
@@ -76,7 +76,7 @@ fn dependencies() {
     2 |   web: {image: nginx, links: ["db:d"]}
       |                               ^^^^^^
       |
-    help: the project has no other service
+    help: the project has no other services
     "#);
 }
 
@@ -125,7 +125,7 @@ fn networks() {
     2 |   web: {image: nginx, network_mode: "service:db"}
       |                                     ^^^^^^^^^^^^
       |
-    help: the project has no other service
+    help: the project has no other services
     "#);
     assert_snapshot!(shown("services:\n  web: {image: nginx, networks: {default: {ipv4_address: 10.0.0.5}}}\n"), @"
     error: a fixed address needs a subnet, but network `default` has none

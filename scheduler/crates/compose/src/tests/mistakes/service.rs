@@ -720,7 +720,7 @@ fn unsupported_attributes() {
     4 |     volumes_from: [a, 'web:rx']
       |                    ^
       |
-    help: the project has no other service
+    help: the project has no other services
 
     error: `web:rx` is not a valid volume source
      --> compose.yaml:4:23

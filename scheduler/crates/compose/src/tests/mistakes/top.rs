@@ -55,7 +55,7 @@ fn unknown_sections() {
 #[test]
 fn missing_services() {
     assert_snapshot!(shown("services:\n"), @"
-    error: the files declare no service
+    error: the files declare no services
      --> compose.yaml:1:1
       |
     1 | services:
@@ -64,7 +64,7 @@ fn missing_services() {
     help: write `services: {NAME: {image: IMAGE}}`
     ");
     assert_snapshot!(shown("name: shop\nvolumes: {a: }\n"), @"
-    error: the files declare no service
+    error: the files declare no services
      --> compose.yaml:1:1
       |
     1 | name: shop
@@ -201,7 +201,7 @@ fn errors_show_the_file_with_the_mistake() {
     3 |     depends_on: [bd]
       |                  ^^
       |
-    help: the project has no other service
+    help: the project has no other services
     ");
     assert_snapshot!(shown("=== compose.yaml\nservices:\n  web:\n    extends: {file: base.yaml, service: base}\n=== base.yaml\nservices:\n  base:\n    image: nginx\n    restart: sometimes\n"), @r#"
     error: `restart` cannot be `sometimes`

@@ -82,7 +82,7 @@ fn wrong_indentation() {
     5 |       - B=2
       |         ^
       |
-    help: write either `KEY: VALUE` or `- VALUE` in all lines
+    help: write either `KEY: VALUE` or `- VALUE` on every line
     ");
     assert_snapshot!(shown("services:\n  web:\n  image: nginx\n"), @"
     error: service `web` has no image
@@ -124,7 +124,7 @@ fn missing_spaces_after_colons() {
     help: write a space after the `:` of the line above: `image: nginx`
     ");
     assert_snapshot!(shown("services:\n  web:\n    image: nginx\n    environment:\n      A: b: c\n"), @r#"
-    error: unexpected second `: ` in this line
+    error: unexpected second `: ` on this line
      --> compose.yaml:5:11
       |
     5 |       A: b: c
