@@ -288,7 +288,7 @@ pub fn command(
 
 fn restart_reason(waits_for: WaitsFor) -> &'static str {
     match waits_for {
-        WaitsFor::Nothing => "of the request",
+        WaitsFor::Nothing => "you requested it",
         WaitsFor::Dependencies | WaitsFor::UnfailedDependencies => {
             "a service that it depends on is restarted"
         }

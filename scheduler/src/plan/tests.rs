@@ -263,7 +263,7 @@ fn previews_a_restart_and_a_rollback() {
     let reasons = restart.services.iter().map(|row| row.restart.as_deref());
     let expected = [
         "a service that it depends on is restarted",
-        "of the request",
+        "you requested it",
     ];
     assert_eq!(reasons.collect::<Vec<_>>(), expected.map(Some));
     let interrupts = restart.services.iter().map(|row| {

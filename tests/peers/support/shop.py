@@ -158,7 +158,7 @@ def plan(stack, action, body):
             places = [{"container": f"{stack}-{name}-{slot + 1}", "node": NODES[slot % len(NODES)]["hostname"], "reason": ""} for slot in added]
             change.update(action="update", containers_after=body["replicas"], placements=places)
         elif action == "restart":
-            change.update(restart="of the request", replacement={"order": "stop_first", "parallelism": 1, "interrupts": row["wanted"] < 2})
+            change.update(restart="you requested it", replacement={"order": "stop_first", "parallelism": 1, "interrupts": row["wanted"] < 2})
         else:
             change.update(action="replace", differences=[{"attribute": "image", "before": row["image"], "after": "registry.shop.example/web:2.13.4"}],
                           replacement={"order": "start_first", "parallelism": 1, "interrupts": False})

@@ -129,13 +129,9 @@ function sentence(service) {
     case "update":
       if (before === after) return where ? `gets ${count(placements.length, "new container")}${where}` : "is updated in place (no restart)";
       return `has ${count(after, "container")} instead of ${before}${where}`;
-    case "keep": return service.restart ? `restarts ${count(after, "container")}${how(service.replacement, after)}${because(service.restart)}` : null;
+    case "keep": return service.restart ? `restarts ${count(after, "container")}${how(service.replacement, after)}, because ${service.restart}` : null;
     default: return null;
   }
-}
-
-function because(reason) {
-  return reason === "of the request" ? "" : `, because ${reason}`;
 }
 
 function how(replacement, containers) {
