@@ -101,7 +101,7 @@ fn unschedulable_containers_and_late_failures_also_fail_up() {
 "
     );
     let ran = host.compose("app", &file, "up -d big").fails_with(1);
-    ran.says("service big failed: no node can run it: 1 with insufficient memory");
+    ran.says("service big failed: 0/1 nodes available: 1 with insufficient memory");
     // `web` is up long before.
     let ran = host
         .compose("app", &file, "up -d --wait web job")
@@ -194,7 +194,7 @@ fn run_reports_why_no_node_can_take_its_container() {
     for command in ["run --rm -T job", "run -d job"] {
         host.compose("app", file, command)
             .fails_with(125)
-            .says("not matching `node.labels.gpu==yes`");
+            .says("does not match `node.labels.gpu==yes`");
     }
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();

@@ -320,7 +320,7 @@ fn why_explains_each_nodes_rejection_and_container_failures_on_any_node() {
             .all(|node| ran.stdout.contains(node));
         let says = ran
             .stdout
-            .contains("no node can run it: 2 not matching `node.labels.disk==ssd`");
+            .contains("0/2 nodes available: 2 not matching `node.labels.disk==ssd`");
         (rows && says).then_some(()).ok_or_else(|| ran.to_string())
     });
     cluster.within(secs(60), "it is known how it failed", || {
@@ -333,7 +333,7 @@ fn why_explains_each_nodes_rejection_and_container_failures_on_any_node() {
     first
         .wharfie("-p app ps -a")
         .succeeds()
-        .says("app-nowhere-1: no node can run it");
+        .says("app-nowhere-1: 0/2 nodes available");
 
     first
         .wharfie("node update --label-add disk=ssd node1")

@@ -245,7 +245,7 @@ fn print_stale_containers(containers: &[ContainerSummary], nodes: &KnownNodes) {
 }
 
 /// Prints the state of each service's update (`web: 2 of 5 updated`), and why containers have no
-/// node (`app-web-2: no node can run it: 2 down`). Limited to the named services, if any.
+/// node (`app-web-2: 0/2 nodes available: 2 down`). Limited to the named services, if any.
 fn print_service_notes(stack: &StackStatus, names: &[String]) {
     let services = stack.services.iter();
     for service in services.filter(|service| names.is_empty() || names.contains(&service.name)) {

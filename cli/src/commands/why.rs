@@ -407,10 +407,10 @@ mod tests {
         let second = |second: u64| second * 1_000_000_000;
         let why = why(serde_json::json!({
             "stack": "shop", "service": "web", "wanted": 3, "running": 1, "phase": "progressing",
-            "reason": "no node can run it: 1 down, 1 with insufficient memory",
+            "reason": "0/2 nodes available: 1 down, 1 with insufficient memory",
             "waiting": [{
                 "name": "shop-web-2", "node": null, "state": "pending", "since": second(1000),
-                "reason": "no node can run it: 1 down, 1 with insufficient memory",
+                "reason": "0/2 nodes available: 1 down, 1 with insufficient memory",
             }],
             "nodes": [
                 {"node": "node0", "ineligible_reason": null, "running": 1},
@@ -427,7 +427,7 @@ mod tests {
         let lines = [Some("cannot reach db".to_owned())];
         insta::assert_snapshot!(text(&why, &lines, now), @r"
         web: 1 of 3 running
-          shop-web-2: pending for 2 minutes: no node can run it: 1 down, 1 with insufficient memory
+          shop-web-2: pending for 2 minutes: 0/2 nodes available: 1 down, 1 with insufficient memory
 
         NODE      RUNNING   SCHEDULABLE
         node0     1         yes

@@ -436,7 +436,7 @@ impl StatusDiff {
             _ if now.state < TaskState::Running && now.restarted_after.is_some() => {
                 ("Restarting", EventStatus::Warning, restart_details(now))
             }
-            // `Waiting  no node can run it: 3 with too few CPUs`
+            // `Waiting  0/3 nodes available: 3 with insufficient CPU`
             TaskState::Pending if now.node.is_none() => (
                 "Waiting",
                 EventStatus::Working,

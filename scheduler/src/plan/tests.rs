@@ -84,7 +84,7 @@ fn a_plan_says_which_containers_have_no_node() {
     let placement = &plan.services[0].placements[0];
     assert_eq!(placement.node, None);
     assert!(
-        placement.reason.contains("no node can run it"),
+        placement.reason.contains("nodes available"),
         "{placement:?}"
     );
 }

@@ -132,7 +132,7 @@ impl Placer {
             {
                 let container = home.container;
                 let reason = IneligibleReason::ApartFromContainer { container };
-                return Err(Unschedulable::refused(reason, 1));
+                return Err(Unschedulable::RefusedByOwnNode(reason));
             }
             return self.stay(state, spec, data, task, node);
         }
@@ -284,7 +284,7 @@ impl Placer {
         };
         match reason {
             None => Ok(node.clone()),
-            Some(reason) => Err(Unschedulable::refused(reason, 1)),
+            Some(reason) => Err(Unschedulable::RefusedByOwnNode(reason)),
         }
     }
 }
@@ -343,7 +343,7 @@ pub(super) fn missing_beside(
         capacity.reserve(&state.claim(predecessor));
     }
     let reason = capacity.lacks(&Claim::of(&spec.container))?;
-    Some(Unschedulable::refused(reason, 1).to_string())
+    Some(reason.explain())
 }
 
 /// Returns the resource that prevents every available node from running one more container of a
@@ -357,7 +357,7 @@ pub(crate) fn missing_everywhere(state: &State, service: &Service) -> Option<Str
         .map(|node| NodeCapacity::of(state, node).lacks(&claim))
         .collect();
     let first = reasons?.into_iter().next()?;
-    Some(Unschedulable::refused(first, 1).to_string())
+    Some(first.explain())
 }
 
 /// Returns the resource that a node lacks for a task.

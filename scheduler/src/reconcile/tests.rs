@@ -80,12 +80,12 @@ fn respects_reservations() {
         "n1 cpus=2\nn2 cpus=1",
         "web v1 x4 cpus 1",
         "n1: web.1 web.3 | n2: web.2 \
-         | ?: web.4 (no node can run it: 2 with insufficient CPU (needs 1 CPU, 0 CPUs free))",
+         | ?: web.4 (0/2 nodes available: 2 with insufficient CPU (needs 1 CPU, 0 CPUs free))",
     );
     check(
         "n1 gpus=1\nn2",
         "ai v1 x2 gpus 1",
-        "n1: ai.1 | n2: | ?: ai.2 (no node can run it: 2 with insufficient `gpu` (needs 1, 0 free))",
+        "n1: ai.1 | n2: | ?: ai.2 (0/2 nodes available: 2 with insufficient `gpu` (needs 1, 0 free))",
     );
 }
 
@@ -135,7 +135,7 @@ fn places_containers_that_share_a_namespace_together() {
     check(
         "n1\nn2",
         "db v1 on node.hostname==n1\nweb v1 inside db on node.hostname==n2",
-        "n1: db.1 | n2: | ?: web.1 (no node can run it: 1 not matching `node.hostname==n2`)",
+        "n1: db.1 | n2: | ?: web.1 (its node cannot run it: does not match `node.hostname==n2`)",
     );
     check(
         "n1\nn2\nn3",
@@ -160,7 +160,7 @@ fn uses_a_host_port_once_per_node() {
     check(
         "n1\nn2",
         "web v1 x3 host-port 80",
-        "n1: web.1 | n2: web.2 | ?: web.3 (no node can run it: 2 with port 80/tcp in use)",
+        "n1: web.1 | n2: web.2 | ?: web.3 (0/2 nodes available: 2 with port 80/tcp in use)",
     );
 }
 
@@ -192,7 +192,7 @@ fn sorts_reasons_by_their_number_of_nodes() {
     fleet.down("n5");
     fleet.up("web v1 on node.labels.zone==a platform linux/arm64\nai v1 x2 on node.labels.zone==c");
     let refused =
-        "no node can run it: 2 not matching `node.labels.zone==c`, 1 down, 1 paused, 1 drained";
+        "0/5 nodes available: 2 not matching `node.labels.zone==c`, 1 down, 1 paused, 1 drained";
     assert_eq!(
         fleet.shown(),
         format!("n1: | n2: | n3: web.1 | n4: | n5: | ?: ai.1 ({refused}) ai.2 ({refused})")
@@ -205,7 +205,7 @@ fn respects_the_platform() {
         "n1 arch=amd64\nn2 arch=arm64",
         "web v1 x2 platform linux/aarch64\nold v1 platform linux/s390x",
         "n1: | n2: web.1 web.2 \
-         | ?: old.1 (no node can run it: 2 not on platform linux/s390x)",
+         | ?: old.1 (0/2 nodes available: 2 not on platform linux/s390x)",
     );
 }
 
@@ -233,7 +233,7 @@ fn keeps_bound_containers_on_a_node_that_is_down() {
     fleet.down("n1");
     fleet.down("n2");
     fleet.settle();
-    let reason = "no node can run it: 2 down";
+    let reason = "0/2 nodes available: 2 down";
     assert_eq!(
         fleet.shown(),
         format!("n1: db.1 log.1 web.2! | n2: log.2 web.1! | ?: web.1 ({reason}) web.2 ({reason})")
@@ -297,7 +297,7 @@ fn drains_a_node_without_another_eligible_one() {
     fleet.settle();
     assert_eq!(
         fleet.shown(),
-        "n1: web.1! | ?: db.1 (no node can run it: 1 drained) web.1 (no node can run it: 1 drained)"
+        "n1: web.1! | ?: db.1 (0/1 nodes available: 1 drained) web.1 (0/1 nodes available: 1 drained)"
     );
     fleet.node("n1", |node| node.availability = Availability::Active);
     fleet.settle();

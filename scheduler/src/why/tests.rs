@@ -59,7 +59,7 @@ fn explains_why_each_node_is_not_eligible() {
     check(
         &world,
         "web: 0 of 1\n\
-         shop-web-1 waits: no node can run it: 2 not matching `node.labels.zone==a`\n\
+         shop-web-1 waits: 0/2 nodes available: 2 not matching `node.labels.zone==a`\n\
          n1 (0): does not match `node.labels.zone==a`\n\
          n2 (0): does not match `node.labels.zone==a`",
     );

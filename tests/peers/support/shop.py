@@ -68,7 +68,7 @@ def shop():
     for row in web["containers"][:3]:
         row["at"] = ago(40 + 20 * row["slot"])
     web["containers"][3].update(state="starting", health=None, current=True, at=ago(2), reason="starting")
-    search = service("shop", "search", "opensearch:2.18", [d, None], phase="progressing", reason="no node can run it: 4 with insufficient memory (needs 6 GiB, 3.1 GiB free)")
+    search = service("shop", "search", "opensearch:2.18", [d, None], phase="progressing", reason="0/4 nodes available: 4 with insufficient memory (needs 6 GiB, 3.1 GiB free)")
     search["containers"][1].update(state="pending", health=None, at=ago(310), reason=search["reason"])
     mail = service("shop", "mail", "registry.shop.example/mail:1.3.2", [c], phase="failed", reason="container shop-mail-1 exited (78): the file /etc/mail.conf is missing")
     mail["containers"][0].update(state="failed", health=None, desired="shutdown", exit_code=78, at=ago(130), restarts=5, reason="exit code 78")

@@ -259,7 +259,7 @@ mod tests {
                                  "reason": "it writes to the volume `shop_data`"},
                  "placements": [{"container": "shop-db-1", "node": "n1"}]},
                 {"name": "jobs", "action": "create", "containers_before": 0, "containers_after": 1,
-                 "placements": [{"container": "shop-jobs-1", "node": null, "reason": "no node can run it: 1 with insufficient memory"}]},
+                 "placements": [{"container": "shop-jobs-1", "node": null, "reason": "0/1 nodes available: 1 with insufficient memory"}]},
                 {"name": "nightly", "action": "create", "containers_before": 0, "containers_after": 0,
                  "schedule": "0 3 * * * UTC"},
                 {"name": "old", "action": "orphan", "containers_before": 1, "containers_after": 1},
@@ -275,7 +275,7 @@ mod tests {
         ~ db       replace 1 container on n1, with downtime: the old container stops first, because it writes to the volume `shop_data`
               image: postgres:16 → postgres:17
         + jobs     create 1 container
-              shop-jobs-1: no node can run it: 1 with insufficient memory
+              shop-jobs-1: 0/1 nodes available: 1 with insufficient memory
         + nightly  create, scheduled at `0 3 * * * UTC`
           old      not in the file, kept (`--remove-orphans` removes it)
         ~ web      replace 4 containers and start 2 more, 1 at a time, without downtime

@@ -55,7 +55,7 @@ fn respects_constraints() {
     check(&["node.hostname!=n1", "node.labels.zone != a"], "n2");
     check(
         &["node.labels.zone==a"],
-        "no node can run it: 2 not matching `node.labels.zone==a`",
+        "0/2 nodes available: 2 not matching `node.labels.zone==a`",
     );
     check(
         &["node.colour==red"],
@@ -78,7 +78,7 @@ fn one_of_several_platforms_is_enough() {
     check_placement(on(&["linux/arm64", "linux/x86_64"]), "n2");
     check_placement(
         on(&["linux/arm64", "linux/s390x"]),
-        "no node can run it: 1 not matching `node.hostname==n2`, 1 not on platform linux/arm64 or linux/s390x",
+        "0/2 nodes available: 1 not matching `node.hostname==n2`, 1 not on platform linux/arm64 or linux/s390x",
     );
 }
 
@@ -121,9 +121,9 @@ fn check_suspecting(suspects: &[&str], shorthand: &str, expected: &str) {
 #[test]
 fn places_nothing_on_suspect_nodes() {
     check_suspecting(&["n2"], "web v1 x2", "shop-web-1 on n1; shop-web-2 on n1");
-    let nowhere = "no node can run it: 2 unresponsive";
+    let nowhere = "0/2 nodes available: 2 unresponsive";
     check_suspecting(&["n1", "n2"], "web v1", &format!("shop-web-1: {nowhere}"));
-    let here = "no node can run it: 1 unresponsive";
+    let here = "its node cannot run it: unresponsive";
     check_suspecting(
         &["n2"],
         "web v1 global",

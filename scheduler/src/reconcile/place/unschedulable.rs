@@ -9,15 +9,21 @@ use wharfie_model::quantity::{Bytes, Cpus};
 
 use crate::reconcile::data::LostData;
 
-/// The message prefix used when all nodes reject a container.
-pub const NO_NODE: &str = "no node can run it";
+/// The message prefix used when the reason applies to the container, whatever the node.
+const NO_NODE: &str = "no node can run it";
+/// The message prefix used when all nodes reject a container, as in `0/2 nodes available`.
+const NONE_AVAILABLE: &str = "0/";
+/// The message prefix used when a container is tied to a node that rejects it.
+const OWN_NODE: &str = "its node cannot run it";
 /// The message prefix used when a container is waiting for lost data.
 const DATA_LOST: &str = "the data of ";
 const COPIED: &str = "has been copied";
 
 /// Returns whether a pending task's reason is one that time alone does not resolve.
 pub fn is_refusal(reason: &str) -> bool {
-    reason.starts_with(NO_NODE) || reason.starts_with(DATA_LOST)
+    [NO_NODE, NONE_AVAILABLE, OWN_NODE, DATA_LOST]
+        .iter()
+        .any(|prefix| reason.starts_with(prefix))
 }
 
 /// Returns whether a pending task is only waiting for a backup, restore or move of its volume.
@@ -52,6 +58,8 @@ pub enum Unschedulable {
     },
     /// The first reason of each node, with the number of nodes.
     Refused(BTreeMap<IneligibleReason, usize>),
+    /// The container is tied to one node, which is not eligible.
+    RefusedByOwnNode(IneligibleReason),
 }
 
 /// Reason why a node is not eligible, in the order of the checks.
@@ -155,11 +163,6 @@ impl Unschedulable {
         });
         Self::Refused(counted.collect())
     }
-
-    /// Creates an error with the same reason for all `count` nodes.
-    pub fn refused(reason: IneligibleReason, count: usize) -> Self {
-        Self::Refused(BTreeMap::from([(reason, count)]))
-    }
 }
 
 impl From<LostData> for Unschedulable {
@@ -244,19 +247,21 @@ impl fmt::Display for Unschedulable {
                 }
                 write!(f, "start without it with `wharfie volume discard {name}`")
             }
-            Self::Constraint { error } => write!(f, "no node can run it: {error}"),
+            Self::Constraint { error } => write!(f, "{NO_NODE}: {error}"),
             Self::JoinedOnDifferentNodes { one, other } => write!(
                 f,
-                "no node can run it: it shares namespaces or volumes with {one} and {other}, which are on different nodes"
+                "{NO_NODE}: it shares namespaces or volumes with {one} and {other}, which are on different nodes"
             ),
             Self::Refused(reasons) => {
-                write!(f, "{NO_NODE}: ")?;
+                let nodes: usize = reasons.values().sum();
+                write!(f, "{NONE_AVAILABLE}{nodes} nodes available: ")?;
                 for (number, (reason, count)) in by_count(reasons).into_iter().enumerate() {
                     let comma = if number == 0 { "" } else { ", " };
                     write!(f, "{comma}{count} {reason}")?;
                 }
                 Ok(())
             }
+            Self::RefusedByOwnNode(reason) => write!(f, "{OWN_NODE}: {}", reason.explain()),
         }
     }
 }

@@ -402,7 +402,7 @@ fn a_container_without_a_node_fails_the_update() {
     assert_eq!(
         shown(&fleet),
         "1:v1 2:v1 | paused: container 1 is not up after 10 minutes: \
-         no node can run it: 1 with insufficient CPU (needs 1 CPU, 0 CPUs free)"
+         0/1 nodes available: 1 with insufficient CPU (needs 1 CPU, 0 CPUs free)"
     );
 }
 
