@@ -11,6 +11,7 @@ use scheduler::plan::Plan;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use serde::Serialize;
 use wharfie_api_types::x::stack::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
+use wharfie_model::quantity::plural;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, TaskState};
 
@@ -422,7 +423,8 @@ fn print_canary_hint(service: &ServiceStatus) {
         let timer = (rollout.promoted_in.as_ref())
             .map_or_else(String::new, |left| format!("; the others follow in {left}"));
         output::note(format!(
-            "{name}: {updated} of {total} containers run the new version{timer}. `wharfie rollout promote {name}` updates the others, `wharfie rollout abort {name}` reverts it."
+            "{name}: the new version runs in {updated} of {}{timer}. `wharfie rollout promote {name}` updates the others, and `wharfie rollout abort {name}` reverts the update.",
+            plural(total, "container")
         ));
     }
 }

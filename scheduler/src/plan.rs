@@ -19,6 +19,7 @@ use wharfie_model::container::MountSource;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
+use wharfie_model::quantity::plural;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::{FORMER_MARK, Stack};
@@ -394,9 +395,9 @@ fn quorum_loss(after: &State, lost: &Node) -> Option<String> {
     let (left, all) = (managers.iter().filter(is_up).count(), managers.len());
     (left * 2 <= all).then(|| {
         format!(
-            "without {}, {left} of {all} managers would remain, which is not a quorum: containers on other nodes keep running, \
+            "without {}, {left} of {} would remain, which is not a quorum: containers on other nodes keep running, \
              but no container is rescheduled and no command can change anything",
-            lost.name()
+            lost.name(), plural(all, "manager")
         )
     })
 }

@@ -16,6 +16,7 @@ use tokio_util::io::SyncIoBridge;
 use wharfie_api_types::x::build::{ContextEntry, ContextListing, FileName, MissingFiles};
 use wharfie_builder::{BuildRequest, list_context};
 use wharfie_dockerfile::ignore::Patterns;
+use wharfie_model::quantity::plural;
 use wharfie_model::sha256::Sha256;
 
 use crate::connect::{Client, Endpoint, JsonLines, body_of};
@@ -123,7 +124,8 @@ async fn send_directory(
     let file_count = (files.iter().filter(|(_, entry)| !entry.is_directory())).count();
     if file_count > 0 {
         output::note(format!(
-            "transferring context: {file_count} files, {}",
+            "transferring context: {}, {}",
+            plural(file_count, "file"),
             output::decimal_size(bytes)
         ));
     }

@@ -18,6 +18,7 @@ use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::inspect::ContainerInspect;
 use wharfie_api_types::x::stack::DownRequest;
 use wharfie_model::content_template::may_become;
+use wharfie_model::quantity::plural;
 
 use super::CommandResult;
 use crate::connect::{Client, escape};
@@ -447,7 +448,8 @@ async fn timeout_error(client: &Client, project: &str, waited: Duration) -> CliE
         Err(_) => "the node is not responding".to_owned(),
     };
     CliError::new(format!(
-        "project \"{project}\" was not removed within {seconds} seconds: {remaining}"
+        "project \"{project}\" was not removed within {}: {remaining}",
+        plural(seconds, "second")
     ))
     .hint("The node keeps trying. Check its log, or run `wharfie down` again to keep waiting.")
 }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use jiff::Timestamp;
 use wharfie_api_types::x::ingress::{CertificateStatus, IngressStatus, RouteStatus};
+use wharfie_model::quantity::plural;
 
 use super::CommandResult;
 use super::resource::ListFormat;
@@ -74,15 +75,18 @@ fn certificate(status: &CertificateStatus, now: Timestamp) -> String {
         CertificateStatus::Off => "none (plain HTTP)".to_owned(),
         CertificateStatus::Given { not_after } => {
             format!(
-                "from the stack's secrets, valid for {} days",
-                seconds_until(*not_after) / 86_400
+                "from the stack's secrets, valid for {}",
+                plural(seconds_until(*not_after) / 86_400, "day")
             )
         }
         CertificateStatus::Superseded { by } => format!("from the secrets of {by}"),
         CertificateStatus::Unusable(reason) => format!("unusable: {reason}"),
         CertificateStatus::Pending => "ordered".to_owned(),
         CertificateStatus::Valid { not_after } => {
-            format!("valid for {} days", seconds_until(*not_after) / 86_400)
+            format!(
+                "valid for {}",
+                plural(seconds_until(*not_after) / 86_400, "day")
+            )
         }
         CertificateStatus::Failed { reason, retry_at } => {
             let minutes = seconds_until(*retry_at).div_euclid(60) + 1;

@@ -27,6 +27,7 @@ use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::image::ImageSummary;
 use wharfie_api_types::x::stack::ServicesRequest;
 use wharfie_compose::{WatchAction, WatchTrigger};
+use wharfie_model::quantity::plural;
 
 use self::pattern::Patterns;
 use self::tree::{Changes, FileTree};
@@ -147,7 +148,8 @@ impl Watcher {
         let target = watch.rule.target.as_deref().unwrap_or("/");
         if watch.rule.action.syncs_files() {
             self.print(&format!(
-                "Syncing service \"{service}\" after {count} changes were detected"
+                "Syncing service \"{service}\" after detecting {}",
+                plural(count, "change")
             ));
             let containers = self.containers(service).await?;
             if containers.is_empty() {

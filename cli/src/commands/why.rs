@@ -9,6 +9,7 @@ use scheduler::status::ServicePhase;
 use scheduler::why::{FAILURES, Failure, NodeEligibility, Waiting, Why};
 use wharfie_api_types::docker::system::SystemInfo;
 use wharfie_api_types::x::stack::FormerLog;
+use wharfie_model::quantity::plural;
 use wharfie_model::task::TaskState;
 
 use super::resource::ListFormat;
@@ -290,9 +291,8 @@ fn next_attempt(waiting: &Waiting, now: Timestamp) -> String {
     let now = u64::try_from(now.as_nanosecond()).unwrap_or(0);
     let rest = at.since(wharfie_model::time::Timestamp::from_nanos(now));
     let rest = output::duration(rest).to_lowercase();
-    let restarts = waiting.restarts;
-    let plural = if restarts == 1 { "" } else { "s" };
-    format!(", {restarts} restart{plural}, next attempt in {rest}")
+    let restarts = plural(waiting.restarts, "restart");
+    format!(", {restarts}, next attempt in {rest}")
 }
 
 /// Renders a table that shows whether each node can run one more container.

@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
+use wharfie_model::quantity::plural;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, TaskState};
 
@@ -118,8 +119,8 @@ fn cause(service: &ServiceStatus) -> String {
         return format!("container {name} is {unhealthy_reason}");
     }
     if let Some(ended) = &container.restarted_after {
-        let times = container.restarts;
-        return format!("container {name} keeps restarting ({ended}, restarted {times} times)");
+        let times = plural(container.restarts, "time");
+        return format!("container {name} keeps restarting ({ended}, restarted {times})");
     }
     match container.exit_code {
         Some(code) if container.state == TaskState::Failed => {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use wharfie_model::dependency::Cycle;
 use wharfie_model::id::NodeId;
+use wharfie_model::quantity::plural;
 
 use crate::reconcile::data::survey::HostPathError;
 
@@ -117,7 +118,7 @@ pub enum CommandError {
         data: Vec<String>,
     },
     #[error(
-        "without node `{node}` the cluster has no quorum: {voters} managers would be reachable, {needed} are needed"
+        "without node `{node}` the cluster has no quorum: {} would be reachable, but it needs {needed}", plural(*voters, "manager")
     )]
     QuorumLost {
         node: String,

@@ -99,7 +99,7 @@ fn losing_a_node_loses_what_is_bound_to_it() {
     assert_eq!(node.availability, Availability::Active);
     let plan = without_node(state, "shop", node.name(), state.at).unwrap();
     assert_eq!(shown(&plan), "db: Update 1 → 0\nweb: Update 1 → 0");
-    assert!(plan.warnings[0].contains("0 of 1 managers would remain, which is not a quorum"));
+    assert!(plan.warnings[0].contains("0 of 1 manager would remain, which is not a quorum"));
     assert!(without_node(state, "shop", "none", state.at).is_err());
 }
 

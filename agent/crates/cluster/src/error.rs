@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::force_new_cluster::RecoverError;
 use thiserror::Error;
+use wharfie_model::quantity::plural;
 use wharfie_volume::VolumeError;
 
 use crate::identity::{IdentityError, IdentityStoreError, TokenError};
@@ -138,11 +139,7 @@ fn workloads(stacks: &[String], containers: usize) -> String {
         [stack] => Some(format!("stack {stack}")),
         stacks => Some(format!("stacks {}", stacks.join(", "))),
     };
-    let containers = match containers {
-        0 => None,
-        1 => Some("1 container".to_owned()),
-        count => Some(format!("{count} containers")),
-    };
+    let containers = (containers > 0).then(|| plural(containers, "container"));
     let workloads: Vec<String> = stacks.into_iter().chain(containers).collect();
     workloads.join(" and ")
 }

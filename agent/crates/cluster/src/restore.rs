@@ -22,6 +22,7 @@ use scheduler::state::State;
 use wharfie_api_types::x::cluster::InitRequest;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
+use wharfie_model::quantity::plural;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::{durable, host_paths};
 use wharfie_volume::StagedVolume;
@@ -56,7 +57,7 @@ impl Membership {
         let found: Vec<String> = counts
             .into_iter()
             .filter(|(_, count)| *count > 0)
-            .map(|(kind, count)| format!("{count} {kind}{}", if count == 1 { "" } else { "s" }))
+            .map(|(kind, count)| plural(count, kind))
             .collect();
         if found.is_empty() {
             return Ok(());

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 use wharfie_model::container::{HealthTest, Healthcheck};
+use wharfie_model::quantity::plural;
 
 use super::digest::{Digest, DigestError};
 use super::platform::Platform;
@@ -87,7 +88,7 @@ pub enum ConfigError {
     RootFs { kind: String },
     #[error("the image has {count} layers, at most {MAX_LAYERS} are supported")]
     TooManyLayers { count: usize },
-    #[error("the image's config has {config} layers, but its manifest has {manifest}")]
+    #[error("the image's config has {}, but its manifest has {manifest}", plural(*config, "layer"))]
     LayerCount { config: usize, manifest: usize },
 }
 

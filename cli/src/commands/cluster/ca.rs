@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 use wharfie_api_types::x::cluster::{CaView, RotateRequest};
+use wharfie_model::quantity::plural;
 
 use super::update::whole_hours;
 use crate::commands::CommandResult;
@@ -144,8 +145,8 @@ async fn wait_for_rotation(
 }
 
 fn progress_line(view: &CaView) -> String {
-    let (renewed, nodes) = (view.renewed, view.nodes);
-    let line = format!("rotated certificates: {renewed} of {nodes} nodes");
+    let (renewed, nodes) = (view.renewed, plural(view.nodes, "node"));
+    let line = format!("rotated certificates: {renewed} of {nodes}");
     if (1..=MAX_NAMED_NODES).contains(&view.pending.len()) {
         format!("{line}, waiting for {}", view.pending.join(", "))
     } else {

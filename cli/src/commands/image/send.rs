@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use wharfie_api_types::docker::progress::ProgressMessage;
+use wharfie_model::quantity::plural;
 
 use crate::commands::CommandResult;
 use crate::connect::{ApiError, Client, Endpoint, url};
@@ -39,11 +40,8 @@ impl Args {
         let layers: Vec<String> = client.get(&path).await?;
         let known = known_layers(&other, &layers).await?;
         let sent = layers.len().saturating_sub(known.len());
-        context.unless_dry_run(format!(
-            "send {sent} of {} layers to {}",
-            layers.len(),
-            self.host
-        ))?;
+        let total = plural(layers.len(), "layer");
+        context.unless_dry_run(format!("send {sent} of {total} to {}", self.host))?;
         query.extend(known.iter().map(|layer| ("known", layer.as_str())));
         let path = url("/x/images/transfer", &query);
         let archive = client.fetch(Method::GET, &path).await?.into_body();
@@ -62,7 +60,7 @@ impl Args {
             Ok(())
         };
         deploy::cancellable(sending).await?;
-        output::note(format!("sent {sent} of {} layers", layers.len()));
+        output::note(format!("sent {sent} of {total}"));
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use scheduler::plan::difference::Difference;
 use scheduler::plan::{Action, OneShot, Plan, Replacement, ServicePlan};
+use wharfie_model::quantity::plural;
 use wharfie_model::service::UpdateOrder;
 
 /// Maximum length of a value. Longer values are truncated to keep the line readable.
@@ -152,13 +153,10 @@ fn describe(service: &ServicePlan) -> (char, String) {
 }
 
 fn containers(count: usize) -> String {
-    match count {
-        1 => "1 container".to_owned(),
-        count => format!("{count} containers"),
-    }
+    plural(count, "container")
 }
 
-/// Describes how containers are replaced, such as `, 1 at a time, without interruption`.
+/// Describes how containers are replaced, such as `, 1 at a time, without downtime`.
 fn manner(how: &Replacement, containers: usize) -> String {
     let mut text = String::new();
     if how.parallelism < containers {

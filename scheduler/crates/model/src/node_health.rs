@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::container::Protocol;
-use super::quantity::Bytes;
+use super::quantity::{Bytes, plural};
 use super::time::Timestamp;
 
 /// What the leader knows about the health of a node. The default is a healthy node.
@@ -145,10 +145,10 @@ impl fmt::Display for NodeCondition {
             }
             Self::ClockSkew { seconds } => {
                 let direction = if *seconds > 0 { "ahead of" } else { "behind" };
-                let seconds = seconds.unsigned_abs();
+                let seconds = plural(seconds.unsigned_abs(), "second");
                 write!(
                     f,
-                    "the clock is {seconds} seconds {direction} the rest of the cluster"
+                    "the clock is {seconds} {direction} the rest of the cluster"
                 )
             }
             Self::PortConflict(UnpublishedPort {

@@ -1,4 +1,4 @@
-//! Amounts of memory, disk space and CPU time, formatted for messages.
+//! Counts, and amounts of memory, disk space and CPU time, formatted for messages.
 
 use std::fmt;
 
@@ -9,6 +9,15 @@ pub struct Bytes(pub u64);
 /// Thousandths of a CPU. Displays as `1 CPU`, `0.25 CPUs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cpus(pub u64);
+
+/// Formats a count with a noun that has a regular plural: `1 container`, `0 containers`.
+pub fn plural<N>(count: N, noun: &str) -> String
+where
+    N: fmt::Display + PartialEq + From<u8>,
+{
+    let ending = if count == N::from(1) { "" } else { "s" };
+    format!("{count} {noun}{ending}")
+}
 
 impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -39,6 +48,12 @@ impl fmt::Display for Cpus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_count_of_one_is_singular() {
+        let counts = [0, 1, 2].map(|count| plural(count, "node"));
+        assert_eq!(counts, ["0 nodes", "1 node", "2 nodes"]);
+    }
 
     #[test]
     fn amounts_have_a_unit_and_no_needless_digits() {

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::id::{ContainerId, NodeId, ServiceId, TaskId};
 use super::network::Attachment;
+use super::quantity::plural;
 use super::time::Timestamp;
 
 /// Rarely used fields are boxed: a cluster may have a million tasks.
@@ -326,7 +327,7 @@ impl Health {
         let count = match self.failing_streak {
             0 => return None,
             // Probes continue after the container has become unhealthy.
-            streak if streak > self.retries => format!("{streak} probes failed"),
+            streak if streak > self.retries => format!("{} failed", plural(streak, "probe")),
             streak => format!("probe {streak}/{}", self.retries),
         };
         Some(match &self.last_probe {

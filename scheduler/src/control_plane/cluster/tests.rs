@@ -352,7 +352,7 @@ fn changes_roles_only_with_a_quorum() {
     check(
         "a:manager b:manager c:manager:down",
         role("b", Worker),
-        "without node `host-b` the cluster has no quorum: 1 managers would be reachable, 2 are needed",
+        "without node `host-b` the cluster has no quorum: 1 manager would be reachable, but it needs 2",
     );
     check(
         "a:manager b:manager c:manager:down",
@@ -414,7 +414,7 @@ fn the_quorum_counts_actual_voters() {
     check_voters(
         &["a", "b", "c"],
         &["a", "b"],
-        "without node `host-b` the cluster has no quorum: 1 managers would be reachable, 2 are needed",
+        "without node `host-b` the cluster has no quorum: 1 manager would be reachable, but it needs 2",
     );
     // It does not vote yet.
     check_voters(&["a"], &["a"], "demoted");
@@ -422,7 +422,7 @@ fn the_quorum_counts_actual_voters() {
     check_voters(
         &["b"],
         &["b"],
-        "without node `host-b` the cluster has no quorum: 0 managers would be reachable, 1 are needed",
+        "without node `host-b` the cluster has no quorum: 0 managers would be reachable, but it needs 1",
     );
 }
 
@@ -448,7 +448,7 @@ fn a_manager_leaves_by_force_and_the_last_one_dissolves_the_cluster() {
     check(
         "a:manager b:manager c:manager:down",
         go("b", Force::Yes),
-        "without node `host-b` the cluster has no quorum: 1 managers would be reachable, 2 are needed",
+        "without node `host-b` the cluster has no quorum: 1 manager would be reachable, but it needs 2",
     );
     // Both voters are needed to remove one.
     check(

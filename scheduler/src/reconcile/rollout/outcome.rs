@@ -12,6 +12,7 @@
 //! failure counts immediately only while an old container is still serving; otherwise it counts
 //! after repeated failures or at its deadline.
 
+use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{PhaseStart, RolloutPhase};
 use wharfie_model::service::{FailureAction, Service};
 use wharfie_model::time::Timestamp;
@@ -80,8 +81,8 @@ pub(super) fn of(
             again_at: tally.again_at.filter(|at| *at > now),
         };
     }
-    let (failed, all) = (tally.failures.len(), slots.len());
-    let reason = format!("{failed} of {all} containers failed: {}", first.reason);
+    let (failed, all) = (tally.failures.len(), plural(slots.len(), "container"));
+    let reason = format!("{failed} of {all} failed: {}", first.reason);
     RolloutOutcome::Succeeded { reason }
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::node::{Availability, Node, NodeStatus};
+use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
@@ -421,8 +422,8 @@ fn overdue(
         .max(state.steady_since);
     let seconds = until.since(since).as_secs();
     let waited = match seconds {
-        0..120 => format!("{seconds} seconds"),
-        _ => format!("{} minutes", seconds / 60),
+        0..120 => plural(seconds, "second"),
+        _ => plural(seconds / 60, "minute"),
     };
     let is_unavailable = |node: &Arc<Node>| {
         node.status != NodeStatus::Ready || node.availability != Availability::Active

@@ -7,6 +7,7 @@ use wharfie_api_types::docker::progress::{
     ErrorDetail, ProgressDetail, ProgressMessage, PushResult,
 };
 use wharfie_image::{LayerState, ProgressEvent};
+use wharfie_model::quantity::plural;
 
 use crate::response;
 use crate::sorted::Sorted;
@@ -73,9 +74,10 @@ fn layer_message(state: &LayerState) -> ProgressMessage {
         LayerState::Waiting => plain("Pulling fs layer"),
         LayerState::AlreadyExists => plain("Already exists"),
         LayerState::Downloading { current, total } => bar("Downloading", current, total),
-        LayerState::Retrying { after } => {
-            plain(&format!("Retrying in {} seconds", after.as_secs().max(1)))
-        }
+        LayerState::Retrying { after } => plain(&format!(
+            "Retrying in {}",
+            plural(after.as_secs().max(1), "second")
+        )),
         LayerState::Downloaded => plain("Download complete"),
         LayerState::Extracting { current, total } => bar("Extracting", current, total),
         LayerState::Complete => plain("Pull complete"),

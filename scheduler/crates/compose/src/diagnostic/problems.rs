@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use wharfie_model::quantity::plural;
 use wharfie_syntax::diagnostic::{Diagnostic, Location, Severity, SourceText, Span};
 
 use super::origin::Origins;
@@ -356,7 +357,7 @@ fn truncate(diagnostics: &mut Vec<Diagnostic>) {
     }
     let rest = diagnostics.split_off(MAX_DIAGNOSTICS);
     let severity = rest.iter().map(|diagnostic| diagnostic.severity).min();
-    let title = format!("{} more problems are not shown", rest.len());
+    let title = format!("{} not shown", plural(rest.len(), "more problem"));
     let severity = severity.unwrap_or(Severity::Warning);
     diagnostics.push(Diagnostic::new(severity, None, None, title));
 }

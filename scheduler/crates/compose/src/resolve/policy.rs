@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use wharfie_model::quantity::plural;
 use wharfie_model::service::{BackupHooks, Canary, ServiceMode, UpdatePolicy};
 use wharfie_syntax::value;
 
@@ -118,8 +119,10 @@ impl Resolver<'_> {
         if let ServiceMode::Replicated { replicas: all } = deploy::mode(service)
             && replicas >= all
         {
-            let title =
-                format!("`canary: {replicas}` has no effect: the service has {all} containers");
+            let title = format!(
+                "`canary: {replicas}` has no effect: the service has {}",
+                plural(all, "container")
+            );
             let help = "an update with canaries needs more containers than canaries: raise `deploy.replicas`";
             self.problems
                 .warn(Rule::NoEffect, node.span, title)

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use thiserror::Error;
 
 use crate::container::{Protocol, PublishMode, PublishedPort};
+use crate::quantity::plural;
 
 /// The first and the last port.
 pub type PortRange = (u16, u16);
@@ -21,7 +22,7 @@ pub enum PortError {
     ReversedRange(String),
     #[error("the container's port is missing")]
     NoTarget,
-    #[error("{host} host ports cannot be mapped to {container} container ports")]
+    #[error("{} cannot be mapped to {}", plural(*host, "host port"), plural(*container, "container port"))]
     UnequalRanges { host: usize, container: usize },
     #[error("`sctp` is not supported yet")]
     Sctp,
