@@ -152,7 +152,7 @@ fn data_of(frame: Frame<Bytes>) -> io::Result<Bytes> {
         Err(frame) => frame,
     };
     let trailers = frame.trailers_ref();
-    match trailers.and_then(|trailers| trailers.get(wharfie_api::ERROR_TRAILER)) {
+    match trailers.and_then(|trailers| trailers.get(wharfie_api_types::header::ERROR_TRAILER)) {
         Some(reason) => {
             let reason = String::from_utf8_lossy(reason.as_bytes()).into_owned();
             Err(io::Error::other(NodeError(reason)))
@@ -260,7 +260,7 @@ mod tests {
         let reason = "service `db`: backup.before command failed"
             .parse()
             .unwrap();
-        let name = hyper::header::HeaderName::from_static(wharfie_api::ERROR_TRAILER);
+        let name = hyper::header::HeaderName::from_static(wharfie_api_types::header::ERROR_TRAILER);
         let trailers = Frame::trailers(HeaderMap::from_iter([(name, reason)]));
         let error = stored(vec![data(), trailers], CancellationToken::new()).await;
         assert!(error.contains("backup.before command"), "{error}");

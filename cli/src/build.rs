@@ -16,7 +16,8 @@ mod request;
 pub(crate) mod services;
 mod ssh;
 
-use wharfie_builder::BuildRequest;
+use wharfie_api_types::x::build::{BuildEvent, ManifestDescriptor};
+use wharfie_build_input::BuildRequest;
 
 use crate::connect::{Body, Client, JsonLines, body_of, credentials};
 use crate::error::CliError;
@@ -28,7 +29,6 @@ pub(crate) use request::{
     read_ignore, receive_context, service_request,
 };
 pub(crate) use ssh::add_ssh;
-use wharfie_api_types::x::build::{BuildEvent, ManifestDescriptor};
 
 /// As in buildx, this variable is implicitly passed as a build argument.
 const SOURCE_DATE_EPOCH: &str = "SOURCE_DATE_EPOCH";
@@ -65,7 +65,7 @@ pub(crate) async fn build(
     let text = serde_json::to_vec(request)
         .map_err(|error| CliError::new(format!("cannot encode the request: {error}")))?;
     let mut headers = vec![("content-type", "application/json".to_owned())];
-    let names = wharfie_builder::remote_names(request);
+    let names = wharfie_build_input::remote_names(request);
     let logins = credentials::for_images(names.iter().map(String::as_str));
     headers.extend(logins.map(|logins| ("x-registry-config", logins)));
     let body: Body = body_of(std::io::Cursor::new(text));

@@ -28,9 +28,11 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
-use wharfie_api::remote::{ClientProof, TlsFiles};
-use wharfie_api::{OWN_USER_AGENT, STALE_HEADER};
 use wharfie_api_types::docker::ErrorResponse;
+use wharfie_api_types::header::OWN_USER_AGENT;
+use wharfie_api_types::header::STALE_HEADER;
+use wharfie_sys::tls_files::ClientProof;
+use wharfie_sys::tls_files::TlsFiles;
 
 use self::dry_run::{Change, JsonBody};
 use crate::args::Global;
@@ -43,6 +45,7 @@ mod dry_run;
 mod lines;
 pub(crate) mod node;
 mod ssh;
+mod tls;
 
 pub(crate) use demux::{Demultiplexer, Framing, StdStream};
 pub(crate) use lines::{ByteLines, JsonLines};
@@ -295,7 +298,7 @@ impl Client {
         self.exchange(build_request(method, path, None)?).await
     }
 
-    /// Opens an archive. The node may report an error in the [`wharfie_api::ERROR_TRAILER`]
+    /// Opens an archive. The node may report an error in the [`wharfie_api_types::header::ERROR_TRAILER`]
     /// trailer.
     pub(crate) async fn download(&self, path: &str) -> Result<Response<Incoming>, ApiError> {
         let mut request = build_request(Method::GET, path, None)?;
@@ -440,7 +443,7 @@ impl Client {
                 .map(|stream| Box::new(stream) as _),
             Endpoint::Tls { address, files } => {
                 let proof = token().map_or(ClientProof::Certificate, |_| ClientProof::Token);
-                let connected = files.connect(address, proof).await;
+                let connected = tls::connect(files, address, proof).await;
                 connected.map(|stream| Box::new(stream) as _)
             }
         };

@@ -15,7 +15,7 @@ use futures::future::select_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use wharfie_api::detach::{DetachScanner, ScannedInput};
+use wharfie_api_types::detach::{DetachScanner, ScannedInput};
 
 use crate::connect::{ApiError, Client, Demultiplexer, Hijacked, escape, url};
 use crate::error::CliError;
@@ -25,7 +25,7 @@ use crate::terminal::{self, RawMode, Size};
 mod container;
 
 pub(crate) use container::{AfterExit, AttachedOutputs, ContainerSession, SignalTarget};
-pub(crate) use wharfie_api::detach::DetachKeys;
+pub(crate) use wharfie_api_types::detach::DetachKeys;
 
 const INPUT_RETRY_DELAY: Duration = Duration::from_millis(5);
 

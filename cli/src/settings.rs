@@ -14,11 +14,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use agent::daemon::rootless;
 use nix::unistd::{Uid, User, geteuid};
 use wharfie_compose::settings::{NodeSettings, read};
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::render_all;
+use wharfie_sys::host_network::NAMESPACE_VARIABLE;
 
 use crate::commands::agent::install;
 use crate::error::CliError;
@@ -78,9 +78,8 @@ impl NodePaths {
     /// Returns the paths of the node that this process would run. They do not change when it
     /// becomes root in a user namespace.
     pub(crate) fn own() -> &'static Self {
-        static OWN: LazyLock<NodePaths> = LazyLock::new(|| {
-            rootless::user_id().map_or_else(NodePaths::system, NodePaths::of_user)
-        });
+        static OWN: LazyLock<NodePaths> =
+            LazyLock::new(|| rootless_user().map_or_else(NodePaths::system, NodePaths::of_user));
         &OWN
     }
 
@@ -101,6 +100,17 @@ impl NodePaths {
     pub(crate) fn configured_data_root(&self) -> PathBuf {
         (peek(&self.settings).data_root).unwrap_or_else(|| self.data_root.clone())
     }
+}
+
+/// Returns the host user for whom this process runs, or would run, a rootless node. Returns `None`
+/// for root.
+fn rootless_user() -> Option<u32> {
+    if std::env::var_os(NAMESPACE_VARIABLE).is_none() {
+        return Some(geteuid().as_raw()).filter(|user| *user != 0);
+    }
+    // A node that has re-executed itself is root of its namespace.
+    let map = std::fs::read_to_string("/proc/self/uid_map").ok()?;
+    map.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
 /// Reads the named file, or the default file if it exists. Prints every error in it.

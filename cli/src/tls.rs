@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
-use wharfie_api::remote::TlsFiles;
+use wharfie_sys::tls_files::TlsFiles;
 
 use crate::connect::{Endpoint, TLS_PORT, with_port};
 

@@ -29,7 +29,7 @@ use std::process::ExitCode;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::geteuid;
-use wharfie_sys::host_network::{self, NAMESPACE_VARIABLE};
+use wharfie_sys::host_network;
 
 use super::preflight::{MissingFeature, describe};
 
@@ -61,17 +61,6 @@ fn failed<E: Into<io::Error>>(action: &'static str) -> impl FnOnce(E) -> Rootles
         action,
         source: error.into(),
     }
-}
-
-/// Returns the host user for whom this process runs, or would run, a rootless node. Returns `None`
-/// for root.
-pub fn user_id() -> Option<u32> {
-    if std::env::var_os(NAMESPACE_VARIABLE).is_none() {
-        return Some(geteuid().as_raw()).filter(|user| *user != 0);
-    }
-    // A node that has re-executed itself is root of its namespace.
-    let map = std::fs::read_to_string("/proc/self/uid_map").ok()?;
-    map.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
 /// Makes this process root of the node's namespaces. The process must be single-threaded.

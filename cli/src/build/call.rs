@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use wharfie_builder::BuildRequest;
+use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::subrequest::Subrequest;
 use wharfie_syntax::diagnostic::Color;
 
@@ -54,7 +54,7 @@ impl Call {
 
     /// Prints the result. The command fails if the checks report findings.
     pub(crate) fn run(self, request: &BuildRequest, color: Color) -> Result<ExitCode, CliError> {
-        let answered = wharfie_builder::answer(request, self.subrequest, color);
+        let answered = wharfie_build_input::answer(request, self.subrequest, color);
         let answer = answered.map_err(|error| {
             output::note(error.detail());
             CliError::new(error.to_string())

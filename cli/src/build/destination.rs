@@ -214,7 +214,7 @@ async fn write_files(client: &Client, image: &str, directory: &Path) -> Result<(
     download(client, &path, Some(archive.path())).await?;
     std::fs::create_dir_all(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
-    let unpacked = wharfie_builder::unpack_files(std::fs::File::open(&archive)?, directory);
+    let unpacked = wharfie_build_input::unpack_files(std::fs::File::open(&archive)?, directory);
     unpacked.map_err(|error| CliError::new(error.to_string()))
 }
 

@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tokio_util::io::SyncIoBridge;
 use wharfie_api_types::docker::progress::ProgressMessage;
-use wharfie_builder::{BuildRequest, ContextOptions, TemporaryContext};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::ContextOptions;
+use wharfie_build_input::TemporaryContext;
 use wharfie_compose::is_remote;
 
 use super::context::BUFFER_BYTES;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use wharfie_builder::{BuildRequest, base_names};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::base_names;
 use wharfie_image::Reference;
 
 /// Returns the request's base images that are built by one of `requests`, as pairs of the name in

@@ -5,8 +5,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use wharfie_builder::cache_option::{CacheOptionError, CacheStore, CacheTarget};
-use wharfie_builder::{BuildRequest, ContextOptions, TemporaryContext};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::ContextOptions;
+use wharfie_build_input::TemporaryContext;
+use wharfie_build_input::cache_option::{CacheOptionError, CacheStore, CacheTarget};
 use wharfie_compose::{Dockerfile, ServiceBuild};
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_model::notation::variable::{self, VariableError};
@@ -87,7 +89,7 @@ pub(crate) fn fetched_dockerfile(
     context: &Path,
     path: &Path,
 ) -> Result<(PathBuf, String, String), CliError> {
-    let found = wharfie_builder::read_dockerfile(context, &path.to_string_lossy());
+    let found = wharfie_build_input::read_dockerfile(context, &path.to_string_lossy());
     let (text, ignore) = found.ok_or_else(|| {
         let path = path.display();
         CliError::new(format!(

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures::future::try_join_all;
-use wharfie_builder::{BuildRequest, TemporaryContext};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::TemporaryContext;
 use wharfie_compose::{Dockerfile, Project, ServiceBuild};
 use wharfie_model::container::Resources;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use wharfie_builder::BuildRequest;
+use wharfie_build_input::BuildRequest;
 
 /// Script that adds the keys, prints the socket path, and kills the agent when standard input is
 /// closed.

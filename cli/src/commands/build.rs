@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use wharfie_builder::set_limit;
+use wharfie_build_input::set_limit;
 use wharfie_compose::ServiceBuild;
 use wharfie_model::container::Resources;
 

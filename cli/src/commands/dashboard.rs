@@ -21,7 +21,7 @@ use ratatui::DefaultTerminal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use wharfie_api::ui::SESSION_PATH;
+use wharfie_api_types::x::ui::SESSION_PATH;
 use wharfie_api_types::x::ui::SessionRights;
 
 use self::model::{Effect, Event, Model};

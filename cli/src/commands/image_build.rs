@@ -5,7 +5,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use wharfie_builder::{BuildRequest, TemporaryContext, set_limit};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::TemporaryContext;
+use wharfie_build_input::set_limit;
 use wharfie_model::notation::option::{parse_extra_host, parse_ulimit};
 use wharfie_model::notation::variable;
 use wharfie_syntax::value::parse_bytes;

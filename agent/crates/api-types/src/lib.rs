@@ -1,6 +1,6 @@
 //! The request and response bodies of the API, shared by the node, the command line and the tests.
 //!
-//! This crate only describes data. It never performs I/O and depends on no part of the node.
+//! This crate only describes what is sent. It never performs I/O and depends on no part of the node.
 //!
 //! # Example
 //!
@@ -20,5 +20,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod detach;
 pub mod docker;
+pub mod header;
 pub mod x;

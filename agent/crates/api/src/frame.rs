@@ -9,9 +9,6 @@
 
 use bytes::Bytes;
 
-/// The `User-Agent` of wharfie's own client.
-pub const OWN_USER_AGENT: &str = concat!("wharfie/", env!("CARGO_PKG_VERSION"));
-
 /// Clients that copy frame payloads verbatim, regardless of what a frame contains.
 const COPYING_CLIENTS: [&str; 2] = ["Docker-Client/", "wharfie/"];
 
@@ -134,6 +131,8 @@ impl FrameWriter {
 
 #[cfg(test)]
 mod tests {
+    use wharfie_api_types::header::OWN_USER_AGENT;
+
     use super::*;
 
     #[test]

@@ -22,18 +22,15 @@
 //!
 //! # Example
 //!
-//! This example detects the detach keys in an attached client's input, even across two reads.
+//! This example turns a handler's error into the status and the message that Docker's clients expect.
 //!
 //! ```
-//! use wharfie_api::detach::{DetachKeys, DetachScanner, ScannedInput};
+//! use wharfie_api::EngineError;
 //!
-//! let keys: DetachKeys = "ctrl-p,ctrl-q".parse()?;
-//! let mut scanner = DetachScanner::new(keys);
+//! let error = EngineError::NoSuchContainer("web".to_owned());
 //!
-//! // Ctrl-P (0x10) is held back until the next byte arrives. Ctrl-Q is 0x11.
-//! assert_eq!(scanner.scan(b"ls\n\x10"), ScannedInput::Forward(b"ls\n".to_vec()));
-//! assert_eq!(scanner.scan(b"\x11"), ScannedInput::Detach(Vec::new()));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! assert_eq!(error.status(), 404);
+//! assert_eq!(error.to_string(), "No such container: web");
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
@@ -49,7 +46,6 @@ use wharfie_sys::tasks;
 pub mod backup_schedule;
 mod buildkit;
 mod context;
-pub mod detach;
 pub mod docker;
 mod endpoint;
 mod error;
@@ -83,11 +79,8 @@ pub use docker::event_history::Events;
 use docker::event_history::Versions;
 use docker::webhooks;
 pub use error::EngineError;
-pub use frame::OWN_USER_AGENT;
 pub use listen::{ListenError, listen};
-pub use read_consistency::HEADER as STALE_HEADER;
 use remote::RemoteListener;
-pub use response::ERROR_TRAILER;
 
 /// Serves the sockets until shutdown, then gives open connections a short grace period. Remote
 /// clients are forwarded to `socket`, which is one of those sockets. Meanwhile, events are

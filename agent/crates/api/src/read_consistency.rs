@@ -5,7 +5,7 @@
 //! request ─► [`StateUse`] ─► None ──────────────────────────────────────► handler
 //!                ├─► Lookup ─► read index, if there is a quorum ────────► handler
 //!                └─► Response ─► read index ── confirmed ───────────────► handler
-//!                                   └── no quorum ─► stale read accepted? ── yes ─► handler, [`HEADER`]
+//!                                   └── no quorum ─► stale read accepted? ── yes ─► handler, [`STALE_HEADER`]
 //!                                                                         └─ no ──► 503
 //! ```
 //!
@@ -14,23 +14,20 @@
 //! index.
 //!
 //! Without a quorum the current state is unknown. Docker's clients have no way to learn that a response
-//! is stale, so they get an error. Wharfie's own client sends [`HEADER`], gets the last state that this
+//! is stale, so they get an error. Wharfie's own client sends [`STALE_HEADER`], gets the last state that this
 //! manager knows, and prints the warning. Requests that need only this host (logs, exec, files) are
 //! served as usual.
 
 use std::time::Instant;
 
 use http::{HeaderName, HeaderValue, Response, StatusCode};
+use wharfie_api_types::header::STALE_HEADER;
 use wharfie_sys::body::Body;
 
 use super::Context;
 use super::error::EngineError;
 use crate::endpoint::StateUse;
 use crate::request::{ApiRequest, Origin};
-
-/// The stale-read header. In a request, it means that the client accepts a stale read. In a
-/// response, it carries the warning that the response is stale.
-pub const HEADER: &str = "wharfie-stale";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Freshness {
@@ -61,7 +58,7 @@ pub(super) async fn ensure(
     backoff.record(Some(Instant::now()));
     match state_use {
         StateUse::None | StateUse::Lookup => Ok(Freshness::Current),
-        StateUse::Response if request.header(HEADER).is_some() => Ok(Freshness::Stale),
+        StateUse::Response if request.header(STALE_HEADER).is_some() => Ok(Freshness::Stale),
         StateUse::Response => Err(EngineError::Hinted {
             status: StatusCode::SERVICE_UNAVAILABLE,
             message: "the cluster has no quorum: its current state is unknown".to_owned(),
@@ -91,5 +88,5 @@ pub(super) fn mark(context: &Context, freshness: Freshness, response: &mut Respo
     ));
     response
         .headers_mut()
-        .insert(HeaderName::from_static(HEADER), value);
+        .insert(HeaderName::from_static(STALE_HEADER), value);
 }

@@ -4,9 +4,8 @@
 //! docker --tlsverify ══ TLS, both sides have certificates ══► here ── unix socket ──► API
 //! ```
 //!
-//! The TLS files have the same names and roles as dockerd's. They are read for each connection, so
-//! renewing a certificate requires no restart. The files are renewed one at a time; while they are
-//! inconsistent, the last consistent set stays in use.
+//! The TLS files are read for each connection, so renewing a certificate requires no restart. The
+//! files are renewed one at a time; while they are inconsistent, the last consistent set stays in use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,20 +15,16 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use thiserror::Error;
+use rustls::ServerConfig;
 use tokio::io::{Interest, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::time::timeout;
-use tokio_rustls::client::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
 use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
+use wharfie_sys::tls_files::{TlsFiles, TlsFilesError};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on connections whose client has not presented a certificate yet.
@@ -37,44 +32,12 @@ const HANDSHAKE_LIMITS: PermitLimits = PermitLimits::shared(256);
 /// Idle time before the first keepalive probe, and the interval between probes, in seconds.
 const KEEPALIVE: u32 = 15;
 
-/// PEM files of one side of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// `--tlscacert`: the CA that signed the peer's certificates.
-    pub ca: PathBuf,
-    /// `--tlscert`
-    pub certificate: PathBuf,
-    /// `--tlskey`
-    pub key: PathBuf,
-}
-
-/// How a client authenticates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientProof {
-    Certificate,
-    /// With a token in its requests. No certificate is needed.
-    Token,
-}
-
 /// A TCP address that the API listens on.
 #[derive(Clone, Debug)]
 pub struct RemoteAddress {
     /// `0.0.0.0:2376`
     pub address: String,
     pub files: TlsFiles,
-}
-
-/// An error that makes the TLS files unusable.
-#[derive(Debug, Error)]
-pub enum TlsFilesError {
-    #[error("cannot read {path}: {reason}")]
-    Read { path: PathBuf, reason: String },
-    #[error("{path} contains no certificate")]
-    Empty { path: PathBuf },
-    #[error("the certificate and its key cannot be used")]
-    Unusable(#[source] rustls::Error),
-    #[error("the certificates in {path} cannot be used to verify clients")]
-    Verifier { path: PathBuf, reason: String },
 }
 
 /// A bound TCP listener.
@@ -135,115 +98,6 @@ impl ServerTls {
     }
 }
 
-impl TlsFiles {
-    /// Checks that a node can use the files for its clients.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`TlsFilesError`] if one cannot be read, or if the key belongs to another certificate.
-    pub fn check(&self) -> Result<(), TlsFilesError> {
-        self.server().map(drop)
-    }
-
-    fn server(&self) -> Result<ServerConfig, TlsFilesError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let roots = Arc::new(self.roots()?);
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-            .build()
-            .map_err(|error| TlsFilesError::Verifier {
-                path: self.ca.clone(),
-                reason: error.to_string(),
-            })?;
-        let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
-        ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| {
-                let builder = builder.with_client_cert_verifier(verifier);
-                builder.with_single_cert(chain, key)
-            })
-            .map_err(TlsFilesError::Unusable)
-    }
-
-    fn client(&self, proof: ClientProof) -> Result<ClientConfig, TlsFilesError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(TlsFilesError::Unusable)?
-            .with_root_certificates(self.roots()?);
-        if proof == ClientProof::Token && !self.certificate.exists() {
-            return Ok(builder.with_no_client_auth());
-        }
-        let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
-        let config = builder.with_client_auth_cert(chain, key);
-        config.map_err(TlsFilesError::Unusable)
-    }
-
-    fn roots(&self) -> Result<RootCertStore, TlsFilesError> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(&self.ca)?);
-        Ok(roots)
-    }
-
-    /// Connects to a node at `HOST:PORT`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the files are unusable, the node does not respond, or either side rejects the
-    /// other's certificate.
-    pub async fn connect(
-        &self,
-        address: &str,
-        proof: ClientProof,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let config = self.client(proof).map_err(unusable)?;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TcpStream::connect(address).await?;
-        let connector = TlsConnector::from(Arc::new(config));
-        timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await?
-    }
-}
-
-/// Builds a TLS configuration for clients without a certificate, such as browsers.
-pub(super) fn server_config(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsFilesError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let (chain, key) = (certificates(certificate)?, private_key(key)?);
-    ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .and_then(|builder| {
-            let builder = builder.with_no_client_auth();
-            builder.with_single_cert(chain, key)
-        })
-        .map_err(TlsFilesError::Unusable)
-}
-
-fn unusable(error: TlsFilesError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, ErrorChain(&error).to_string())
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFilesError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let certificates: Vec<_> = read.map_err(|error| unreadable(path, &error))?;
-    if certificates.is_empty() {
-        return Err(TlsFilesError::Empty {
-            path: path.to_owned(),
-        });
-    }
-    Ok(certificates)
-}
-
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFilesError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| unreadable(path, &error))
-}
-
-fn unreadable(path: &Path, error: &rustls::pki_types::pem::Error) -> TlsFilesError {
-    TlsFilesError::Read {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    }
-}
-
 /// Binds the address, and checks the files.
 ///
 /// # Errors
@@ -251,7 +105,7 @@ fn unreadable(path: &Path, error: &rustls::pki_types::pem::Error) -> TlsFilesErr
 /// Fails if the address is in use, or if the files cannot be used.
 pub async fn bind(remote: &RemoteAddress) -> io::Result<RemoteListener> {
     let files = remote.files.clone();
-    let tls = ServerTls::open(Box::new(move || files.server())).map_err(unusable)?;
+    let tls = ServerTls::open(Box::new(move || files.server()))?;
     let listener = host_network::run(TcpListener::bind(remote.address.clone())).await?;
     Ok(RemoteListener { listener, tls })
 }

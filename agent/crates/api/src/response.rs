@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use wharfie_api_types::header::ERROR_TRAILER;
 use wharfie_sys::body::Body;
 
 use super::error::EngineError;
@@ -23,8 +24,6 @@ pub(super) type ApiResult = Result<Response<Body>, EngineError>;
 /// Number of stream chunks buffered for a slow client. When the queue is full, the handler waits.
 const CHUNK_QUEUE_LEN: usize = 32;
 
-/// The trailer with the reason why an archive has ended early.
-pub const ERROR_TRAILER: &str = "x-wharfie-error";
 /// Clients limit the length of trailers.
 const MAX_REASON_BYTES: usize = 4096;
 

@@ -34,14 +34,16 @@ use wharfie_model::node::Role;
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
+use wharfie_sys::tls_files::TlsFilesError;
+use wharfie_sys::tls_files::server_config;
 
 use super::Context;
 use super::error::EngineError;
-use super::remote::{ServerTls, TlsFilesError, server_config};
+use super::remote::ServerTls;
 use super::response::{self, ApiResult};
 
 pub(super) use self::gateway::USER_HEADER;
-pub use self::gateway::{Connect, Connection, Gateway, SESSION_PATH};
+pub use self::gateway::{Connect, Connection, Gateway};
 use self::gateway::{GatewayConfig, TokenUse};
 
 /// Retry interval for opening the listener. The address may belong to an interface that comes up

@@ -22,13 +22,13 @@ use std::sync::Arc;
 
 use petgraph::Direction;
 use petgraph::visit::EdgeRef as _;
+use wharfie_build_input::file_digests::FileDigests;
 use wharfie_dockerfile::plan::{BuildGraph, Operation, StepId, Use};
 use wharfie_image::{CachedStep, Digest, Link, Records};
 
 use self::op::{Dependency, Input, Op};
 use super::UsedLayers;
 use super::copy::Source;
-use super::file_digests::FileDigests;
 use super::key::is_independent;
 
 /// The files of the build that keys depend on.

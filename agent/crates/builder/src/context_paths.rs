@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use petgraph::visit::EdgeRef as _;
+use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::Dockerfile;
 use wharfie_dockerfile::plan::{BuildGraph, Operation, Use};
 
 use super::key::reads;
-use super::request::options;
-use super::{BuildError, BuildRequest, Builder};
+use super::{BuildError, Builder};
 
 impl Builder {
     /// Returns the relative paths that a build reads. They may contain wildcards, and an empty path
@@ -23,7 +23,7 @@ impl Builder {
         let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
         let mut paths = BTreeSet::new();
         for request in request.by_platform() {
-            let (plan, _) = self.plan(&file, &options(&request)?, &request).await?;
+            let (plan, _) = self.plan(&file, &request.options()?, &request).await?;
             paths.extend(read_paths(&plan.graph));
         }
         request.pull = false;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use tokio::task::JoinError;
 use wharfie_api_types::x::build::ProgramExit;
-use wharfie_dockerfile::problem::Problem;
-use wharfie_dockerfile::{Dockerfile, diagnostics, excerpt};
+use wharfie_build_input::InvalidRequest;
+use wharfie_build_input::fetch::FetchError;
+use wharfie_dockerfile::{Dockerfile, excerpt};
 use wharfie_image::{Digest, ImageError};
 use wharfie_runtime::ContainerError;
 use wharfie_sys::error_chain::ErrorChain;
@@ -24,7 +25,6 @@ pub use self::files::FileError;
 pub use self::network::StepNetworkError;
 pub use self::request::RequestError;
 pub use self::run::RunError;
-use super::FetchError;
 
 /// The cause of an error whose operation calls several drivers, each with its own error type.
 pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -32,8 +32,8 @@ pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 /// The reason a build failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BuildError {
-    #[error("{message}")]
-    Dockerfile { message: String, detail: String },
+    #[error(transparent)]
+    Invalid(Arc<InvalidRequest>),
     #[error("{message}")]
     Step {
         message: String,
@@ -100,6 +100,7 @@ macro_rules! from_shared {
 }
 
 from_shared! {
+    Invalid(InvalidRequest),
     Image(ImageError),
     Container(ContainerError),
     Request(RequestError),
@@ -115,7 +116,7 @@ impl BuildError {
     /// Returns multi-line details: the location in the Dockerfile and the last output.
     pub fn detail(&self) -> String {
         match self {
-            Self::Dockerfile { detail, .. } => detail.clone(),
+            Self::Invalid(error) => error.detail().to_owned(),
             Self::Step {
                 output, excerpt, ..
             } => format!("{output}\n{excerpt}").trim_matches('\n').to_owned(),
@@ -144,21 +145,4 @@ pub(super) fn placed(file: &Dockerfile, image: &str, error: BuildError) -> Build
         excerpt: excerpt(file, file.lines(&stage.from.image.range)),
         exit: None,
     }
-}
-
-/// Builds the error for an invalid Dockerfile, with BuildKit's line for the first problem and all
-/// problems in the text.
-pub(super) fn invalid(file: &Dockerfile, problems: &[Problem]) -> BuildError {
-    let first = problems.iter().min_by_key(|problem| problem.range.start);
-    let message = first.map_or_else(String::new, |problem| {
-        let (line, _) = file.lines(&problem.range);
-        format!(
-            "dockerfile parse error on line {line}: {}",
-            problem.message()
-        )
-    });
-    let shown = diagnostics(file, problems);
-    let detail =
-        wharfie_syntax::diagnostic::render_all(&shown, wharfie_syntax::diagnostic::Color::Plain);
-    BuildError::Dockerfile { message, detail }
 }

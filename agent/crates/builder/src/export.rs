@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use wharfie_api_types::x::build::{BuildEvent, ManifestDescriptor};
+use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::plan::PlannedHistory;
 use wharfie_image::{Digest, Image, Images, Reference};
 
 use super::error::RequestError;
 use super::solve::Solved;
-use super::{BuildError, BuildRequest, Builder, Built, PlatformBuild, source_date_epoch};
+use super::{BuildError, Builder, Built, PlatformBuild, source_date_epoch};
 
 impl Builder {
     /// Stores the image, or an index of the images for several platforms, under its names.

@@ -8,26 +8,24 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`request`], [`limits`], [`error`] | build requests, their limits, and build errors |
+//! | [`error`] | build errors |
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
 //! | [`key`] | computes the cache key, which determines when a step runs again |
-//! | [`remote_cache`], [`cache_option`] | caches in registries and directories |
+//! | [`remote_cache`] | caches in registries and directories |
 //! | [`prune`] | measures and prunes the cache |
 //! | [`lookup`] | selects the steps that must run when remote caches provide some results |
 //! | [`export`] | creates the image from the last step's files |
 //! | [`attestation`], [`sbom`] | attestations and SBOMs for an image |
 //! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
 //! | [`source_digest`] | identifies the files that a step reads, and detects concurrent changes to them |
-//! | [`file_digests`] | cached digests of unchanged files |
 //! | [`reporter`] | reports progress, merged across platforms |
 //! | [`step_output`] | decodes and limits the output of a step |
 //! | [`result_files`] | reads the files of a result |
 //! | [`running_steps`] | deduplicates identical steps across builds |
-//! | [`context`] | fetches contexts that are not directories on the host |
 //! | [`context_paths`] | finds the parts of a context that a client must send |
-//! | [`sent_context`] | stores the contexts sent by remote clients |
 //! | [`selection`] | the files that a `COPY` selects |
-//! | [`copy`], [`run`], [`fetch`] | execute one step |
+//! | [`copy`], [`run`] | execute one step |
+//! | [`download_cache`] | keeps the files that `ADD` has downloaded |
 //! | [`entry`] | describes a source file, for both the copy and its cache key |
 //! | [`transfer`], [`chmod`] | pass files from a source to a step, and set their owner and mode |
 //! | [`vacant`] | the targets for which a copy may bypass the overlay |
@@ -43,18 +41,15 @@
 //!
 //! # Example
 //!
-//! This example parses the value of a build's `--cache-to` option.
+//! This example selects what `builder prune --filter type=exec.cachemount` removes.
 //!
 //! ```
-//! use std::path::Path;
+//! use wharfie_builder::PruneSelection;
 //!
-//! use wharfie_builder::cache_option::{CacheStore, CacheTarget};
+//! let mut selection = PruneSelection::default();
+//! selection.filter("type", "exec.cachemount")?;
 //!
-//! let option = "type=registry,ref=shop/web:cache,mode=max";
-//! let targets = CacheTarget::parse(option, Path::new("/shop"))?;
-//!
-//! assert_eq!(targets[0].store, Some(CacheStore::Registry("shop/web:cache".to_owned())));
-//! assert!(targets[0].has_all_steps);
+//! assert!(selection.filter("color", "blue").is_err());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
@@ -68,6 +63,8 @@ use futures::future::try_join_all;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use wharfie_api_types::x::build::{BuildEvent, ManifestDescriptor};
+use wharfie_build_input::file_digests::FileDigests;
+use wharfie_build_input::{BuildRequest, InvalidRequest};
 use wharfie_distribution::puller::{self, Puller};
 use wharfie_dockerfile::image::ImageDocument;
 use wharfie_dockerfile::plan::{
@@ -84,11 +81,9 @@ use wharfie_syntax::diagnostic::Severity;
 use wharfie_sys::tasks;
 
 use self::cache_mount::CacheRequest;
-use self::error::{invalid, placed};
-use self::file_digests::FileDigests;
+use self::error::placed;
 use self::remote_cache::Imports;
 use self::reporter::Reporter;
-use self::request::{options, parse_names};
 use self::running_steps::RunningSteps;
 use self::sandbox::UsedSandboxes;
 use self::solve::{Solved, Solver};
@@ -96,32 +91,26 @@ use self::solve::{Solved, Solver};
 mod attestation;
 mod buildkit_keys;
 mod cache_mount;
-pub mod cache_option;
 mod chmod;
-mod context;
 mod context_paths;
 mod copy;
+mod download_cache;
 mod entry;
 mod error;
 mod export;
-mod fetch;
-mod file_digests;
 mod key;
 pub mod large_context;
-mod limits;
 mod lookup;
 mod mount_points;
 mod prune;
 mod remote_cache;
 mod reporter;
-mod request;
 mod result_files;
 mod run;
 mod running_steps;
 mod sandbox;
 mod sbom;
 mod selection;
-mod sent_context;
 mod solve;
 mod source_date_epoch;
 mod source_digest;
@@ -133,17 +122,11 @@ mod unchanged;
 mod unportable;
 mod vacant;
 
-pub use attestation::{AttestationOptionError, AttestationOptions, ProvenanceMode};
 use cache_mount::CacheMount;
-pub use context::{ContextOptions, TemporaryContext, read_dockerfile, unpack_files};
 pub use error::{BuildError, ContextError, FileError, RequestError, RunError, StepNetworkError};
-pub use fetch::{FetchError, SourceCredentials};
-pub use limits::{LimitError, requested_limits, set_limit};
 pub use prune::{CacheUsage, PruneSelection, UnknownFilter};
-pub use request::{BuildRequest, answer, base_names, remote_names};
 pub use result_files::{pack_files, visit_files};
 pub use sandbox::{SandboxConfig, Sandboxes};
-pub use sent_context::{compare as compare_context, list_context};
 
 /// How long clients' files are kept after their last build. Same as in BuildKit.
 const CLIENT_FILES_AGE: Duration = Duration::from_secs(48 * 3600);
@@ -286,7 +269,7 @@ impl Builder {
         request: BuildRequest,
         events: Reporter,
     ) -> Result<PlatformBuild, BuildError> {
-        let options = options(&request)?;
+        let options = request.options()?;
         let (plan, layers) = self.plan(file, &options, &request).await?;
         for entitlement in entitlements(&plan.graph) {
             if !request.allowed.iter().any(|allowed| allowed == entitlement) {
@@ -421,7 +404,7 @@ impl Builder {
                         images.insert(wanted, base);
                     }
                 }
-                Err(problems) => return Err(invalid(file, &problems)),
+                Err(problems) => return Err(InvalidRequest::dockerfile(file, &problems).into()),
             }
         }
     }
@@ -516,7 +499,7 @@ impl Builder {
 fn report_findings(file: &Dockerfile, plan: &Plan, events: &Reporter) -> Result<(), BuildError> {
     let (findings, are_errors) = file.select_findings(plan.findings.clone());
     if are_errors && !findings.is_empty() {
-        return Err(invalid(file, &findings));
+        return Err(InvalidRequest::dockerfile(file, &findings).into());
     }
     for diagnostic in diagnostics(file, &findings) {
         debug_assert_eq!(diagnostic.severity(), Severity::Warning);
@@ -529,4 +512,20 @@ fn report_findings(file: &Dockerfile, plan: &Plan, events: &Reporter) -> Result<
         events.send(BuildEvent::Warning { text });
     }
     Ok(())
+}
+
+fn parse_names(tags: &[String]) -> Result<Vec<Reference>, BuildError> {
+    let parse = |tag: &String| {
+        let name = tag.parse::<Reference>();
+        let name = name.map_err(|cause| RequestError::Tag {
+            tag: tag.clone(),
+            cause,
+        })?;
+        if name.digest().is_some() {
+            let reference = tag.clone();
+            return Err(ImageError::DigestTag { reference }.into());
+        }
+        Ok(name)
+    };
+    tags.iter().map(parse).collect()
 }

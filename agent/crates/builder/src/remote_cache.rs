@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 use futures::future::{join_all, try_join_all};
 use parking_lot::{Mutex, MutexGuard};
 use wharfie_api_types::x::build::BuildEvent;
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::cache_option::CacheStore;
 use wharfie_image::{
     CacheForm, CachePlace, CachedStep, Digest, Images, ImportedCache, Records, Reference,
 };
 use wharfie_sys::error_chain::ErrorChain;
 
-use super::cache_option::CacheStore;
 use super::error::RequestError;
 use super::reporter::Reporter;
 use super::solve::Solved;
-use super::{BuildError, BuildRequest, Builder};
+use super::{BuildError, Builder};
 
 /// First progress number for import steps, higher than any Dockerfile step's number.
 const FIRST_IMPORT: usize = 1_000_000_000;

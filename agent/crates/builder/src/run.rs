@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::ignore::escape_wildcards;
 use wharfie_dockerfile::plan::{
     BuildPlatform, CopyItem, CopyStep, Mount, MountKind, NetworkKind, RunStep, Sharing,
@@ -42,7 +43,7 @@ use super::copy::{self, Source};
 use super::error::{Cause, FileError, RunError};
 use super::sandbox::{Sandbox, Sandboxes};
 use super::step_output::WholeCharacters;
-use super::{BuildError, BuildRequest, mount_points, ssh_agent, unportable};
+use super::{BuildError, mount_points, ssh_agent, unportable};
 
 /// The same hostname as in BuildKit, because some scripts check for it.
 const HOSTNAME: &str = "buildkitsandbox";

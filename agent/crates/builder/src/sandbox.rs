@@ -33,7 +33,7 @@ use wharfie_sys::tasks;
 use wharfie_volume::secret::Secrets;
 
 use super::cache_mount::CacheMounts;
-use super::fetch::DownloadCache;
+use super::download_cache::DownloadCache;
 use super::step_network::StepNetwork;
 
 /// The parent of the steps' cgroups.

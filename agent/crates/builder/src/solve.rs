@@ -26,6 +26,7 @@ use petgraph::Direction;
 use petgraph::visit::EdgeRef as _;
 use wharfie_api_types::x::build::{BuildEvent, ProgramExit};
 use wharfie_archive::Root;
+use wharfie_build_input::BuildRequest;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::plan::{Operation, Plan, Step, StepId, Use};
 use wharfie_dockerfile::{Dockerfile, excerpt};
@@ -41,7 +42,7 @@ use super::remote_cache::Imports;
 use super::reporter::Reporter;
 use super::sandbox::UsedSandboxes;
 use super::step_output::StepOutput;
-use super::{BuildError, BuildRequest, Builder, PlatformBuild, UsedLayers, key};
+use super::{BuildError, Builder, PlatformBuild, UsedLayers, key};
 
 /// The files that a step produced.
 #[derive(Clone, Debug)]

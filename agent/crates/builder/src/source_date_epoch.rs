@@ -10,9 +10,10 @@ use jiff::Timestamp;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
+use wharfie_build_input::BuildRequest;
 
+use super::BuildError;
 use super::error::RequestError;
-use super::{BuildError, BuildRequest};
 
 pub(super) fn of(request: &BuildRequest) -> Result<Option<Timestamp>, BuildError> {
     let parse = |text: &String| {

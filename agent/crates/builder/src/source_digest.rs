@@ -20,13 +20,13 @@ use tokio_util::sync::CancellationToken;
 use wharfie_archive::Root;
 use wharfie_archive::path::file_type;
 use wharfie_archive::tarball::{TarEntry, TarKind};
+use wharfie_build_input::file_digests::{FileDigests, FileVersion};
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_sys::xattrs::Xattrs;
 
 use super::BuildError;
 use super::copy::{Source, missing};
 use super::entry::{Entries, SourceKind};
-use super::file_digests::{FileDigests, FileVersion};
 use super::key::{Read, ReadKind};
 use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, Selected, Selection};

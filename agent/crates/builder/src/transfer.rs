@@ -19,11 +19,11 @@ use std::sync::mpsc::{self, SyncSender, sync_channel};
 use nix::sys::stat::FileStat;
 use wharfie_archive::tarball::{TarEntry, TarKind};
 use wharfie_archive::unpack::{Archive, UnpackError};
+use wharfie_build_input::file_digests::FileDigests;
 use wharfie_image::DeferredContents;
 
 use super::chmod::changed_mode;
 use super::entry::{Entries, SourceKind};
-use super::file_digests::FileDigests;
 use super::selection::Found;
 use super::source_digest::note_content;
 

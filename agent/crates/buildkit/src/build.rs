@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use wharfie_api_types::x::build::BuildEvent;
-use wharfie_builder::{BuildError, remote_names};
+use wharfie_build_input::remote_names;
+use wharfie_builder::BuildError;
 use wharfie_sys::error_chain::ErrorChain;
 
 use crate::grpc::Status;
@@ -82,11 +83,15 @@ pub(crate) async fn build(
 /// location of an error in the Dockerfile.
 fn failure(error: &BuildError) -> Status {
     let message = ErrorChain(error).to_string();
-    Status::new(match error {
-        BuildError::Dockerfile { detail: place, .. } | BuildError::Step { excerpt: place, .. } => {
-            format!("{message}\n{place}")
-        }
-        _ => message,
+    let place = match error {
+        BuildError::Invalid(invalid) => invalid.detail(),
+        BuildError::Step { excerpt, .. } => excerpt,
+        _ => "",
+    };
+    Status::new(if place.is_empty() {
+        message
+    } else {
+        format!("{message}\n{place}")
     })
 }
 

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use bollard_buildkit_proto::moby::buildkit::v1::{CacheOptions, CacheOptionsEntry};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use wharfie_builder::BuildRequest;
-use wharfie_builder::cache_option::{CacheStore, CacheTarget};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::cache_option::{CacheStore, CacheTarget};
 use wharfie_image::{Digest, Images};
 
 use self::messages::{InfoRequest, ReadRequest, ReadResponse, WriteAction, WriteRequest};

@@ -10,7 +10,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio_util::io::SyncIoBridge;
 use wharfie_archive::Root;
-use wharfie_builder::{Builder, ContextOptions, TemporaryContext, read_dockerfile};
+use wharfie_build_input::ContextOptions;
+use wharfie_build_input::TemporaryContext;
+use wharfie_build_input::read_dockerfile;
+use wharfie_builder::Builder;
 use wharfie_sys::error_chain::ErrorChain;
 
 use crate::file_sync::{self, Selection};

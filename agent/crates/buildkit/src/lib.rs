@@ -13,7 +13,7 @@
 //! | [`session`], [`tunnel`], [`file_sync`], [`packet`], [`secrets`], [`ssh`], [`auth`], [`content_store`], [`uploads`] | the services that the client provides to a build |
 //! | [`output`], [`export`], [`file_send`] | the results that a client requests, and their delivery |
 //! | [`control`], [`gateway`], [`worker`], [`job`], [`build`] | client calls, and the builds that they refer to |
-//! | [`definition`], [`local_build`], [`frontend_options`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](wharfie_builder::BuildRequest) |
+//! | [`definition`], [`local_build`], [`frontend_options`] | finds the files of a build, and turns the options of a build into a [`BuildRequest`](wharfie_build_input::BuildRequest) |
 //! | [`target_input`] | builds that start from the result of another build |
 //! | [`progress`], [`progress_line`] | progress in BuildKit's format |
 //!

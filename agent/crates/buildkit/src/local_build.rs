@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 use tokio::task::JoinSet;
+use wharfie_build_input::AttestationOptions;
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::TemporaryContext;
+use wharfie_build_input::fetch::SourceCredentials;
+use wharfie_build_input::requested_limits;
+use wharfie_builder::Builder;
 use wharfie_builder::large_context::Notice;
-use wharfie_builder::{
-    AttestationOptions, BuildRequest, Builder, SourceCredentials, TemporaryContext,
-    requested_limits,
-};
 use wharfie_dockerfile::Dockerfile;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::subrequest::{Answer, Subrequest};
@@ -260,6 +262,6 @@ pub(crate) async fn answer(
         platforms: platforms(options),
         ..BuildRequest::default()
     };
-    let answered = wharfie_builder::answer(&request, question, Color::Plain);
+    let answered = wharfie_build_input::answer(&request, question, Color::Plain);
     answered.map_err(|error| Status::new(format!("{error}\n{}", error.detail())))
 }

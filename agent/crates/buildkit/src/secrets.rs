@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bollard_buildkit_proto::moby::buildkit::secrets::v1::{GetSecretRequest, GetSecretResponse};
 use tokio::task::JoinSet;
-use wharfie_builder::SourceCredentials;
+use wharfie_build_input::fetch::SourceCredentials;
 use wharfie_model::stack::SecretBytes;
 use wharfie_syntax::source_url::SourceUrl;
 

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use wharfie_builder::{BuildError, TemporaryContext};
+use wharfie_build_input::ReceiveError;
+use wharfie_build_input::TemporaryContext;
 use wharfie_sys::error_chain::ErrorChain;
 
 use crate::grpc::Status;
@@ -26,7 +27,7 @@ pub struct Uploads(watch::Sender<BTreeMap<String, Upload>>);
 
 impl Uploads {
     /// Offers an archive until the build has taken it.
-    pub async fn offer(&self, build: &str, received: Result<TemporaryContext, BuildError>) {
+    pub async fn offer(&self, build: &str, received: Result<TemporaryContext, ReceiveError>) {
         let received = received.map(Arc::new);
         let received = received.map_err(|error| Status::new(ErrorChain(&error).to_string()));
         self.0.send_modify(|uploads| {

@@ -44,4 +44,5 @@ pub mod proc;
 pub mod rolling_log;
 pub mod tasks;
 pub mod time_format;
+pub mod tls_files;
 pub mod xattrs;

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use wharfie_model::time::Timestamp;
 
+/// The path at which the web UI's gateway reports the session of a browser or token.
+pub const SESSION_PATH: &str = "/ui/session";
+
 /// `POST /x/ui/tokens`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -16,10 +16,12 @@ use tokio_util::sync::CancellationToken;
 use wharfie_api_types::docker::progress::{BuildMessage, BuildResult, ErrorDetail};
 use wharfie_api_types::docker::usage::BuildCachePruned;
 use wharfie_api_types::x::build::{BuildEvent, ProgramExit};
-use wharfie_builder::cache_option::CacheStore;
-use wharfie_builder::{
-    BuildError, BuildRequest, ContextOptions, PruneSelection, TemporaryContext, read_dockerfile,
-};
+use wharfie_build_input::BuildRequest;
+use wharfie_build_input::ContextOptions;
+use wharfie_build_input::TemporaryContext;
+use wharfie_build_input::cache_option::CacheStore;
+use wharfie_build_input::read_dockerfile;
+use wharfie_builder::{BuildError, PruneSelection};
 use wharfie_buildkit::{Origin, Output, Progress, Status, receive_files, send_outputs};
 use wharfie_model::container::Ulimit;
 use wharfie_model::notation::option::parse_extra_host;
@@ -295,7 +297,7 @@ fn build_request(
         shm_size: shm_size.filter(|size| *size > 0),
         ulimits: ulimits(text("ulimits").as_deref())?,
         cgroup_parent: text("cgroupparent").filter(|name| !name.is_empty()),
-        limits: wharfie_builder::requested_limits(text)
+        limits: wharfie_build_input::requested_limits(text)
             .map_err(|error| bad_request(error.to_string()))?,
         hosts,
         cache_from: cache_from.into_iter().map(CacheStore::Registry).collect(),

@@ -1,6 +1,7 @@
 //! A client's terminal: its size and its detach keys.
 
-use crate::detach::DetachKeys;
+use wharfie_api_types::detach::DetachKeys;
+
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 

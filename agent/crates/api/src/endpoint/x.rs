@@ -26,7 +26,7 @@ use {
     },
     wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView},
     wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest},
-    wharfie_builder::BuildRequest,
+    wharfie_build_input::BuildRequest,
     wharfie_model::run::FormerContainer,
 };
 

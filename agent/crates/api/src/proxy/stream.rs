@@ -9,13 +9,13 @@ use hyper::body::{Bytes, Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncWriteExt as _, copy, split};
+use wharfie_api_types::header::ERROR_TRAILER;
 use wharfie_model::node::NodeStatus;
 use wharfie_sys::body::Body;
 
 use super::error::ProxyError;
 use crate::Context;
 use crate::proxy::target::{Target, node_down};
-use crate::response::ERROR_TRAILER;
 use crate::socket::Socket;
 
 /// Returns once the node is down or has left the cluster. A frozen node keeps its connections open,

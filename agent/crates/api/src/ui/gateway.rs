@@ -32,6 +32,8 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use wharfie_api_types::header::STALE_HEADER;
+use wharfie_api_types::x::ui::SESSION_PATH;
 use wharfie_api_types::x::ui::{LoggedIn, Login, SessionRights, Ticket};
 use wharfie_cluster::identity::new_secret;
 use wharfie_model::ui_access::{UiAccess, UiToken};
@@ -45,7 +47,6 @@ use super::guard;
 use super::session::{self, PassKind};
 use crate::endpoint::SessionAccess;
 use crate::error::{Dialect, EngineError, bad_request};
-use crate::read_consistency;
 use crate::remote::ServerTls;
 use crate::response::{self, ApiResult};
 use crate::x::ui_tokens::digest_of;
@@ -74,7 +75,6 @@ const MAX_WAITING_LOGINS: usize = 8;
 /// with socket access can send it.
 pub(crate) const USER_HEADER: &str = "wharfie-user";
 
-pub const SESSION_PATH: &str = "/ui/session";
 const TICKET_PATH: &str = "/ui/ticket";
 /// The header that carries the page's half of a session.
 const PAGE_HEADER: &str = "wharfie-page";
@@ -474,7 +474,7 @@ impl Gateway {
             .uri(path)
             .header(header::HOST, "wharfie")
             // The page shows the warning.
-            .header(read_consistency::HEADER, "accept");
+            .header(STALE_HEADER, "accept");
         if let Some(agent) = parts.headers.get(header::USER_AGENT) {
             request = request.header(header::USER_AGENT, agent);
         }

@@ -17,13 +17,13 @@ use nix::sys::stat::SFlag;
 use tokio_util::sync::CancellationToken;
 use wharfie_archive::Root;
 use wharfie_archive::path::file_type;
+use wharfie_build_input::file_digests::FileDigests;
 use wharfie_dockerfile::ignore::{Patterns, has_wildcards};
 use wharfie_image::Digest;
 use wharfie_model::sha256::Sha256;
 use xattr::FileExt as _;
 
 use crate::copy::Source;
-use crate::file_digests::FileDigests;
 use crate::selection::{Found, Selection};
 
 /// The checksum of each file and of each directory's header, keyed by path from the root. The flag

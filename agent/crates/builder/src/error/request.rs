@@ -3,7 +3,6 @@
 use thiserror::Error;
 use wharfie_image::ReferenceError;
 use wharfie_image::config::ConfigError;
-use wharfie_image::platform::PlatformError;
 
 /// Why a build request cannot be planned.
 #[derive(Debug, Error)]
@@ -12,14 +11,10 @@ pub enum RequestError {
     Tag { tag: String, cause: ReferenceError },
     #[error("invalid cache name: {name}: {cause}")]
     CacheName { name: String, cause: ReferenceError },
-    #[error("{0}")]
-    Platform(PlatformError),
     #[error("invalid platform: {0}")]
     BasePlatform(String),
     #[error("the build has no platform")]
     NoPlatform,
-    #[error("a build cannot join the network {0:?}: use default, none or host")]
-    Network(String),
     #[error("invalid SOURCE_DATE_EPOCH: {0}: expected seconds since 1970")]
     SourceDateEpoch(String),
     /// The limits name processors or memory nodes that this host lacks. The text comes from the runtime.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use wharfie_api_types::x::build::BuildEvent;
+use wharfie_build_input::fetch;
 use wharfie_dockerfile::plan::{Operation, Step, StepId};
 use wharfie_image::{CachedStep, DeferredContents, Digest, Durability};
 use wharfie_sys::clock::wall_time;
@@ -20,7 +21,7 @@ use crate::large_context::Notice;
 use crate::sandbox::Sandbox;
 use crate::source_digest::SourceDigest;
 use crate::step_output::StepOutput;
-use crate::{BuildError, fetch, run, source_date_epoch, unchanged};
+use crate::{BuildError, run, source_date_epoch, unchanged};
 
 /// The result of a step that took at least this long is persisted immediately.
 const WORTH_KEEPING: Duration = Duration::from_secs(1);

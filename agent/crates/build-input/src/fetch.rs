@@ -3,7 +3,6 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`download`](mod@download) | downloads a file |
-//! | [`download_cache`] | caches downloads for later builds |
 //! | [`git`] | checks out a repository |
 //! | [`credentials`] | selects the build secrets that authenticate a request |
 //!
@@ -17,13 +16,11 @@ use wharfie_syntax::source_url::SourceUrl;
 
 mod credentials;
 mod download;
-mod download_cache;
 mod git;
 
 pub use credentials::SourceCredentials;
-pub(super) use download::{download, file_name};
-pub(super) use download_cache::DownloadCache;
-pub(super) use git::clone;
+pub use download::{Downloaded, download, file_name, receive, request, set_attributes};
+pub use git::clone;
 
 /// An error while fetching a source.
 #[derive(Debug, Error)]

@@ -37,7 +37,7 @@ const SETTINGS: [(&str, &str); 9] = [
 ];
 
 /// Checks out a repository into an empty directory. Returns the subdirectory that the source selects.
-pub(crate) async fn clone(
+pub async fn clone(
     source: &GitSource,
     credentials: &SourceCredentials,
     directory: &Path,

@@ -24,8 +24,8 @@ use wharfie_dockerfile::plan::{RemoteSource, parse_remote};
 use wharfie_syntax::source_url::SourceUrl;
 use wharfie_sys::tasks;
 
-use super::error::{Cause, ContextError};
-use super::{BuildError, SourceCredentials, fetch};
+use crate::error::ReceiveError;
+use crate::fetch::{self, SourceCredentials};
 
 /// The files of a fetched or received context. They are removed on drop.
 #[derive(Debug)]
@@ -69,14 +69,14 @@ impl TemporaryContext {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError`] if the URL is not a context URL or cannot be fetched.
+    /// Returns [`ReceiveError`] if the URL is not a context URL or cannot be fetched.
     pub async fn fetch(
         url: &SourceUrl,
         options: &ContextOptions,
         directory: TempDir,
-    ) -> Result<Self, BuildError> {
+    ) -> Result<Self, ReceiveError> {
         let remote = parse_remote(url.reveal());
-        match remote.map_err(ContextError::GitQuery)? {
+        match remote.map_err(ReceiveError::GitQuery)? {
             Some(RemoteSource::Git(mut source)) => {
                 source.keep_git_dir |= options.keep_git_dir;
                 let files = fetch::clone(&source, &options.credentials, directory.path()).await?;
@@ -95,7 +95,7 @@ impl TemporaryContext {
                 let _ = std::fs::remove_dir_all(received);
                 context
             }
-            None => Err(ContextError::Url(url.clone()).into()),
+            None => Err(ReceiveError::Url(url.clone())),
         }
     }
 
@@ -104,11 +104,11 @@ impl TemporaryContext {
     ///
     /// # Errors
     ///
-    /// Returns [`BuildError`] if the archive is corrupt.
+    /// Returns [`ReceiveError`] if the archive is corrupt.
     pub async fn receive(
         content: impl Read + Send + 'static,
         directory: TempDir,
-    ) -> Result<Self, BuildError> {
+    ) -> Result<Self, ReceiveError> {
         let received = tasks::spawn_blocking(move || {
             let files = directory.path().join("files");
             std::fs::create_dir(&files).map_err(failed)?;
@@ -122,7 +122,7 @@ impl TemporaryContext {
     }
 }
 
-fn unpack(content: impl Read + Send, files: &Path) -> Result<(), BuildError> {
+fn unpack(content: impl Read + Send, files: &Path) -> Result<(), ReceiveError> {
     let mut content = decompress(content).map_err(failed)?;
     let mut start = Vec::new();
     let read = content.by_ref().take(512).read_to_end(&mut start);
@@ -143,8 +143,8 @@ fn unpack(content: impl Read + Send, files: &Path) -> Result<(), BuildError> {
 ///
 /// # Errors
 ///
-/// [`BuildError`] if the archive is damaged.
-pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), BuildError> {
+/// [`ReceiveError`] if the archive is damaged.
+pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), ReceiveError> {
     let root = Root::of_host(directory).map_err(failed)?;
     // Users can only create files that they own, and ownership is irrelevant here.
     let user = (nix::unistd::geteuid(), nix::unistd::getegid());
@@ -163,8 +163,8 @@ pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), BuildErr
     unpacked.map_err(failed)
 }
 
-fn failed(error: impl Into<Cause>) -> BuildError {
-    ContextError::Receive(error.into()).into()
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReceiveError {
+    ReceiveError::Files(error.into())
 }
 
 /// Returns the contents of a Dockerfile and its `.dockerignore`. Symlinks cannot escape the
@@ -184,7 +184,7 @@ pub fn read_dockerfile(context: &Path, name: &str) -> Option<(String, String)> {
 mod tests {
     use super::*;
 
-    async fn receive(content: Vec<u8>) -> Result<Option<(String, String)>, BuildError> {
+    async fn receive(content: Vec<u8>) -> Result<Option<(String, String)>, ReceiveError> {
         let directory = tempfile::tempdir().unwrap();
         let context = TemporaryContext::receive(io::Cursor::new(content), directory).await?;
         Ok(read_dockerfile(context.files(), "Dockerfile"))

@@ -14,8 +14,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::BuildRequest;
-
 /// Attributes that have no effect here, with the values that match the existing behavior.
 const ACCEPTED: [(&str, &[&str]); 5] = [
     ("oci-mediatypes", &["true"]),
@@ -177,16 +175,6 @@ impl CacheTarget {
             is_index,
             other_compression,
         })
-    }
-}
-
-impl BuildRequest {
-    /// Returns whether the build requests `type=inline`, either directly or through the legacy
-    /// build argument.
-    pub(super) fn has_inline_cache(&self) -> bool {
-        let argument = self.args.get("BUILDKIT_INLINE_CACHE");
-        self.cache_to.iter().any(|target| target.store.is_none())
-            || argument.is_some_and(|value| matches!(value.as_str(), "1" | "true"))
     }
 }
 

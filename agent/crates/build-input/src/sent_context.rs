@@ -20,7 +20,7 @@ use wharfie_api_types::x::build::{ContextEntry, FileName};
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_sys::xattrs;
 
-use super::file_digests::FileVersion;
+use crate::file_digests::FileVersion;
 
 const VERSION_BYTES: usize = 12;
 

@@ -10,15 +10,16 @@ use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::plan::{BuildOptions, BuildPlatform, NamedContext, NetworkKind};
 use wharfie_dockerfile::subrequest::{Answer, Subrequest, base_images, source_urls};
 use wharfie_image::annotations::Annotations;
-use wharfie_image::{Credentials, Image, ImageError, Platform, Reference};
+use wharfie_image::{Credentials, Image, Platform};
 use wharfie_model::container::{HostAddress, Resources, Ulimit};
 use wharfie_model::stack::SecretBytes;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::source_url::SourceUrl;
 
-use super::cache_option::{CacheStore, CacheTarget};
-use super::error::{ContextError, RequestError, invalid};
-use super::{AttestationOptions, BuildError, SourceCredentials};
+use crate::attestation::AttestationOptions;
+use crate::cache_option::{CacheStore, CacheTarget};
+use crate::error::InvalidRequest;
+use crate::fetch::SourceCredentials;
 
 /// A build of one image.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -87,7 +88,7 @@ pub struct BuildRequest {
 
 impl BuildRequest {
     /// Returns the hostname for steps, if the user set one.
-    pub(super) fn hostname(&self) -> Option<&str> {
+    pub fn hostname(&self) -> Option<&str> {
         self.args
             .get("BUILDKIT_SANDBOX_HOSTNAME")
             .map(String::as_str)
@@ -95,7 +96,7 @@ impl BuildRequest {
 
     /// Returns the options that change what each `RUN` sees, for its cache key. The addresses that
     /// hostnames map to are not included.
-    pub(super) fn run_settings(&self) -> Vec<String> {
+    pub fn run_settings(&self) -> Vec<String> {
         let hosts = self.hosts.iter().map(|(name, _)| format!("host {name}"));
         let ulimits = (self.ulimits.iter())
             .map(|(name, limit)| format!("ulimit {name} {} {}", limit.soft, limit.hard));
@@ -117,11 +118,66 @@ impl BuildRequest {
     pub fn source_urls(&self) -> Vec<SourceUrl> {
         let file = Dockerfile::parse(self.dockerfile.clone(), &self.text);
         // The build reports invalid options.
-        source_urls(&file, &options(self).unwrap_or_default())
+        source_urls(&file, &self.options().unwrap_or_default())
+    }
+
+    /// Returns whether the build requests `type=inline`, either directly or through the legacy
+    /// build argument.
+    pub fn has_inline_cache(&self) -> bool {
+        let argument = self.args.get("BUILDKIT_INLINE_CACHE");
+        self.cache_to.iter().any(|target| target.store.is_none())
+            || argument.is_some_and(|value| matches!(value.as_str(), "1" | "true"))
+    }
+
+    /// Returns the options for planning the Dockerfile, for the first platform.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidRequest`] if the platform, the network or an ignore pattern is invalid.
+    pub fn options(&self) -> Result<BuildOptions, InvalidRequest> {
+        let short = |platform: &Platform| {
+            let platform = platform.short();
+            BuildPlatform {
+                os: platform.os,
+                architecture: platform.architecture,
+                variant: platform.variant.unwrap_or_default(),
+            }
+        };
+        let own = short(&Platform::host());
+        let context = |(name, value): (&String, &String)| {
+            let context = match value.strip_prefix("docker-image://") {
+                Some(image) => NamedContext::Image(image.to_owned()),
+                None => NamedContext::Directory,
+            };
+            (name.clone(), context)
+        };
+        Ok(BuildOptions {
+            target: self.target.clone(),
+            args: self.args.clone(),
+            platform: match self.platforms.first().map(String::as_str) {
+                None | Some("" | "local") => own.clone(),
+                Some(platform) => {
+                    let platform = platform.parse::<Platform>();
+                    short(&platform.map_err(InvalidRequest::Platform)?)
+                }
+            },
+            build_platform: own,
+            labels: self.labels.clone(),
+            ignored: Patterns::parse(&self.ignore).map_err(InvalidRequest::IgnorePattern)?,
+            contexts: self.contexts.iter().map(context).collect(),
+            network: match self.network.as_deref() {
+                None | Some("" | "default" | "bridge") => NetworkKind::Default,
+                Some("none") => NetworkKind::None,
+                Some("host") => NetworkKind::Host,
+                Some(other) => {
+                    return Err(InvalidRequest::Network(other.to_owned()));
+                }
+            },
+        })
     }
 
     /// Splits the request into one request per platform.
-    pub(super) fn by_platform(&self) -> Vec<Self> {
+    pub fn by_platform(&self) -> Vec<Self> {
         if self.platforms.len() < 2 {
             return vec![self.clone()];
         }
@@ -137,15 +193,15 @@ impl BuildRequest {
 ///
 /// # Errors
 ///
-/// [`BuildError`] if the Dockerfile or an option is invalid.
+/// [`InvalidRequest`] if the Dockerfile or an option is invalid.
 pub fn answer(
     request: &BuildRequest,
     question: Subrequest,
     color: Color,
-) -> Result<Answer, BuildError> {
+) -> Result<Answer, InvalidRequest> {
     let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
-    let answered = question.answer(&file, &options(request)?, color);
-    answered.map_err(|problems| invalid(&file, &problems))
+    let answered = question.answer(&file, &request.options()?, color);
+    answered.map_err(|problems| InvalidRequest::dockerfile(&file, &problems))
 }
 
 /// Returns the images that a build takes files from, as named in the Dockerfile or in a named
@@ -153,7 +209,7 @@ pub fn answer(
 pub fn base_names(request: &BuildRequest) -> BTreeSet<String> {
     let file = Dockerfile::parse(request.dockerfile.clone(), &request.text);
     // The build reports an invalid option.
-    base_images(&file, &options(request).unwrap_or_default())
+    base_images(&file, &request.options().unwrap_or_default())
 }
 
 /// Returns the images and caches that a build may request from registries.
@@ -168,65 +224,4 @@ pub fn remote_names(request: &BuildRequest) -> BTreeSet<String> {
         CacheStore::Directory { .. } => None,
     });
     caches.chain(base_names(request)).collect()
-}
-
-pub(super) fn parse_names(tags: &[String]) -> Result<Vec<Reference>, BuildError> {
-    let parse = |tag: &String| {
-        let name = tag.parse::<Reference>();
-        let name = name.map_err(|cause| RequestError::Tag {
-            tag: tag.clone(),
-            cause,
-        })?;
-        if name.digest().is_some() {
-            let reference = tag.clone();
-            return Err(ImageError::DigestTag { reference }.into());
-        }
-        Ok(name)
-    };
-    tags.iter().map(parse).collect()
-}
-
-pub(super) fn options(request: &BuildRequest) -> Result<BuildOptions, BuildError> {
-    let short = |platform: &Platform| {
-        let platform = platform.short();
-        BuildPlatform {
-            os: platform.os,
-            architecture: platform.architecture,
-            variant: platform.variant.unwrap_or_default(),
-        }
-    };
-    let own = short(&Platform::host());
-    let context = |(name, value): (&String, &String)| {
-        let context = match value.strip_prefix("docker-image://") {
-            Some(image) => NamedContext::Image(image.to_owned()),
-            None => NamedContext::Directory,
-        };
-        (name.clone(), context)
-    };
-    Ok(BuildOptions {
-        target: request.target.clone(),
-        args: request.args.clone(),
-        platform: match request.platforms.first().map(String::as_str) {
-            None | Some("" | "local") => own.clone(),
-            Some(platform) => {
-                let platform = platform.parse::<Platform>();
-                short(&platform.map_err(RequestError::Platform)?)
-            }
-        },
-        build_platform: own,
-        labels: request.labels.clone(),
-        ignored: Patterns::parse(&request.ignore).map_err(|cause| ContextError::IgnorePattern {
-            file: ".dockerignore".into(),
-            cause,
-        })?,
-        contexts: request.contexts.iter().map(context).collect(),
-        network: match request.network.as_deref() {
-            None | Some("" | "default" | "bridge") => NetworkKind::Default,
-            Some("none") => NetworkKind::None,
-            Some("host") => NetworkKind::Host,
-            Some(other) => {
-                return Err(RequestError::Network(other.to_owned()).into());
-            }
-        },
-    })
 }

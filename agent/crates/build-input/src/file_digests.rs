@@ -16,7 +16,7 @@ const COARSE_TICK: Duration = Duration::from_millis(2100);
 
 /// Cached digests, keyed by device and inode.
 #[derive(Debug, Default)]
-pub(super) struct FileDigests(Mutex<HashMap<(u64, u64), Known>>);
+pub struct FileDigests(Mutex<HashMap<(u64, u64), Known>>);
 
 #[derive(Debug)]
 struct Known {
@@ -27,14 +27,14 @@ struct Known {
 /// A file's size and its last-change timestamps, in nanoseconds. Any change to the content changes
 /// at least one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FileVersion {
+pub struct FileVersion {
     size: i64,
     modified: (i64, i64),
     changed: (i64, i64),
 }
 
 impl FileVersion {
-    pub(super) fn of(stat: &FileStat) -> Self {
+    pub fn of(stat: &FileStat) -> Self {
         Self {
             size: stat.st_size,
             modified: (stat.st_mtime, stat.st_mtime_nsec),
@@ -42,7 +42,7 @@ impl FileVersion {
         }
     }
 
-    pub(super) fn add_to(self, hash: &mut blake3::Hasher) {
+    pub fn add_to(self, hash: &mut blake3::Hasher) {
         let (modified, changed) = (self.modified, self.changed);
         for number in [self.size, modified.0, modified.1, changed.0, changed.1] {
             hash.update(&number.to_le_bytes());
@@ -51,14 +51,14 @@ impl FileVersion {
 
     /// Like [`wait_until_settled`](Self::wait_until_settled), but waits only on a file system that
     /// stores whole seconds.
-    pub(super) fn wait_for_coarse_clock(&self) {
+    pub fn wait_for_coarse_clock(&self) {
         if self.is_coarse() {
             self.wait_until_settled();
         }
     }
 
     /// Blocks until a further change would give the file another version.
-    pub(super) fn wait_until_settled(&self) {
+    pub fn wait_until_settled(&self) {
         if let Ok(left) = self.settles_at().duration_since(SystemTime::now())
             // Otherwise the file's timestamp is in the future.
             && left <= COARSE_TICK
@@ -96,7 +96,7 @@ impl FileVersion {
 impl FileDigests {
     /// Returns the digest of a file's content, calling `read` to compute it if the file is new or
     /// has changed.
-    pub(super) fn get<E>(
+    pub fn get<E>(
         &self,
         stat: &FileStat,
         now: SystemTime,

@@ -25,17 +25,17 @@ const UNNAMED: &str = "__unnamed__";
 
 /// The properties of a downloaded file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Downloaded {
+pub struct Downloaded {
     /// `sha256:…`
-    pub(super) digest: String,
-    pub(super) modified: SystemTime,
-    pub(super) etag: Option<String>,
+    pub digest: String,
+    pub modified: SystemTime,
+    pub etag: Option<String>,
     /// The final URL after redirects, which the ETag belongs to. See [`location`].
     location: String,
 }
 
 /// Returns the name of a file that `ADD` downloads: the last segment of the URL's path.
-pub(crate) fn file_name(url: &SourceUrl) -> Result<String, FetchError> {
+pub fn file_name(url: &SourceUrl) -> Result<String, FetchError> {
     let url = parse_url(url)?;
     let path = percent_decode_str(url.path()).decode_utf8_lossy();
     let name = Path::new(&*path).file_name().and_then(|name| name.to_str());
@@ -43,7 +43,7 @@ pub(crate) fn file_name(url: &SourceUrl) -> Result<String, FetchError> {
 }
 
 /// Downloads a file to `path`, and verifies its checksum.
-pub(crate) async fn download(
+pub async fn download(
     url: &SourceUrl,
     checksum: Option<&str>,
     credentials: &SourceCredentials,
@@ -54,7 +54,7 @@ pub(crate) async fn download(
 }
 
 /// Sends the request and follows redirects. The status is 304 if the file is still the `cached` one.
-pub(super) async fn request(
+pub async fn request(
     url: &SourceUrl,
     credentials: &SourceCredentials,
     cached: Option<&Downloaded>,
@@ -96,7 +96,7 @@ pub(super) async fn request(
 }
 
 /// Writes the body of a successful response to `path`, and verifies its checksum.
-pub(super) async fn receive(
+pub async fn receive(
     url: &SourceUrl,
     checksum: Option<&str>,
     mut response: Response,
@@ -131,7 +131,7 @@ pub(super) async fn receive(
 }
 
 /// Gives a downloaded file the mode and the time that it has in the image.
-pub(super) fn set_attributes(file: &File, modified: SystemTime) -> std::io::Result<()> {
+pub fn set_attributes(file: &File, modified: SystemTime) -> std::io::Result<()> {
     file.set_permissions(fs::Permissions::from_mode(0o600))?;
     file.set_modified(modified)
 }

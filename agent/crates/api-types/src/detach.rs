@@ -6,6 +6,22 @@
 //! ```
 //!
 //! Source: docker/cli, "Override the detach sequence"; moby/term `escape_proxy.go`.
+//!
+//! # Example
+//!
+//! This example detects the detach keys in an attached client's input, even across two reads.
+//!
+//! ```
+//! use wharfie_api_types::detach::{DetachKeys, DetachScanner, ScannedInput};
+//!
+//! let keys: DetachKeys = "ctrl-p,ctrl-q".parse()?;
+//! let mut scanner = DetachScanner::new(keys);
+//!
+//! // Ctrl-P (0x10) is held back until the next byte arrives. Ctrl-Q is 0x11.
+//! assert_eq!(scanner.scan(b"ls\n\x10"), ScannedInput::Forward(b"ls\n".to_vec()));
+//! assert_eq!(scanner.scan(b"\x11"), ScannedInput::Detach(Vec::new()));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use std::fmt;
 use std::str::FromStr;

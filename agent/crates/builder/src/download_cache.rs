@@ -14,13 +14,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::StatusCode;
+use wharfie_build_input::fetch::{
+    Downloaded, FetchError, SourceCredentials, download, receive, request, set_attributes,
+};
 use wharfie_dockerfile::plan::Sharing;
 use wharfie_image::digest::Hashing;
 use wharfie_syntax::source_url::SourceUrl;
 use wharfie_sys::tasks::blocking;
 
-use super::download::{Downloaded, download, receive, request, set_attributes};
-use super::{FetchError, SourceCredentials};
 use crate::cache_mount::{CacheMounts, CacheRequest};
 
 /// Entries that no build has used for this long are removed.
@@ -56,7 +57,10 @@ impl DownloadCache {
             mode: 0o700,
             content: "",
         });
-        let entry = entry.await.map_err(super::write_error(path))?;
+        let entry = entry.await.map_err(|source| FetchError::Write {
+            path: path.to_owned(),
+            source,
+        })?;
         self.entries.expire(MAX_AGE, u64::MAX);
         let directory = entry.files();
         let record = fs::read(directory.join(RECORD)).ok();

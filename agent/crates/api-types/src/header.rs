@@ -1,0 +1,11 @@
+//! The HTTP headers and trailers that wharfie adds to Docker's API.
+
+/// The `User-Agent` of wharfie's own client.
+pub const OWN_USER_AGENT: &str = concat!("wharfie/", env!("CARGO_PKG_VERSION"));
+
+/// The stale-read header. In a request, it means that the client accepts a stale read. In a
+/// response, it carries the warning that the response is stale.
+pub const STALE_HEADER: &str = "wharfie-stale";
+
+/// The trailer with the reason why an archive has ended early.
+pub const ERROR_TRAILER: &str = "x-wharfie-error";
