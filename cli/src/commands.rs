@@ -3,8 +3,8 @@
 
 use clap::Subcommand;
 
-pub(crate) use self::image::download;
 use self::unsupported::Unsupported;
+use crate::daemon::Daemon;
 pub(crate) use crate::error::CommandResult;
 use crate::project::Context;
 
@@ -146,7 +146,13 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+    /// Runs the command. `command_line` describes all commands, for completion.
+    pub(crate) async fn run(
+        self,
+        context: &Context,
+        daemon: &dyn Daemon,
+        command_line: fn() -> clap::Command,
+    ) -> CommandResult {
         match self {
             Self::Up(args) => args.run(context).await,
             Self::Down(args) => args.run(context).await,
@@ -180,7 +186,7 @@ impl Command {
                 args.run(context).await
             }
             Self::Token(args) => args.run(context).await,
-            Self::Ui(args) => args.run(context).await,
+            Self::Ui(args) => args.run(context, daemon).await,
             Self::Image(args) => args.run(context).await,
             Self::Container(args) => args.run(context).await,
             Self::Ingress(args) => args.run(context).await,
@@ -194,9 +200,9 @@ impl Command {
             Self::Leave(args) => args.run(context).await,
             Self::Node(args) => args.run(context).await,
             Self::Migrate(args) => args.run(context).await,
-            Self::Agent(args) => args.run(context).await,
+            Self::Agent(args) => args.run(context, daemon).await,
             Self::Completion(args) => args.run(),
-            Self::Complete(args) => args.run().await,
+            Self::Complete(args) => args.run(command_line).await,
             Self::Version(args) => args.run(context).await,
             Self::Build(args) => args.run(context).await,
             Self::Builder(args) => args.run(context).await,

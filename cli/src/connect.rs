@@ -35,12 +35,10 @@ use wharfie_sys::tls_files::ClientProof;
 use wharfie_sys::tls_files::TlsFiles;
 
 use self::dry_run::{Change, JsonBody};
-use crate::args::Global;
 use crate::output;
 
 pub(crate) mod credentials;
 mod demux;
-pub(crate) mod docker_config;
 mod dry_run;
 mod lines;
 pub(crate) mod node;
@@ -214,8 +212,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Creates a client that ignores the global options. Commands use
-    /// [`Context::connect`](crate::project::Context::connect).
+    /// Creates a client that ignores the global options. See [`Self::with_options`].
     pub(crate) fn new(endpoint: Endpoint) -> Self {
         Self {
             endpoint,
@@ -225,10 +222,10 @@ impl Client {
     }
 
     /// Applies `--dry-run` and `--verbose`.
-    pub(crate) fn with_options(self, global: &Global) -> Self {
+    pub(crate) fn with_options(self, is_dry_run: bool, is_verbose: bool) -> Self {
         Self {
-            is_dry_run: global.dry_run,
-            is_verbose: global.verbose,
+            is_dry_run,
+            is_verbose,
             ..self
         }
     }

@@ -27,7 +27,6 @@ use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::source_url::redact_urls;
 
 use crate::args::{Ansi, Global, ProgressMode};
-use crate::commands::agent::install;
 use crate::connect::{ApiError, Client, Endpoint, node};
 use crate::disk::{self, Disk};
 use crate::error::CliError;
@@ -35,6 +34,7 @@ use crate::output;
 use crate::progress::Progress;
 use crate::remote;
 use crate::settings::{NodePaths, SOCKET};
+use crate::systemd;
 
 /// The context of every command: the global options and the environment.
 pub(crate) struct Context {
@@ -276,7 +276,7 @@ impl Context {
 
     /// Returns a client for a node. In a dry run, it sends no mutating requests.
     pub(crate) fn connect(&self, endpoint: Endpoint) -> Client {
-        Client::new(endpoint).with_options(&self.global)
+        Client::new(endpoint).with_options(self.global.dry_run, self.global.verbose)
     }
 
     /// Ends a dry run before a change on this host, such as writing a file.
@@ -341,8 +341,8 @@ impl Context {
         let is_moved = ["WHARFIE_DATA_ROOT", "WHARFIE_EXEC_ROOT"]
             .iter()
             .any(|name| self.environment.contains_key(*name));
-        if !is_moved && !NodePaths::for_commands().is_rootless && install::is_installed() {
-            install::start()?;
+        if !is_moved && !NodePaths::for_commands().is_rootless && systemd::is_installed() {
+            systemd::start()?;
             client.probe().await?;
             return Ok(client);
         }

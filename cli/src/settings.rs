@@ -20,9 +20,9 @@ use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::render_all;
 use wharfie_sys::host_network::NAMESPACE_VARIABLE;
 
-use crate::commands::agent::install;
 use crate::error::CliError;
 use crate::output;
+use crate::systemd;
 
 /// The name of the API's socket in the exec root.
 pub(crate) const SOCKET: &str = "wharfie.sock";
@@ -89,7 +89,7 @@ impl NodePaths {
         let (own, system) = (Self::own(), Self::system());
         let has_socket = |paths: &Self| paths.exec_root.join(SOCKET).exists();
         let has_own = own.data_root.exists() || has_socket(own);
-        if own.is_rootless && !has_own && (has_socket(&system) || install::is_installed()) {
+        if own.is_rootless && !has_own && (has_socket(&system) || systemd::is_installed()) {
             system
         } else {
             own.clone()

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use wharfie_api::remote::RemoteAddress;
 use wharfie_cluster::acme::AcmeConfig;
 use wharfie_compose::settings::{
     BackupSettings, ImageRule, MetricsSettings, RegistrySettings, UiSettings, Webhook,
@@ -11,6 +10,7 @@ use wharfie_compose::settings::{
 use wharfie_host::node_info::{self, GenericResources};
 use wharfie_model::container::ContainerDefaults;
 use wharfie_model::node::{AddressPool, NodeDescription};
+use wharfie_sys::tls_files::RemoteAddress;
 
 /// A node's settings, named after dockerd's options.
 #[derive(Clone, Debug)]

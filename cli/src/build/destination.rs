@@ -15,8 +15,8 @@ use hyper::Method;
 use wharfie_api_types::docker::image::ImageInspect;
 
 use super::Built;
-use crate::commands::download;
 use crate::connect::{Client, url};
+use crate::download::download;
 use crate::error::CliError;
 use crate::output;
 

@@ -2,28 +2,19 @@
 //!
 //! Options override the settings file.
 
-pub(crate) mod install;
+mod install;
 mod pre_stop;
 mod stop;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
-
-use agent::daemon::{ExitReason, GenericResources, KeptSockets, RunError, rootless};
-use wharfie_api::remote::RemoteAddress;
-use wharfie_cluster::acme::AcmeConfig;
 use wharfie_compose::settings::{LogFormat, NodeSettings};
-use wharfie_distribution::image_policy::check_keys;
-use wharfie_distribution::registry;
-use wharfie_model::http_route::ChallengeKind;
-use wharfie_sys::host_network;
+use wharfie_sys::tls_files::RemoteAddress;
 
 use super::CommandResult;
-use crate::connect::node::DATA_ROOT_IN_USE;
 use crate::connect::{Endpoint, TLS_PORT, with_port};
+use crate::daemon::{Daemon, DaemonOptions};
 use crate::error::CliError;
 use crate::output;
 use crate::project::Context;
@@ -103,7 +94,7 @@ enum Action {
 impl Args {
     /// Enters the namespaces of the user's node when running rootless. Must be called before any
     /// thread is spawned.
-    pub(crate) fn enter_namespaces(&self) -> Result<(), CliError> {
+    pub(crate) fn enter_namespaces(&self, daemon: &dyn Daemon) -> Result<(), CliError> {
         let needs_them = match &self.action {
             Some(Action::Stop(stop)) => stop.containers,
             Some(Action::Install(_) | Action::Uninstall(_) | Action::PreStop) => false,
@@ -114,7 +105,7 @@ impl Args {
             return Ok(());
         }
         let settings = settings::peek(self.config_file.as_ref().unwrap_or(&paths.settings));
-        Ok(rootless::enter(&self.exec_root(&settings))?)
+        daemon.enter_namespaces(&self.exec_root(&settings))
     }
 
     fn exec_root(&self, settings: &NodeSettings) -> PathBuf {
@@ -122,7 +113,7 @@ impl Args {
         chosen.unwrap_or(&NodePaths::own().exec_root).clone()
     }
 
-    pub(crate) async fn run(mut self, context: &Context) -> CommandResult {
+    pub(crate) async fn run(mut self, context: &Context, daemon: &dyn Daemon) -> CommandResult {
         match self.action.take() {
             Some(Action::Install(install)) => {
                 context.unless_dry_run("install and start the systemd service `wharfie`")?;
@@ -133,11 +124,8 @@ impl Args {
                 return uninstall.run();
             }
             Some(Action::Stop(stop)) => {
-                let mut settings = settings::load(self.config_file.as_deref())?;
-                // Stopping does not need the ID ranges, and they may be the reason the daemon is
-                // being stopped.
-                settings.userns_remap = None;
-                return stop.run(context, &self.config(settings)?).await;
+                let settings = settings::load(self.config_file.as_deref())?;
+                return stop.run(context, daemon, self.options(settings)?).await;
             }
             Some(Action::PreStop) => {
                 context.unless_dry_run("stop the containers if the host is shutting down")?;
@@ -158,43 +146,13 @@ impl Args {
         if NodePaths::own().is_rootless {
             refuse_settings_for_root(&settings)?;
         }
-        let overridden = self.overridden_settings(&settings);
-        let log_level = self.log_level.clone().or(settings.log_level.clone());
-        let log_format = self.log_format.or(settings.log_format).unwrap_or_default();
-        let validate_only = self.validate;
-        let config = self.config(settings)?;
-        if validate_only {
-            for remote in &config.remote {
-                remote.files.check().map_err(CliError::from)?;
-            }
-            check_keys(&config.image_policy).map_err(CliError::from)?;
-            if let Some(registry) = &config.registry {
-                registry::check(registry).map_err(CliError::from)?;
-            }
-            if let Some(ui) = &config.ui {
-                wharfie_api::ui::check_files(ui).map_err(CliError::from)?;
-            }
+        if self.validate {
+            daemon.validate(self.options(settings)?)?;
             output::line("configuration OK");
-            return Ok(ExitCode::SUCCESS);
+        } else {
+            daemon.run(self.options(settings)?).await?;
         }
-        let log_level = log_level.as_deref().unwrap_or("info");
-        agent::daemon::log::start(log_level, log_format, &config.data_root)
-            .map_err(CliError::from)?;
-        for name in overridden {
-            output::note(format!(
-                "warning: --{name} overrides the value of the settings file"
-            ));
-        }
-        let shutdown = CancellationToken::new();
-        tokio::spawn(stop_on_signal(shutdown.clone()));
-        match agent::daemon::run(config, shutdown).await {
-            Ok(ExitReason::Stopped) => Ok(ExitCode::SUCCESS),
-            Ok(ExitReason::Restart(sockets)) => Err(restart(sockets)),
-            Err(error @ RunError::InUse { .. }) => {
-                Err(CliError::from(error).code(DATA_ROOT_IN_USE))
-            }
-            Err(error) => Err(CliError::from(error)),
-        }
+        Ok(ExitCode::SUCCESS)
     }
 
     /// Returns the options that are set both on the command line and in the settings file. Lists
@@ -225,61 +183,29 @@ impl Args {
             .collect()
     }
 
-    fn config(self, settings: NodeSettings) -> Result<agent::daemon::DaemonConfig, CliError> {
-        let (listen, remote) = self.listen(&settings)?;
-        let resources = settings
-            .generic_resources
-            .iter()
-            .chain(&self.generic_resources);
-        let resources =
-            GenericResources::parse(resources.map(String::as_str)).map_err(CliError::from)?;
+    /// Applies the options to the settings.
+    fn options(self, mut settings: NodeSettings) -> Result<DaemonOptions, CliError> {
+        let (sockets, remote) = self.listen(&settings)?;
+        let overridden = self.overridden_settings(&settings);
         let exec_root = self.exec_root(&settings);
-        let mut insecure_registries = settings.insecure_registries;
-        insecure_registries.extend(self.insecure_registries);
-        let mut labels = settings.labels;
-        labels.extend(self.labels);
-        let data_root = self.data_root.or(settings.data_root);
-        let data_root = data_root.unwrap_or_else(|| NodePaths::own().data_root.clone());
-        let mut defaults = settings.containers;
-        if let Some(owner) = &settings.userns_remap {
-            let remap = agent::daemon::user_remap(owner, &data_root, &exec_root);
-            defaults.user_remap = Some(remap?);
-        }
-        Ok(agent::daemon::DaemonConfig {
-            listen,
+        let data_root = self.data_root.or(settings.data_root.take());
+        settings.generic_resources.extend(self.generic_resources);
+        settings
+            .insecure_registries
+            .extend(self.insecure_registries);
+        settings.labels.extend(self.labels);
+        settings.log_level = self.log_level.or(settings.log_level);
+        settings.log_format = self.log_format.or(settings.log_format);
+        Ok(DaemonOptions {
+            settings,
+            sockets,
             remote,
-            data_root,
+            data_root: data_root.unwrap_or_else(|| NodePaths::own().data_root.clone()),
             exec_root,
             pidfile: self.pidfile,
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr,
-            group: settings.group,
-            insecure_registries,
-            image_policy: settings.image_policy,
-            registry: settings.registry,
-            registry_mirrors: settings.registry_mirrors,
-            acme: AcmeConfig {
-                directory: settings.acme.get("directory").cloned(),
-                ca: settings.acme.get("ca").map(PathBuf::from),
-                email: settings.acme.get("email").cloned(),
-                challenge: settings
-                    .acme
-                    .get("challenge")
-                    .map(|kind| match kind.as_str() {
-                        "tls-alpn-01" => ChallengeKind::TlsAlpn,
-                        _ => ChallengeKind::Http,
-                    }),
-            },
-            address_pools: settings.address_pools,
-            metrics: settings.metrics,
-            webhooks: settings.webhooks,
-            mtu: settings.mtu,
-            defaults,
-            labels,
-            generic_resources: resources,
-            backup: settings.backup,
-            ui: settings.ui,
-            read_only_socket: settings.read_only_socket,
+            overridden,
         })
     }
 
@@ -374,29 +300,4 @@ fn parse_label(text: &str) -> Result<(String, String), String> {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("expected KEY=VALUE".to_owned()),
     }
-}
-
-/// Re-executes this program with the same arguments. Returns only on failure.
-fn restart(sockets: KeptSockets) -> CliError {
-    use std::os::unix::process::CommandExt as _;
-
-    // The running executable, even if it has since been replaced on disk.
-    let mut command = std::process::Command::new("/proc/self/exe");
-    command.args(std::env::args_os().skip(1));
-    sockets.pass_on(&mut command);
-    command.envs(host_network::environment());
-    // The new process has the namespace of the thread that executes it.
-    CliError::from(host_network::call(move || command.exec()))
-}
-
-/// Stops the node on SIGTERM or Ctrl-C. Its containers keep running.
-async fn stop_on_signal(shutdown: CancellationToken) {
-    let Ok(mut terminate) = signal(SignalKind::terminate()) else {
-        return;
-    };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    shutdown.cancel();
 }

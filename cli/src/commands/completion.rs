@@ -14,11 +14,11 @@ mod names;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _, ValueEnum};
+use clap::{FromArgMatches as _, ValueEnum};
 
 use self::expected::Word;
 use super::CommandResult;
-use crate::cli::Cli;
+use crate::args::Global;
 use crate::output;
 use crate::project::Context;
 
@@ -63,7 +63,7 @@ impl Args {
 impl CompleteArgs {
     /// Prints the candidates. Never fails: a line that cannot be completed has no candidates. The
     /// scripts discard messages about the Compose file.
-    pub(crate) async fn run(self) -> CommandResult {
+    pub(crate) async fn run(self, command_line: fn() -> clap::Command) -> CommandResult {
         let words = match self.words.split_first() {
             // Skip a leading `compose`, as the commands themselves do.
             Some((first, rest)) if first == "compose" && !rest.is_empty() => rest,
@@ -73,12 +73,12 @@ impl CompleteArgs {
             Some((current, before)) => (current.as_str(), before),
             None => ("", words),
         };
-        let mut root = Cli::command();
+        let mut root = command_line();
         root.build();
         let position = expected::position(&root, before);
         let mut expected = position.expected(current);
         if let Some(kind) = expected.names
-            && let Some(context) = context_of(position.global_options(before))
+            && let Some(context) = context_of(command_line(), position.global_options(before))
         {
             let names = names::list(&context, kind).await.into_iter();
             let words = names.map(|name| Word::from(name + expected.suffix));
@@ -98,9 +98,9 @@ impl CompleteArgs {
 }
 
 /// Returns the context for the options that precede the command, such as `-f` and `-p`.
-fn context_of(options: &[String]) -> Option<Context> {
+fn context_of(command_line: clap::Command, options: &[String]) -> Option<Context> {
     let program = ["wharfie"].into_iter();
     let line = program.chain(options.iter().map(String::as_str));
-    let cli = Cli::try_parse_from(line.chain(["version"])).ok()?;
-    Context::new(cli.global).ok()
+    let matches = command_line.try_get_matches_from(line.chain(["version"]));
+    Context::new(Global::from_arg_matches(&matches.ok()?).ok()?).ok()
 }

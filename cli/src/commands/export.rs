@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::{CommandResult, image};
+use super::CommandResult;
 use crate::connect::{Client, escape};
 use crate::docker;
+use crate::download::download;
 use crate::error::CliError;
 use crate::output;
 use crate::project::Context;
@@ -48,7 +49,7 @@ impl ExportOptions {
             );
         }
         let path = format!("/containers/{}/export", escape(container));
-        image::download(client, &path, self.output.as_deref()).await?;
+        download(client, &path, self.output.as_deref()).await?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -26,6 +26,7 @@ use super::{CommandResult, image_build, pull, push};
 use crate::connect::{Client, body_of, escape, url};
 use crate::deploy;
 use crate::disk;
+use crate::download::download;
 use crate::error::CliError;
 use crate::output;
 use crate::output::template::{RowFormat, parse_inspect_format};
@@ -267,43 +268,6 @@ fn parse_platform(text: &str) -> Result<String, String> {
         .parse::<Platform>()
         .map_err(|error| error.to_string())?;
     serde_json::to_string(&platform).map_err(|error| error.to_string())
-}
-
-/// Writes the body of a response to a file or to standard output.
-pub(crate) async fn download(
-    client: &Client,
-    path: &str,
-    file: Option<&Path>,
-) -> Result<(), CliError> {
-    let body = client.fetch(Method::GET, path).await?.into_body();
-    if let Some(file) = file.filter(|_| client.is_dry_run()) {
-        return Err(CliError::dry_run(format!("write {}", file.display())));
-    }
-    let Some(file) = file else {
-        return write_body(body, tokio::io::stdout()).await;
-    };
-    let cannot_create = || format!("cannot create {}", file.display());
-    if file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        let device = File::create(file).await.with_context(cannot_create)?;
-        return write_body(body, device).await;
-    }
-    // As in Docker, a failure keeps the previous file and leaves no partial new one.
-    let target = std::path::absolute(disk::link_target(file)?)?;
-    let directory = target.parent().unwrap_or(&target);
-    let temporary = NamedTempFile::new_in(directory).with_context(cannot_create)?;
-    let (partial, path) = temporary.into_parts();
-    write_body(body, File::from_std(partial)).await?;
-    Ok(path.persist(target).with_context(cannot_create)?)
-}
-
-async fn write_body(mut body: Incoming, mut out: impl AsyncWrite + Unpin) -> Result<(), CliError> {
-    while let Some(frame) = body.frame().await {
-        if let Ok(bytes) = frame?.into_data() {
-            out.write_all(&bytes).await?;
-        }
-    }
-    out.flush().await?;
-    Ok(())
 }
 
 /// Uploads a file or standard input, and prints the node's messages about it.

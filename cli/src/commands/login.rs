@@ -8,8 +8,8 @@ use wharfie_api_types::docker::system::AuthConfig;
 
 use super::CommandResult;
 use crate::connect::credentials::DOCKER_HUB;
-use crate::connect::docker_config::{self, StoredIn};
 use crate::deploy;
+use crate::docker_config::{self, StoredIn};
 use crate::error::CliError;
 use crate::output;
 use crate::project::Context;

@@ -5,24 +5,20 @@
 //! plan --out FILE ─► FILE ─► up --plan-file FILE      applies exactly that plan, or fails
 //! ```
 
-mod file;
-mod text;
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use hyper::Method;
-use scheduler::plan::{self, Plan};
-use wharfie_api_types::x::stack::{DeployRequest, PlanAnswer};
+use scheduler::plan::Plan;
+use wharfie_api_types::x::stack::PlanAnswer;
 
-pub(super) use self::file::read;
 use super::CommandResult;
 use super::resource::ListFormat;
 use super::up::{self, Pull, parse_scale};
-use crate::connect::{Client, escape};
+use crate::connect::escape;
 use crate::converge::stack_path;
 use crate::error::CliError;
 use crate::output;
+use crate::plan;
 use crate::project::Context;
 
 /// Exit code with `--exit-code` when `up` would change something.
@@ -75,7 +71,7 @@ impl Args {
             None => self.deployment(context).await?,
         };
         match self.format {
-            ListFormat::Table => print(&plan),
+            ListFormat::Table => plan::print(&plan),
             ListFormat::Json => output::line(serde_json::to_string(&plan)?),
         }
         if self.exit_code && plan.has_changes() {
@@ -96,12 +92,13 @@ impl Args {
             services: self.services.clone(),
             ..up::Args::default()
         };
-        let (request, answer) = planned(&up, context).await?;
+        let (client, request) = up.planned_request(context).await?;
+        let answer = plan::preview(client.as_ref(), &request).await?;
         if let Some(path) = &self.out {
             if context.global.dry_run {
                 output::would(format!("write {}", path.display()));
             } else {
-                file::write(path, request, &answer)?;
+                plan::write(path, request, &answer)?;
             }
         }
         Ok(answer.plan)
@@ -114,46 +111,4 @@ async fn without_node(context: &Context, node: &str) -> Result<Plan, CliError> {
     let path = stack_path(&project, &format!("/without/{}", escape(node)));
     let answer: PlanAnswer = client.get(&path).await?;
     Ok(answer.plan)
-}
-
-/// Prints the plan of `up --dry-run`.
-pub(super) async fn show(up: &up::Args, context: &Context) -> CommandResult {
-    let (_, answer) = planned(up, context).await?;
-    print(&answer.plan);
-    Ok(ExitCode::SUCCESS)
-}
-
-pub(super) fn print(plan: &Plan) {
-    output::result(text::render(plan));
-}
-
-/// Requests the node's plan for a deployment, or the reason it would be rejected.
-pub(super) async fn ask(client: &Client, request: &DeployRequest) -> Result<PlanAnswer, CliError> {
-    let path = stack_path(&request.stack.name, "/plan");
-    Ok(client.send_json(Method::POST, &path, request).await?)
-}
-
-/// Requests the plan from the node. A host without a node has no state to compare with.
-async fn planned(
-    up: &up::Args,
-    context: &Context,
-) -> Result<(DeployRequest, PlanAnswer), CliError> {
-    let (client, request) = up.planned_request(context).await?;
-    let answer = match client {
-        Some(client) => ask(&client, &request).await?,
-        None => {
-            let hostname = nix::unistd::gethostname().unwrap_or_default();
-            let hostname = hostname.to_string_lossy().into_owned();
-            let (stack, options) = (request.stack.clone(), request.options.clone());
-            let plan = plan::on_new_host(hostname, stack, options);
-            PlanAnswer {
-                plan: plan.map_err(|error| CliError::new(error.to_string()))?,
-                ..PlanAnswer::default()
-            }
-        }
-    };
-    for warning in &answer.warnings {
-        output::note(format!("warning: {warning}"));
-    }
-    Ok((request, answer))
 }

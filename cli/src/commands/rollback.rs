@@ -47,7 +47,7 @@ pub(super) async fn change_versions(
     let project = context.project_names()?.name;
     let client = context.client().await?;
     if context.global.dry_run {
-        super::plan::print(&deploy::plan_action(&client, &project, verb, &request).await?);
+        crate::plan::print(&deploy::plan_action(&client, &project, verb, &request).await?);
         return Ok(ExitCode::SUCCESS);
     }
     let before = converge::status(&client, &project).await?;

@@ -21,7 +21,6 @@ use wharfie_model::stack::Stack;
 use wharfie_model::task::{HealthStatus, TaskState};
 
 use super::CommandResult;
-use super::plan;
 use super::up::{self, Pull};
 use crate::args::NameAndCommand;
 use crate::build::services::{BuildPolicy, build_for};
@@ -220,7 +219,7 @@ impl Args {
                 services: names(conditions).into_iter().cloned().collect(),
                 ..up::Args::default()
             };
-            plan::show(&dependencies, context).await?;
+            dependencies.show_plan(context).await?;
         } else if self.remove_orphans {
             output::would("remove orphan containers");
         }

@@ -9,16 +9,13 @@
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
-use futures::FutureExt as _;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
-use wharfie_api::ui::{Connection, Gateway};
 use wharfie_api_types::x::node::NodeView;
 
 use super::CommandResult;
 use crate::connect::Client;
+use crate::daemon::Daemon;
 use crate::error::CliError;
-use crate::output;
 use crate::project::Context;
 
 /// Open the web UI
@@ -30,14 +27,14 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+    pub(crate) async fn run(self, context: &Context, daemon: &dyn Daemon) -> CommandResult {
         context.unless_dry_run("serve the web UI")?;
-        serve(context.node().await?, self.port.unwrap_or(0)).await
+        serve(daemon, context.node().await?, self.port.unwrap_or(0)).await
     }
 }
 
 /// Serves the web UI until the command is interrupted.
-async fn serve(client: Client, port: u16) -> CommandResult {
+async fn serve(daemon: &dyn Daemon, client: Client, port: u16) -> CommandResult {
     // Only managers have data to show. The error lists which nodes are managers.
     let _: Vec<NodeView> = client.get("/x/nodes").await?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
@@ -46,20 +43,6 @@ async fn serve(client: Client, port: u16) -> CommandResult {
             .context(format!("cannot listen on port {port}"))
             .hint("Choose another one with --port.")
     })?;
-    let port = listener.local_addr()?.port();
-    let connect = move || {
-        let client = client.clone();
-        let connect = async move {
-            let connection = client.open().await.map_err(std::io::Error::other)?;
-            Ok(Box::new(connection) as Box<dyn Connection>)
-        };
-        connect.boxed()
-    };
-    let (gateway, token) = Gateway::for_one_login(port, Box::new(connect));
-    output::line(format!("http://127.0.0.1:{port}/ui#token={token}"));
-    output::note(
-        "Open this link in a browser on this machine. It is valid for one login, until you press Ctrl-C.",
-    );
-    gateway.serve(listener, CancellationToken::new()).await;
+    daemon.serve_ui(listener, client).await?;
     Ok(ExitCode::SUCCESS)
 }

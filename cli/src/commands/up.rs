@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use futures::future::LocalBoxFuture;
 use hyper::Method;
 use scheduler::control_plane::command::{DeployOptions, Orphans, Recreate, Start};
 use scheduler::status::StackStatus;
@@ -21,7 +22,7 @@ use wharfie_model::service::{AnonymousVolumes, DependencyCondition, ServiceMode}
 use wharfie_model::stack::Stack;
 
 use super::watcher::Watcher;
-use super::{CommandResult, plan, pull};
+use super::{CommandResult, pull};
 use crate::build::services::{BuildPolicy, build_for, unbuilt};
 use crate::connect::{Client, credentials};
 use crate::converge;
@@ -29,6 +30,7 @@ use crate::converge::{Convergence, Goal, Wait, stack_path};
 use crate::deploy;
 use crate::error::CliError;
 use crate::output;
+use crate::plan;
 use crate::progress::{Intent, StatusDiff};
 use crate::project::{Context, ServiceSelection, dependencies, no_such_service};
 
@@ -166,6 +168,24 @@ pub(super) fn parse_scale(text: &str) -> Result<(String, u32), String> {
     parsed.ok_or_else(|| "expected SERVICE=NUM".to_owned())
 }
 
+/// Builds the image of a watched service, and replaces its containers. `up --watch` contains a
+/// watcher, so the future is boxed to break the recursion.
+pub(super) fn redeploy<'a>(
+    context: &'a Context,
+    service: &str,
+    quiet_build: bool,
+) -> LocalBoxFuture<'a, CommandResult> {
+    let up = Args {
+        detach: true,
+        build: true,
+        no_deps: true,
+        quiet_build,
+        services: vec![service.to_owned()],
+        ..Args::default()
+    };
+    Box::pin(up.run(context))
+}
+
 /// A deployment that has not been sent to the node.
 struct PreparedDeployment {
     client: Client,
@@ -232,7 +252,7 @@ impl Deployment {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         if context.global.dry_run {
-            return plan::show(&self, context).await;
+            return self.show_plan(context).await;
         }
         if !self.is_attached() {
             let deployment = self.prepare(context).await?.send().await?;
@@ -241,11 +261,18 @@ impl Args {
         if !self.watch {
             return attached::run(&self, context).await;
         }
-        let mut watcher = Watcher::new(context, &self.services).await?;
+        let mut watcher = Watcher::new(context, &self.services, redeploy).await?;
         tokio::select! {
             result = attached::run(&self, context) => result,
             result = watcher.run(context) => result,
         }
+    }
+
+    /// Prints the plan of `up --dry-run`.
+    pub(super) async fn show_plan(&self, context: &Context) -> CommandResult {
+        let (client, request) = self.planned_request(context).await?;
+        plan::print(&plan::preview(client.as_ref(), &request).await?.plan);
+        Ok(ExitCode::SUCCESS)
     }
 
     /// Returns the request for a plan, without building or pulling anything or starting a node.

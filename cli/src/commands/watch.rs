@@ -25,7 +25,7 @@ pub(crate) struct Args {
 
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
-        let mut watcher = Watcher::new(context, &self.services).await?;
+        let mut watcher = Watcher::new(context, &self.services, up::redeploy).await?;
         watcher.quiet = self.quiet;
         watcher.prunes = self.prune;
         if !self.no_up {

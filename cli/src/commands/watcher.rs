@@ -31,7 +31,7 @@ use wharfie_model::quantity::plural;
 
 use self::pattern::Patterns;
 use self::tree::{Changes, FileTree};
-use super::{CommandResult, up};
+use super::CommandResult;
 use crate::connect::Client;
 use crate::converge;
 use crate::converge::Goal;
@@ -45,11 +45,15 @@ use crate::project::{Context, OrphanSelection, ServiceSelection};
 /// Short enough to feel immediate, long enough for an editor to finish writing.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Builds and deploys one service. The last argument suppresses the output of the build.
+pub(super) type Redeploy = for<'a> fn(&'a Context, &str, bool) -> LocalBoxFuture<'a, CommandResult>;
+
 /// Watches all paths of a project's `develop.watch` entries.
 pub(super) struct Watcher {
     project: String,
     client: Client,
     watches: Vec<PathWatch>,
+    redeploy: Redeploy,
     /// Whether to suppress output about copied files.
     pub(super) quiet: bool,
     /// Whether to remove the images that rebuilds leave dangling.
@@ -76,7 +80,11 @@ impl Watcher {
     /// # Errors
     ///
     /// Fails if no service has such an entry.
-    pub(super) async fn new(context: &Context, services: &[String]) -> Result<Self, CliError> {
+    pub(super) async fn new(
+        context: &Context,
+        services: &[String],
+        redeploy: Redeploy,
+    ) -> Result<Self, CliError> {
         let project = context.load_to_run(ServiceSelection::with_dependencies(services))?;
         let mut watches = Vec::new();
         for (service, rules) in project.watch_triggers() {
@@ -96,6 +104,7 @@ impl Watcher {
             project: project.name,
             client: context.client().await?,
             watches,
+            redeploy,
             quiet: false,
             prunes: true,
             previous_images: RefCell::default(),
@@ -200,16 +209,7 @@ impl Watcher {
 
     /// Builds the image, and replaces the service's containers.
     async fn rebuild(&self, context: &Context, service: &str) -> Result<(), CliError> {
-        let up = up::Args {
-            detach: true,
-            build: true,
-            no_deps: true,
-            quiet_build: self.quiet,
-            services: vec![service.to_owned()],
-            ..up::Args::default()
-        };
-        // `up --watch` itself contains a watcher, so boxing breaks the recursion.
-        let running: LocalBoxFuture<'_, _> = Box::pin(up.run(context));
+        let running = (self.redeploy)(context, service, self.quiet);
         let replaced = self.containers(service).await?.pop();
         running.await?;
         let Some(replaced) = replaced.filter(|_| self.prunes) else {

@@ -22,7 +22,21 @@ use serde_json::Value;
 use wharfie_model::go_template::{self, Mistake};
 
 use super::Table;
-use crate::error::CliError;
+
+/// Why a value of `--format` cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("use table, json, or a template with fields such as {{{{.Name}}}}")]
+    NoTemplate,
+    #[error("use json, or a template with fields such as {{{{.Id}}}}")]
+    NoTable,
+    #[error("{0}")]
+    Syntax(String),
+    #[error("unknown field {field}: use one of {known}")]
+    UnknownField { field: String, known: String },
+    #[error("{0}")]
+    Execution(TemplateError),
+}
 
 /// The format of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +58,9 @@ const NAME: &str = "--format";
 pub(crate) struct Template(String);
 
 impl FromStr for RowFormat {
-    type Err = String;
+    type Err = FormatError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, FormatError> {
         match text {
             "table" | "" => Ok(Self::Table),
             "json" => Ok(Self::Json),
@@ -59,26 +73,24 @@ impl FromStr for RowFormat {
 }
 
 /// Parses `--format` of an `inspect` command, which has no table.
-pub(crate) fn parse_inspect_format(text: &str) -> Result<RowFormat, String> {
+pub(crate) fn parse_inspect_format(text: &str) -> Result<RowFormat, FormatError> {
     match text.parse()? {
-        RowFormat::Table | RowFormat::TableOf(_) => {
-            Err("use json, or a template with fields such as {{.Id}}".to_owned())
-        }
+        RowFormat::Table | RowFormat::TableOf(_) => Err(FormatError::NoTable),
         format => Ok(format),
     }
 }
 
 impl Template {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, FormatError> {
         if !text.contains("{{") {
-            return Err("use table, json, or a template with fields such as {{.Name}}".to_owned());
+            return Err(FormatError::NoTemplate);
         }
         // The shell passes `\t` as two characters.
         let text = text.replace("\\t", "\t").replace("\\n", "\n");
         let template = Self(functions::replace_label_method(&text));
         match template.compile(functions::of_rows()) {
             Ok(_) => Ok(template),
-            Err(mistake) => Err(mistake.message),
+            Err(mistake) => Err(FormatError::Syntax(mistake.message)),
         }
     }
 
@@ -105,8 +117,8 @@ impl Template {
     ///
     /// # Errors
     ///
-    /// Returns a message for the user.
-    pub(crate) fn line(&self, row: &Value) -> Result<String, String> {
+    /// Returns [`FormatError`] if the template fails for this row.
+    pub(crate) fn line(&self, row: &Value) -> Result<String, FormatError> {
         let mut data = row.clone();
         loop {
             match self.render(functions::of_rows(), &data) {
@@ -115,13 +127,13 @@ impl Template {
                         return Err(self.unknown_field(row, &key));
                     }
                 }
-                rendered => return rendered.map_err(|error| error.to_string()),
+                rendered => return rendered.map_err(FormatError::Execution),
             }
         }
     }
 
-    /// Returns the message for a misspelled field, listing the fields that its object has.
-    fn unknown_field(&self, row: &Value, field: &str) -> String {
+    /// Returns the error for a misspelled field, listing the fields that its object has.
+    fn unknown_field(&self, row: &Value, field: &str) -> FormatError {
         let is_in_path = |letter: char| letter.is_alphanumeric() || "_.$".contains(letter);
         let mut paths = self.0.split(|letter| !is_in_path(letter));
         // `{{$.Config.Nope}}` also starts at the row, whereas `{{$c.Nope}}` may start anywhere.
@@ -137,7 +149,10 @@ impl Template {
         let fields = object.as_object().into_iter().flat_map(|row| row.keys());
         let known: Vec<_> = fields.map(String::as_str).collect();
         let known = known.join(", ");
-        format!("unknown field {field}{place}: use one of {known}")
+        FormatError::UnknownField {
+            field: format!("{field}{place}"),
+            known,
+        }
     }
 
     /// Returns the header, such as `NAME\tSTATUS` for `{{.Name}}\t{{.Status}}`. A template that
@@ -201,7 +216,7 @@ impl RowFormat {
         &self,
         rows: impl FnOnce() -> Vec<Value>,
         table: impl FnOnce() -> String,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, FormatError> {
         self.titled_text(&[], rows, table)
     }
 
@@ -211,7 +226,7 @@ impl RowFormat {
         titles: &Titles,
         fields: &[&str],
         rows: Vec<Value>,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, FormatError> {
         let format = if *self == Self::Table {
             let actions = fields.iter().map(|field| format!("{{{{.{field}}}}}"));
             let actions: Vec<String> = actions.collect();
@@ -228,7 +243,7 @@ impl RowFormat {
         titles: &Titles,
         rows: impl FnOnce() -> Vec<Value>,
         table: impl FnOnce() -> String,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, FormatError> {
         match self {
             Self::Json => Ok(format!("{}\n", Value::Array(rows()))),
             Self::Table | Self::Lines(_) | Self::TableOf(_) => {
@@ -243,24 +258,23 @@ impl RowFormat {
         titles: &Titles,
         rows: impl FnOnce() -> Vec<Value>,
         table: impl FnOnce() -> String,
-    ) -> Result<String, CliError> {
-        let text = match self {
+    ) -> Result<String, FormatError> {
+        match self {
             Self::Table => Ok(table()),
             Self::Json => Ok(rows().iter().map(|row| format!("{row}\n")).collect()),
             Self::Lines(template) => lines(template, &rows()),
             Self::TableOf(template) => self::table(template, titles, &rows()),
-        };
-        text.map_err(CliError::new)
+        }
     }
 }
 
-fn lines(template: &Template, rows: &[Value]) -> Result<String, String> {
+fn lines(template: &Template, rows: &[Value]) -> Result<String, FormatError> {
     let lines: Result<Vec<_>, _> = rows.iter().map(|row| template.line(row)).collect();
     Ok(lines?.iter().map(|line| format!("{line}\n")).collect())
 }
 
 /// Renders a table whose columns are separated by tabs in the template.
-fn table(template: &Template, titles: &Titles, rows: &[Value]) -> Result<String, String> {
+fn table(template: &Template, titles: &Titles, rows: &[Value]) -> Result<String, FormatError> {
     let header = template.header(titles);
     let header: Vec<&str> = header.split('\t').collect();
     let mut table = Table::new(10, &header);

@@ -24,21 +24,13 @@ use tokio_util::sync::CancellationToken;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
 use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
-use wharfie_sys::tls_files::{TlsFiles, TlsFilesError};
+use wharfie_sys::tls_files::{RemoteAddress, TlsFilesError};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on connections whose client has not presented a certificate yet.
 const HANDSHAKE_LIMITS: PermitLimits = PermitLimits::shared(256);
 /// Idle time before the first keepalive probe, and the interval between probes, in seconds.
 const KEEPALIVE: u32 = 15;
-
-/// A TCP address that the API listens on.
-#[derive(Clone, Debug)]
-pub struct RemoteAddress {
-    /// `0.0.0.0:2376`
-    pub address: String,
-    pub files: TlsFiles,
-}
 
 /// A bound TCP listener.
 pub struct RemoteListener {

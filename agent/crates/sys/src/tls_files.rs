@@ -32,6 +32,14 @@ pub enum ClientProof {
     Token,
 }
 
+/// A TCP address that the API listens on.
+#[derive(Clone, Debug)]
+pub struct RemoteAddress {
+    /// `0.0.0.0:2376`
+    pub address: String,
+    pub files: TlsFiles,
+}
+
 /// An error that makes the TLS files unusable.
 #[derive(Debug, Error)]
 pub enum TlsFilesError {

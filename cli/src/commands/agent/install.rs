@@ -10,7 +10,7 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -22,13 +22,12 @@ use crate::commands::CommandResult;
 use crate::error::CliError;
 use crate::output;
 use crate::settings::{NodePaths, SOCKET};
+use crate::systemd::{
+    PACKAGE_UNIT_PATH, SERVICE, UNIT_PATH, has_systemd, is_installed, main_pid, run, systemctl,
+};
 
-const SERVICE: &str = "wharfie.service";
-const UNIT_PATH: &str = "/etc/systemd/system/wharfie.service";
-/// The unit as shipped in the Debian package (`cli/debian/build.sh`), and the two paths that the
-/// package uses.
+/// The unit as shipped in the Debian package (`cli/debian/build.sh`), and the path of its program.
 const UNIT: &str = include_str!("wharfie.service");
-const PACKAGE_UNIT_PATH: &str = "/usr/lib/systemd/system/wharfie.service";
 const PACKAGE_PROGRAM: &str = "/usr/bin/wharfie";
 /// Group whose members may use the socket.
 const GROUP: &str = "wharfie";
@@ -106,12 +105,6 @@ impl Uninstall {
     }
 }
 
-/// Returns whether systemd starts this host's node.
-pub(crate) fn is_installed() -> bool {
-    let units = [UNIT_PATH, PACKAGE_UNIT_PATH];
-    has_systemd() && units.iter().any(|unit| Path::new(unit).exists())
-}
-
 /// Stops the daemon that listens on the socket and waits for it to exit. Does nothing if there is
 /// none.
 pub(super) fn stop_daemon(socket: &Path) -> Result<(), CliError> {
@@ -123,17 +116,6 @@ pub(super) fn stop_daemon(socket: &Path) -> Result<(), CliError> {
         return systemctl(&["stop", SERVICE]);
     }
     stop_node(node)
-}
-
-/// Starts the service and waits until the node responds.
-pub(crate) fn start() -> Result<(), CliError> {
-    systemctl(&["start", SERVICE])
-        .map_err(|failure| failure.hint("`journalctl -u wharfie` shows the log of the node."))
-}
-
-fn has_systemd() -> bool {
-    // sd_booted(3)
-    Path::new("/run/systemd/system").exists()
 }
 
 fn require_systemd_and_root() -> Result<(), CliError> {
@@ -174,39 +156,6 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)
-}
-
-fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
-    run("systemctl", arguments)
-}
-
-fn run(program: &str, arguments: &[&str]) -> Result<(), CliError> {
-    let command = format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program)
-        .args(arguments)
-        .output()
-        .map_err(|error| CliError::new(format!("cannot run `{command}`: {error}")))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    Err(CliError::new(format!(
-        "`{command}` failed: {}",
-        stderr.trim()
-    )))
-}
-
-/// Returns the service's main process, if it is running.
-fn main_pid() -> Option<Pid> {
-    let output = Command::new("systemctl")
-        .args(["show", "--property", "MainPID", "--value", SERVICE])
-        .output()
-        .ok()?;
-    let pid: i32 = String::from_utf8_lossy(&output.stdout)
-        .trim()
-        .parse()
-        .ok()?;
-    (pid > 0).then(|| Pid::from_raw(pid))
 }
 
 /// Returns the process that listens on the socket.

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use agent::daemon::{DaemonConfig, stop_containers};
 use tokio::time::timeout;
 
 use super::install;
 use super::pre_stop::stop_containers_in_order;
 use crate::commands::CommandResult;
 use crate::connect::Endpoint;
+use crate::daemon::{Daemon, DaemonOptions};
 use crate::error::CliError;
 use crate::output;
 use crate::project::Context;
@@ -33,15 +33,20 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    pub(super) async fn run(&self, context: &Context, config: &DaemonConfig) -> CommandResult {
-        let sockets = self.sockets(context, config).await?;
+    pub(super) async fn run(
+        &self,
+        context: &Context,
+        daemon: &dyn Daemon,
+        options: DaemonOptions,
+    ) -> CommandResult {
+        let sockets = self.sockets(context, &options).await?;
         context.unless_dry_run(if self.containers {
             "stop the daemon and all containers"
         } else {
             "stop the daemon"
         })?;
         let grace = if self.containers {
-            self.stop_in_order(config).await
+            self.stop_in_order(&options).await
         } else {
             DEFAULT_GRACE
         };
@@ -52,22 +57,21 @@ impl Stop {
             output::line("The daemon is stopped. Containers keep running.");
             return Ok(ExitCode::SUCCESS);
         }
-        stop_containers(config, grace)
-            .await
-            .map_err(CliError::from)?;
+        let data_root = options.data_root.clone();
+        daemon.stop_containers(options, grace).await?;
         output::line(format!(
             "The daemon and its containers are stopped. Images, volumes and the state stay in {}.",
-            config.data_root.display()
+            data_root.display()
         ));
         Ok(ExitCode::SUCCESS)
     }
 
     /// Asks a running daemon to stop the containers. Returns the grace period for any remaining
     /// containers.
-    async fn stop_in_order(&self, config: &DaemonConfig) -> Duration {
+    async fn stop_in_order(&self, options: &DaemonOptions) -> Duration {
         let started = Instant::now();
         let limit = self.timeout.map(Duration::from_secs);
-        let stopped = stop_containers_in_order(&config.listen);
+        let stopped = stop_containers_in_order(&options.sockets);
         if let Ok(Err(error)) = timeout(limit.unwrap_or(Duration::MAX), stopped).await {
             output::note(format!(
                 "warning: cannot stop the containers in order: {error}"
@@ -83,12 +87,12 @@ impl Stop {
     async fn sockets(
         &self,
         context: &Context,
-        config: &DaemonConfig,
+        options: &DaemonOptions,
     ) -> Result<Vec<PathBuf>, CliError> {
         let endpoint = match &context.global.host {
-            None => return Ok(config.listen.clone()),
-            Some(Endpoint::Unix(socket)) if config.listen.contains(socket) => {
-                return Ok(config.listen.clone());
+            None => return Ok(options.sockets.clone()),
+            Some(Endpoint::Unix(socket)) if options.sockets.contains(socket) => {
+                return Ok(options.sockets.clone());
             }
             Some(endpoint) => endpoint,
         };

@@ -50,7 +50,7 @@ impl Args {
             None | Some(RowFormat::Table) => Ok(describe(&EventMessage::deserialize(event)?)),
             Some(RowFormat::Json) => Ok(event.to_string()),
             Some(RowFormat::Lines(template) | RowFormat::TableOf(template)) => {
-                template.line(event).map_err(CliError::new)
+                Ok(template.line(event)?)
             }
         }
     }

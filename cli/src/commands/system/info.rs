@@ -47,7 +47,7 @@ impl Args {
             None | Some(RowFormat::Table) => print(&info),
             Some(RowFormat::Json) => output::line(info.to_string()),
             Some(RowFormat::Lines(template) | RowFormat::TableOf(template)) => {
-                output::line(template.line(&info).map_err(CliError::new)?);
+                output::line(template.line(&info)?);
             }
         }
         Ok(ExitCode::SUCCESS)

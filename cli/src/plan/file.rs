@@ -13,7 +13,7 @@ use wharfie_api_types::x::stack::{DeployRequest, PlanAnswer};
 
 use crate::error::CliError;
 
-pub(super) fn write(
+pub(crate) fn write(
     path: &Path,
     mut request: DeployRequest,
     answer: &PlanAnswer,
@@ -33,7 +33,7 @@ pub(super) fn write(
 /// # Errors
 ///
 /// Returns [`CliError`] if the file cannot be read or is not a plan.
-pub(in crate::commands) fn read(path: &Path) -> Result<DeployRequest, CliError> {
+pub(crate) fn read(path: &Path) -> Result<DeployRequest, CliError> {
     let text = std::fs::read(path)
         .map_err(|error| CliError::new(format!("cannot read {}: {error}", path.display())))?;
     let request: Option<DeployRequest> = serde_json::from_slice(&text).ok();
