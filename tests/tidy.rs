@@ -126,6 +126,35 @@ fn drivers_depend_only_on_the_shared_crates() {
     }
 }
 
+/// The commands use the node's API. They share only formats and helpers with the node.
+#[test]
+fn the_command_line_compiles_without_the_node() {
+    let shared = [
+        "api-types",
+        "archive",
+        "backup",
+        "build-input",
+        "image",
+        "sys",
+    ];
+    let node: Vec<String> = (fs::read_dir(root().join("agent/crates")).unwrap())
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| !shared.contains(&name.as_str()))
+        .map(|name| format!("wharfie-{name}"))
+        .chain(["agent".to_owned()])
+        .collect();
+    let own = ["client", "commands", "output"].map(|name| format!("cli/crates/{name}"));
+    let shared = shared.map(|name| format!("agent/crates/{name}"));
+    for folder in own.iter().chain(&shared) {
+        let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();
+        let forbidden: Vec<&str> = (manifest.lines())
+            .filter_map(|line| line.split(['.', ' ']).next())
+            .filter(|name| node.iter().any(|crate_name| crate_name == name))
+            .collect();
+        assert_eq!(forbidden, Vec::<&str>::new(), "dependencies of {folder}");
+    }
+}
+
 #[test]
 fn every_file_under_tests_belongs_to_a_test_target() {
     let manifest = ["cli/Cargo.toml", "agent/Cargo.toml", "scheduler/Cargo.toml"]

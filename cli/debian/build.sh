@@ -31,9 +31,9 @@ mkdir -p "$root/DEBIAN" "$doc" "$man"
 install -D -m 755 "$WHARFIE" "$root/usr/bin/wharfie"
 strip --strip-unneeded --remove-section=.comment "$root/usr/bin/wharfie"
 version=$("$root/usr/bin/wharfie" version --short)
-install -D -m 644 cli/src/commands/agent/wharfie.service "$root/usr/lib/systemd/system/wharfie.service"
+install -D -m 644 cli/crates/commands/src/commands/agent/wharfie.service "$root/usr/lib/systemd/system/wharfie.service"
 install -D -m 644 cli/debian/agent.yaml "$root/etc/wharfie/agent.yaml"
-scripts=cli/src/commands/completion
+scripts=cli/crates/commands/src/commands/completion
 install -D -m 644 $scripts/wharfie.bash "$root/usr/share/bash-completion/completions/wharfie"
 install -D -m 644 $scripts/wharfie.zsh "$root/usr/share/zsh/vendor-completions/_wharfie"
 install -D -m 644 $scripts/wharfie.fish "$root/usr/share/fish/vendor_completions.d/wharfie.fish"

@@ -1,61 +1,172 @@
-//! What the commands `agent` and `ui` need from the node's code. The binary implements it, so this
-//! crate compiles without the node.
+//! Runs the node's code for the commands `agent` and `ui`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
+use agent::daemon::{
+    self, DaemonConfig, ExitReason, GenericResources, KeptSockets, RunError, rootless,
+};
+use futures::FutureExt as _;
 use tokio::net::TcpListener;
-use wharfie_compose::settings::NodeSettings;
-use wharfie_sys::tls_files::RemoteAddress;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use wharfie_api::ui::{Connection, Gateway};
+use wharfie_client::Client;
+use wharfie_client::node::DATA_ROOT_IN_USE;
+use wharfie_cluster::acme::AcmeConfig;
+use wharfie_commands::{CliError, Daemon, DaemonFuture, DaemonOptions};
+use wharfie_distribution::image_policy::check_keys;
+use wharfie_distribution::registry;
+use wharfie_model::http_route::ChallengeKind;
+use wharfie_output as output;
+use wharfie_sys::host_network;
 
-use crate::connect::Client;
-use crate::error::CliError;
+pub(crate) struct LinuxDaemon;
 
-/// A running operation of a [`Daemon`].
-pub type DaemonFuture<'a> = LocalBoxFuture<'a, Result<(), CliError>>;
+impl Daemon for LinuxDaemon {
+    fn enter_namespaces(&self, exec_root: &Path) -> Result<(), CliError> {
+        Ok(rootless::enter(exec_root)?)
+    }
 
-/// The node's code, in this process.
-pub trait Daemon {
-    /// Makes this process root of the namespaces of the user's rootless node. It is called before
-    /// any thread is spawned.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the namespaces can be neither entered nor created.
-    fn enter_namespaces(&self, exec_root: &Path) -> Result<(), CliError>;
+    fn validate(&self, options: DaemonOptions) -> Result<(), CliError> {
+        let config = config(options)?;
+        for remote in &config.remote {
+            remote.files.check()?;
+        }
+        check_keys(&config.image_policy)?;
+        if let Some(registry) = &config.registry {
+            registry::check(registry)?;
+        }
+        if let Some(ui) = &config.ui {
+            wharfie_api::ui::check_files(ui)?;
+        }
+        Ok(())
+    }
 
-    /// Checks the options and the files that they name, without starting anything.
-    ///
-    /// # Errors
-    ///
-    /// Returns the first problem.
-    fn validate(&self, options: DaemonOptions) -> Result<(), CliError>;
+    fn run(&self, options: DaemonOptions) -> DaemonFuture<'_> {
+        Box::pin(run(options))
+    }
 
-    /// Runs the node until it receives SIGTERM or Ctrl-C.
-    fn run(&self, options: DaemonOptions) -> DaemonFuture<'_>;
+    fn stop_containers(&self, mut options: DaemonOptions, grace: Duration) -> DaemonFuture<'_> {
+        // Stopping needs neither setting, and an error in them may be the reason for the stop.
+        options.settings.userns_remap = None;
+        options.settings.generic_resources.clear();
+        Box::pin(async move { Ok(daemon::stop_containers(&config(options)?, grace).await?) })
+    }
 
-    /// Stops the containers of a node whose daemon is not running, and kills those that are still
-    /// running after `grace`.
-    fn stop_containers(&self, options: DaemonOptions, grace: Duration) -> DaemonFuture<'_>;
-
-    /// Prints a login link, and serves the web UI of the client's node until the process exits.
-    fn serve_ui(&self, listener: TcpListener, client: Client) -> DaemonFuture<'_>;
+    fn serve_ui(&self, listener: TcpListener, client: Client) -> DaemonFuture<'_> {
+        Box::pin(serve_ui(listener, client))
+    }
 }
 
-/// The settings of a node, after the options of `wharfie agent` have been applied.
-pub struct DaemonOptions {
-    /// The settings that have no field of their own here.
-    pub settings: NodeSettings,
-    /// The Unix sockets of the API. There is at least one.
-    pub sockets: Vec<PathBuf>,
-    /// The TCP addresses of the API.
-    pub remote: Vec<RemoteAddress>,
-    pub data_root: PathBuf,
-    pub exec_root: PathBuf,
-    pub pidfile: Option<PathBuf>,
-    pub listen_addr: Option<String>,
-    pub advertise_addr: Option<String>,
-    /// The names of the options that override a value of the settings file.
-    pub overridden: Vec<&'static str>,
+async fn run(options: DaemonOptions) -> Result<(), CliError> {
+    let overridden = options.overridden.clone();
+    let log_level = options.settings.log_level.clone();
+    let log_format = options.settings.log_format.unwrap_or_default();
+    let config = config(options)?;
+    let log_level = log_level.as_deref().unwrap_or("info");
+    daemon::log::start(log_level, log_format, &config.data_root)?;
+    for name in overridden {
+        output::note(format!(
+            "warning: --{name} overrides the value of the settings file"
+        ));
+    }
+    let shutdown = CancellationToken::new();
+    tokio::spawn(stop_on_signal(shutdown.clone()));
+    match daemon::run(config, shutdown).await {
+        Ok(ExitReason::Stopped) => Ok(()),
+        Ok(ExitReason::Restart(sockets)) => Err(restart(sockets)),
+        Err(error @ RunError::InUse { .. }) => Err(CliError::from(error).code(DATA_ROOT_IN_USE)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn config(options: DaemonOptions) -> Result<DaemonConfig, CliError> {
+    let settings = options.settings;
+    let resources = GenericResources::parse(settings.generic_resources.iter().map(String::as_str))?;
+    let mut defaults = settings.containers;
+    if let Some(owner) = &settings.userns_remap {
+        let remap = daemon::user_remap(owner, &options.data_root, &options.exec_root);
+        defaults.user_remap = Some(remap?);
+    }
+    Ok(DaemonConfig {
+        listen: options.sockets,
+        remote: options.remote,
+        data_root: options.data_root,
+        exec_root: options.exec_root,
+        pidfile: options.pidfile,
+        listen_addr: options.listen_addr,
+        advertise_addr: options.advertise_addr,
+        group: settings.group,
+        insecure_registries: settings.insecure_registries,
+        image_policy: settings.image_policy,
+        registry: settings.registry,
+        registry_mirrors: settings.registry_mirrors,
+        acme: AcmeConfig {
+            directory: settings.acme.get("directory").cloned(),
+            ca: settings.acme.get("ca").map(PathBuf::from),
+            email: settings.acme.get("email").cloned(),
+            challenge: settings
+                .acme
+                .get("challenge")
+                .map(|kind| match kind.as_str() {
+                    "tls-alpn-01" => ChallengeKind::TlsAlpn,
+                    _ => ChallengeKind::Http,
+                }),
+        },
+        address_pools: settings.address_pools,
+        metrics: settings.metrics,
+        webhooks: settings.webhooks,
+        mtu: settings.mtu,
+        defaults,
+        labels: settings.labels,
+        generic_resources: resources,
+        backup: settings.backup,
+        ui: settings.ui,
+        read_only_socket: settings.read_only_socket,
+    })
+}
+
+/// Re-executes this program with the same arguments. Returns only on failure.
+fn restart(sockets: KeptSockets) -> CliError {
+    use std::os::unix::process::CommandExt as _;
+
+    // The running executable, even if it has since been replaced on disk.
+    let mut command = std::process::Command::new("/proc/self/exe");
+    command.args(std::env::args_os().skip(1));
+    sockets.pass_on(&mut command);
+    command.envs(host_network::environment());
+    // The new process has the namespace of the thread that executes it.
+    CliError::from(host_network::call(move || command.exec()))
+}
+
+/// Stops the node on SIGTERM or Ctrl-C. Its containers keep running.
+async fn stop_on_signal(shutdown: CancellationToken) {
+    let Ok(mut terminate) = signal(SignalKind::terminate()) else {
+        return;
+    };
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    shutdown.cancel();
+}
+
+async fn serve_ui(listener: TcpListener, client: Client) -> Result<(), CliError> {
+    let port = listener.local_addr()?.port();
+    let connect = move || {
+        let client = client.clone();
+        let connect = async move {
+            let connection = client.open().await.map_err(std::io::Error::other)?;
+            Ok(Box::new(connection) as Box<dyn Connection>)
+        };
+        connect.boxed()
+    };
+    let (gateway, token) = Gateway::for_one_login(port, Box::new(connect));
+    output::line(format!("http://127.0.0.1:{port}/ui#token={token}"));
+    output::note(
+        "Open this link in a browser on this machine. It is valid for one login, until you press Ctrl-C.",
+    );
+    gateway.serve(listener, CancellationToken::new()).await;
+    Ok(())
 }

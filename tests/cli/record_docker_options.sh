@@ -1,5 +1,5 @@
 #!/bin/sh
-# Records the options in the --help of `docker-compose` and `docker` from the PATH, for the test in cli/src/cli.rs.
+# Records the options in the --help of `docker-compose` and `docker` from the PATH, for the test in cli/crates/commands/src/cli.rs.
 set -eu
 
 commands() {

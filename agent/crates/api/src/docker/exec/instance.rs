@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
+use wharfie_api_types::detach::DetachKeys;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_runtime::{ExecControl, ExecRequest};
 
 use super::id;
-use crate::detach::DetachKeys;
 use crate::docker::lookup::ContainerRef;
 use crate::error::EngineError;
 

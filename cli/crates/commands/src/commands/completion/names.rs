@@ -1,0 +1,90 @@
+//! Lists names for shell completion: services from the Compose file, everything else from the node.
+//! Never starts a node or fetches a file, and gives up after [`NODE_TIMEOUT`] because the user is
+//! waiting.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value;
+use wharfie_api_types::docker::container::ContainerSummary;
+use wharfie_client::{Client, Endpoint};
+use wharfie_compose::Remote;
+
+use super::expected::NameKind;
+use crate::docker::list_containers;
+use crate::project::Context;
+
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the sorted names of a kind, or an empty list if they cannot be determined.
+pub(super) async fn list(context: &Context, kind: NameKind) -> Vec<String> {
+    if kind == NameKind::Service
+        && let Some(services) = services_of_file(context)
+    {
+        return services;
+    }
+    // ssh(1) may prompt for a password.
+    if matches!(context.endpoint(), Endpoint::Ssh(_)) {
+        return Vec::new();
+    }
+    let client = context.connect(context.endpoint());
+    let asked = async {
+        match kind {
+            NameKind::Service => services_of_project(&client, context).await,
+            _ => names_of_node(&client, kind).await,
+        }
+    };
+    let names = tokio::time::timeout(NODE_TIMEOUT, asked).await;
+    let mut names = names.ok().flatten().unwrap_or_default();
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// Returns the services in the Compose file, or `None` if there is no local Compose file.
+fn services_of_file(context: &Context) -> Option<Vec<String>> {
+    let files = &context.global.files;
+    let is_local = |file: &PathBuf| {
+        let text = file.to_str();
+        text != Some("-") && text.is_none_or(|text| matches!(Remote::parse(text), Ok(None)))
+    };
+    if !files.iter().all(is_local) || files.is_empty() && context.global.project_name.is_some() {
+        return None;
+    }
+    let project = context.load_names().ok()?;
+    let mut services = project.services();
+    services.extend(project.disabled.into_keys());
+    Some(services.into_iter().collect())
+}
+
+/// Returns the services that have containers in the project given by `-p`.
+async fn services_of_project(client: &Client, context: &Context) -> Option<Vec<String>> {
+    let project = context.global.project_name.as_deref()?;
+    let containers = list_containers(client, project).await.ok()?;
+    let services = containers.iter().map(ContainerSummary::service);
+    Some(services.map(str::to_owned).collect())
+}
+
+async fn names_of_node(client: &Client, kind: NameKind) -> Option<Vec<String>> {
+    // The API path, the list in the response, and the field with each entry's name or names.
+    let (path, list, name) = match kind {
+        NameKind::Container => ("/containers/json?all=1", "", "/Names"),
+        NameKind::Image => ("/images/json", "", "/RepoTags"),
+        NameKind::Network => ("/networks", "", "/Name"),
+        NameKind::Node => ("/x/nodes", "", "/hostname"),
+        NameKind::Secret => ("/secrets", "", "/Spec/Name"),
+        NameKind::Stack => ("/x/stacks", "", "/name"),
+        NameKind::Volume => ("/volumes", "/Volumes", "/Name"),
+        NameKind::Service => return None,
+    };
+    let answer: Value = client.get(path).await.ok()?;
+    let entries = answer.pointer(list)?.as_array()?.iter();
+    let values = entries.filter_map(|entry| entry.pointer(name));
+    let texts = values.flat_map(|value| match value {
+        Value::Array(names) => names.iter().filter_map(Value::as_str).collect(),
+        value => Vec::from_iter(value.as_str()),
+    });
+    // Container names begin with a slash.
+    let names = texts.map(|text| text.trim_start_matches('/').to_owned());
+    Some(names.collect())
+}

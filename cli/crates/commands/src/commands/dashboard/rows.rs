@@ -1,0 +1,223 @@
+//! The tables of the dashboard: their columns, and a row for each service, container, node and rollout. Pure.
+
+use scheduler::status::{ContainerStatus, ServicePhase};
+use wharfie_api_types::x::node::{ManagerStatus, NodeView};
+use wharfie_api_types::x::overview::ServiceView;
+use wharfie_model::node::NodeState;
+use wharfie_model::task::{HealthStatus, TaskState};
+use wharfie_output as output;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tab {
+    #[default]
+    Services,
+    Containers,
+    Nodes,
+    Rollouts,
+}
+
+impl Tab {
+    pub(super) const ALL: [Self; 4] = [
+        Self::Services,
+        Self::Containers,
+        Self::Nodes,
+        Self::Rollouts,
+    ];
+
+    /// Returns the tab `places` positions to the right, wrapping around.
+    pub(super) fn after(self, places: usize) -> Self {
+        Self::ALL[(self as usize + places) % Self::ALL.len()]
+    }
+
+    pub(super) fn header(self) -> &'static [&'static str] {
+        match self {
+            Self::Services => &["STACK", "SERVICE", "RUNNING", "IMAGE", "STATE"],
+            Self::Containers => &["NAME", "NODE", "RESTARTS", "STATE"],
+            Self::Nodes => &[
+                "HOSTNAME",
+                "ROLE",
+                "AVAILABILITY",
+                "CONTAINERS",
+                "CPUS",
+                "MEMORY",
+                "STATE",
+            ],
+            Self::Rollouts => &["STACK", "SERVICE", "UPDATED", "STATE"],
+        }
+    }
+}
+
+/// A row's condition, which determines the color of its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Condition {
+    Good,
+    Changing,
+    Failed,
+    Idle,
+}
+
+pub(super) struct Row<'a> {
+    /// Unique within the table.
+    pub(super) key: String,
+    /// The cells. The last cell is the state.
+    pub(super) cells: Vec<String>,
+    pub(super) condition: Condition,
+    /// The service that commands apply to.
+    pub(super) service: Option<&'a ServiceView>,
+    /// The containers whose logs are shown.
+    pub(super) containers: &'a [ContainerStatus],
+}
+
+pub(super) fn of<'a>(
+    tab: Tab,
+    nodes: &'a [NodeView],
+    services: impl Iterator<Item = &'a ServiceView>,
+) -> Vec<Row<'a>> {
+    match tab {
+        Tab::Services => services.map(service_row).collect(),
+        Tab::Containers => (services.flat_map(|service| &service.status.containers))
+            .map(container_row)
+            .collect(),
+        Tab::Nodes => nodes.iter().map(node_row).collect(),
+        Tab::Rollouts => services.filter_map(rollout_row).collect(),
+    }
+}
+
+fn service_row(service: &ServiceView) -> Row<'_> {
+    let status = &service.status;
+    let is_running =
+        |container: &&ContainerStatus| container.state == TaskState::Running && !container.is_stale;
+    let running = status.containers.iter().filter(is_running).count();
+    let is_unhealthy = |container| health(container) == Some(HealthStatus::Unhealthy);
+    let (condition, word) = match status.phase {
+        ServicePhase::Settled if status.containers.iter().any(is_unhealthy) => {
+            (Condition::Failed, "unhealthy")
+        }
+        ServicePhase::Settled if status.containers.iter().any(|container| container.is_stale) => {
+            (Condition::Failed, "node is down")
+        }
+        ServicePhase::Settled if running > 0 => (Condition::Good, "running"),
+        ServicePhase::Settled if status.job.is_some() => (Condition::Idle, "scheduled"),
+        ServicePhase::Settled if status.wanted == 0 => (Condition::Idle, "stopped"),
+        ServicePhase::Settled => (Condition::Idle, "exited"),
+        ServicePhase::Progressing => (Condition::Changing, "changing"),
+        ServicePhase::Waiting => (Condition::Changing, "waiting"),
+        ServicePhase::Removing => (Condition::Changing, "removing"),
+        ServicePhase::Failed => (Condition::Failed, "failed"),
+    };
+    Row {
+        key: format!("{}/{}", service.stack, status.name),
+        cells: vec![
+            service.stack.clone(),
+            status.name.clone(),
+            format!("{running}/{}", status.wanted),
+            status.image.clone(),
+            with_reason(word, &status.reason),
+        ],
+        condition,
+        service: Some(service),
+        containers: &status.containers,
+    }
+}
+
+fn rollout_row(service: &ServiceView) -> Option<Row<'_>> {
+    let status = &service.status;
+    let is_new =
+        |container: &&ContainerStatus| container.current && container.state == TaskState::Running;
+    let (updated, state) = match &status.rollout {
+        Some(rollout) => (
+            format!("{}/{}", rollout.updated, rollout.total),
+            rollout.text.clone(),
+        ),
+        // An update without `update_config` has no status of its own at first.
+        None if status.can_roll_back => {
+            let updated = status.containers.iter().filter(is_new).count();
+            (
+                format!("{updated}/{}", status.wanted),
+                with_reason("updating", &status.reason),
+            )
+        }
+        None => return None,
+    };
+    Some(Row {
+        cells: vec![service.stack.clone(), status.name.clone(), updated, state],
+        ..service_row(service)
+    })
+}
+
+fn container_row(container: &ContainerStatus) -> Row<'_> {
+    let reason = || container.reason.clone();
+    let (condition, state) = match (container.state, health(container)) {
+        _ if container.is_stale => (
+            Condition::Failed,
+            "unknown: its node is not responding".to_owned(),
+        ),
+        (TaskState::Running, None) => (Condition::Good, "running".to_owned()),
+        (TaskState::Running, Some(HealthStatus::Healthy)) => {
+            (Condition::Good, "running (healthy)".to_owned())
+        }
+        (TaskState::Running, Some(HealthStatus::Starting)) => {
+            (Condition::Changing, "running (health: starting)".to_owned())
+        }
+        (TaskState::Running, Some(HealthStatus::Unhealthy)) => {
+            let reason = container.unhealthy_reason.as_deref();
+            (Condition::Failed, reason.unwrap_or("unhealthy").to_owned())
+        }
+        (TaskState::Complete | TaskState::Shutdown, _) => (Condition::Idle, reason()),
+        (state, _) if state.is_terminal() => (Condition::Failed, reason()),
+        _ => (Condition::Changing, reason()),
+    };
+    Row {
+        key: container.id.to_string(),
+        cells: vec![
+            container.name.clone(),
+            container.node.clone().unwrap_or_default(),
+            container.restarts.to_string(),
+            state,
+        ],
+        condition,
+        service: None,
+        containers: std::slice::from_ref(container),
+    }
+}
+
+fn node_row(node: &NodeView) -> Row<'_> {
+    let lower = |value: &dyn std::fmt::Debug| format!("{value:?}").to_lowercase();
+    Row {
+        key: node.id.to_string(),
+        cells: vec![
+            node.hostname.clone(),
+            match node.manager {
+                None | Some(ManagerStatus::Reachable) => node.role.to_string(),
+                Some(status) => format!("manager ({})", status.as_str().to_lowercase()),
+            },
+            lower(&node.availability),
+            node.running.to_string(),
+            (node.cpu_millis / 1000).to_string(),
+            output::binary_size(node.memory),
+            match node.status_reason.as_str() {
+                "" => with_reason(&lower(&node.status), &node.condition_names()),
+                reason => with_reason(&lower(&node.status), reason),
+            },
+        ],
+        condition: match node.status {
+            NodeState::Ready if node.conditions.is_empty() => Condition::Good,
+            NodeState::Ready | NodeState::Unknown | NodeState::Down => Condition::Failed,
+        },
+        service: None,
+        containers: &[],
+    }
+}
+
+fn health(container: &ContainerStatus) -> Option<HealthStatus> {
+    let health = container.health.as_ref();
+    let health = health.filter(|_| container.state == TaskState::Running);
+    health.map(|health| health.status)
+}
+
+fn with_reason(state: &str, reason: &str) -> String {
+    match reason {
+        "" => state.to_owned(),
+        reason => format!("{state}: {reason}"),
+    }
+}

@@ -1,0 +1,510 @@
+//! `down`: stops a stack's containers and removes them, along with its networks, volumes and
+//! images.
+//!
+//! The wait is bounded. If resources remain some time after the last container should have been
+//! removed, the error lists them and explains why.
+
+mod remaining;
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use hyper::Method;
+use scheduler::control_plane::command::Dependencies;
+use scheduler::status::{ResourceStatus, ServiceStatus, StackStatus};
+use wharfie_api_types::docker::container::ContainerSummary;
+use wharfie_api_types::docker::inspect::ContainerInspect;
+use wharfie_api_types::x::stack::DownRequest;
+use wharfie_client::{Client, escape};
+use wharfie_model::content_template::may_become;
+use wharfie_model::quantity::plural;
+use wharfie_output as output;
+
+use super::CommandResult;
+use crate::converge;
+use crate::converge::{Convergence, overtaken, stack_path};
+use crate::deploy;
+use crate::docker;
+use crate::error::CliError;
+use crate::progress::{EventStatus, Intent, Progress, ProgressEvent, StatusDiff};
+use crate::project::{Context, OrphanSelection, ProjectNames, ServiceSelection};
+
+/// Time allowed for the removal on top of the containers' stop timeouts.
+/// [`REMOVAL_TIMEOUT_VARIABLE`] overrides it, in seconds.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
+
+const REMOVAL_TIMEOUT_VARIABLE: &str = "WHARFIE_DOWN_TIMEOUT";
+
+/// Timeout for a status request to the node.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Stop and remove containers, networks
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Args {
+    /// Remove named volumes that are not external, and anonymous volumes attached to containers
+    #[arg(short, long)]
+    volumes: bool,
+    /// Remove images used by services; `local` removes only images that don't have a custom tag
+    #[arg(long, value_enum, value_name = "WHICH")]
+    rmi: Option<Images>,
+    /// Remove containers for services not defined in the Compose file
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Specify a shutdown timeout in seconds
+    #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
+    timeout: Option<i64>,
+    /// Services to remove [default: all, including networks]
+    services: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Images {
+    // The images of all services
+    All,
+    // Only images without a custom name, which only a build produces
+    Local,
+}
+
+impl Args {
+    pub(crate) async fn run(mut self, context: &Context) -> CommandResult {
+        let names = context.project_names()?;
+        let project = names.name.clone();
+        let Some(client) = context.existing_node().await? else {
+            return Ok(nothing_to_remove(&project));
+        };
+        let before = converge::status(&client, &project).await?;
+        let of_services = self
+            .volumes_of_services(context, &client, &names, &before)
+            .await?;
+        if is_empty(&before, &self, false) && of_services.is_empty() {
+            if !warn_of_kept_networks(&before) {
+                nothing_to_remove(&project);
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+        names.check(&self.services, |name| {
+            before.services.iter().any(|service| service.name == name)
+        })?;
+        let orphans = OrphanSelection::from_flag(self.remove_orphans);
+        if self.services.is_empty() && orphans == OrphanSelection::Exclude {
+            warn_of_orphans(&names, &before);
+        }
+        let is_partial = !self.services.is_empty();
+        let deployed = deploy::with_containers_or_schedule(&before);
+        match names.select(&self.services, deployed, orphans) {
+            Some(services) => self.services = services,
+            // An earlier `down` has removed the containers.
+            None => {
+                let networks = existing(&names.networks, &before.networks);
+                let mut volumes = existing_volumes(names.volumes.iter().flatten(), &before);
+                volumes.retain(|_| self.volumes);
+                if networks.is_empty() && volumes.is_empty() {
+                    return Ok(nothing_to_remove(&project));
+                }
+                if context.global.dry_run {
+                    preview_resources(&networks, &volumes);
+                    return Ok(ExitCode::SUCCESS);
+                }
+                let mut progress = context.progress("Running");
+                remove_resources(&client, Kind::Network, &networks, &mut progress).await;
+                remove_resources(&client, Kind::Volume, &volumes, &mut progress).await;
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
+        // While other Compose files of the project still have containers, remove only this file's
+        // networks.
+        let own_networks = if is_partial || self.services.is_empty() {
+            Vec::new()
+        } else {
+            existing(&names.networks, &before.networks)
+        };
+        // Keep the volumes of the project's other Compose files, and remove this file's volumes by
+        // name.
+        let own_volumes = if is_partial {
+            Some(of_services)
+        } else {
+            self.own_volumes(&names, &before)
+        };
+        if context.global.dry_run {
+            self.preview(&before, &own_networks, own_volumes.as_deref());
+            return Ok(ExitCode::SUCCESS);
+        }
+        let services = deploy::existing(&self.services, &before);
+        if is_partial && services.is_empty() {
+            // An earlier `down` has removed their containers. An empty list would mean the whole project.
+            let volumes = own_volumes.as_deref().unwrap_or_default();
+            remove_resources(
+                &client,
+                Kind::Volume,
+                volumes,
+                &mut context.progress("Running"),
+            )
+            .await;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let request = DownRequest {
+            services,
+            volumes: self.volumes,
+            keep_named_volumes: own_volumes.is_some(),
+            timeout: self.timeout,
+        };
+        let path = stack_path(&project, "/down");
+        let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
+        let mut status_diff = StatusDiff::new(&before, Intent::Stop);
+        let mut progress = context.progress("Running");
+        let removes_networks = |stack: &StackStatus| {
+            let mut networks = before.networks.iter();
+            networks.any(|network| stack.removing_networks.contains(&network.name))
+        };
+        let keeps_volumes = own_volumes.is_some();
+        let goal = |stack: &StackStatus| {
+            if is_empty(stack, &self, keeps_volumes) && !removes_networks(stack) {
+                Convergence::Reached
+            } else {
+                overtaken::fail_if_started(Convergence::Pending, stack, &self.services)
+            }
+        };
+        let converging = converge::converge(
+            &client,
+            &project,
+            accepted.revision,
+            &mut status_diff,
+            &mut progress,
+            goal,
+        );
+        let timeout = context
+            .seconds(REMOVAL_TIMEOUT_VARIABLE)
+            .unwrap_or(REMOVAL_TIMEOUT);
+        let bounded = async {
+            tokio::select! {
+                done = converging => done.map_err(CliError::from),
+                waited = self.sleep_until_overdue(&client, &before, timeout) => {
+                    Err(timeout_error(&client, &project, waited).await)
+                }
+            }
+        };
+        let (convergence, after) = deploy::interruptible(bounded).await?;
+        overtaken::check(&convergence, &after, &self.services)?;
+        warn_of_kept_networks(&after);
+        remove_resources(&client, Kind::Network, &own_networks, &mut progress).await;
+        if let Some(volumes) = &own_volumes {
+            remove_resources(&client, Kind::Volume, volumes, &mut progress).await;
+        }
+        if let Some(which) = self.rmi {
+            self.remove_images(&client, which, &before, &mut progress)
+                .await;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints what the command would remove. `own_networks` and `own_volumes` are the resources
+    /// that it removes by name.
+    fn preview(
+        &self,
+        stack: &StackStatus,
+        own_networks: &[String],
+        own_volumes: Option<&[String]>,
+    ) {
+        let is_whole = self.services.is_empty();
+        let services = stack.services.iter();
+        for service in services.filter(|service| is_whole || self.services.contains(&service.name))
+        {
+            if service.job.is_some() {
+                output::would(format!("remove the schedule of {}", service.name));
+            }
+            for container in &service.containers {
+                deploy::preview_removal(&container.name, self.volumes);
+            }
+        }
+        let of_project = |resources: &[ResourceStatus]| -> Vec<String> {
+            let removed = resources
+                .iter()
+                .filter(|resource| is_whole && !is_kept(resource));
+            removed.map(|resource| resource.name.clone()).collect()
+        };
+        let mut networks = of_project(&stack.networks);
+        networks.extend_from_slice(own_networks);
+        let mut volumes = own_volumes.map_or_else(|| of_project(&stack.volumes), <[_]>::to_vec);
+        volumes.retain(|_| self.volumes);
+        preview_resources(&networks, &volumes);
+        for image in self.rmi.iter().flat_map(|which| self.images(*which, stack)) {
+            output::would(format!("remove image {image}"));
+        }
+    }
+
+    /// Returns the volumes to remove by name, if other Compose files of the project have volumes or
+    /// containers that must be kept. Returns `None` if the node can remove all of the project's
+    /// volumes.
+    fn own_volumes(&self, project: &ProjectNames, stack: &StackStatus) -> Option<Vec<String>> {
+        let own = existing_volumes(project.volumes.as_ref()?, stack);
+        let is_divided = own.len() < stack.volumes.len() || !self.services.is_empty();
+        (self.volumes && is_divided).then_some(own)
+    }
+
+    /// Returns the named volumes that `down -v SERVICE` removes, unless other containers use them.
+    async fn volumes_of_services(
+        &self,
+        context: &Context,
+        client: &Client,
+        project: &ProjectNames,
+        stack: &StackStatus,
+    ) -> Result<Vec<String>, CliError> {
+        if !self.volumes || self.services.is_empty() {
+            return Ok(Vec::new());
+        }
+        let containers = docker::list_containers(client, &project.name).await?;
+        let (own, others): (Vec<_>, Vec<_>) = containers.iter().partition(|container| {
+            !container.is_one_off() && self.services.iter().any(|name| name == container.service())
+        });
+        let names = if project.volumes.is_some() {
+            let selection = ServiceSelection::new(&self.services, Dependencies::Ignore);
+            context
+                .load_names_of(selection)?
+                .own_volumes_of(&self.services)
+        } else {
+            mounted_volumes(&own)
+        };
+        let mut volumes = existing_volumes(&names, stack);
+        if context.global.dry_run {
+            let in_use = mounted_volumes(&others);
+            volumes.retain(|name| !in_use.contains(name));
+        }
+        Ok(volumes)
+    }
+
+    /// Sleeps until the removal is overdue, and returns how long that took.
+    async fn sleep_until_overdue(
+        &self,
+        client: &Client,
+        before: &StackStatus,
+        timeout: Duration,
+    ) -> Duration {
+        tokio::time::sleep(timeout).await;
+        let grace = match self.timeout {
+            Some(seconds) => match u64::try_from(seconds) {
+                Ok(seconds) => Duration::from_secs(seconds),
+                // Without a timeout, a container is never killed and may run forever.
+                Err(_) => return std::future::pending().await,
+            },
+            None => longest_stop_timeout(client, before).await,
+        };
+        tokio::time::sleep(grace).await;
+        timeout + grace
+    }
+
+    /// Returns the images that `--rmi` removes.
+    fn images<'a>(&self, which: Images, before: &'a StackStatus) -> Vec<&'a str> {
+        let in_scope = |name: &String| self.services.is_empty() || self.services.contains(name);
+        // A service without `image` is built under this name.
+        let is_unnamed = |service: &ServiceStatus| {
+            let name = format!("{}-{}", before.name, service.name);
+            service
+                .image
+                .strip_suffix(":latest")
+                .unwrap_or(&service.image)
+                == name
+        };
+        let mut images: Vec<&str> = before
+            .services
+            .iter()
+            .filter(|service| in_scope(&service.name))
+            .filter(|service| which == Images::All || is_unnamed(service))
+            .map(|service| service.image.as_str())
+            .filter(|image| !image.is_empty())
+            .collect();
+        images.sort_unstable();
+        images.dedup();
+        images
+    }
+
+    async fn remove_images(
+        &self,
+        client: &Client,
+        which: Images,
+        before: &StackStatus,
+        progress: &mut Progress,
+    ) {
+        for image in self.images(which, before) {
+            let path = format!("/images/{image}");
+            let removed = client.call(Method::DELETE, &path).await;
+            let (text, status, details) = match removed {
+                Ok(()) => ("Removed", EventStatus::Done, String::new()),
+                Err(error) if error.status() == Some(404) => continue,
+                // Another stack uses it.
+                Err(error) => ("Kept", EventStatus::Warning, error.to_string()),
+            };
+            progress.show(ProgressEvent {
+                id: format!("Image {image}"),
+                text,
+                status,
+                details,
+                bytes: None,
+            });
+        }
+        progress.redraw();
+    }
+}
+
+/// A kind of resource that is removed by its name.
+#[derive(Clone, Copy)]
+enum Kind {
+    Network,
+    Volume,
+}
+
+/// Returns the names of the `own` resources that exist.
+fn existing<'a>(
+    own: impl IntoIterator<Item = &'a String>,
+    resources: &[ResourceStatus],
+) -> Vec<String> {
+    let exists = |name: &&String| resources.iter().any(|resource| resource.name == **name);
+    own.into_iter().filter(exists).cloned().collect()
+}
+
+/// Returns the stack's volumes that match one of the `declared` names. A templated name matches
+/// multiple volumes.
+fn existing_volumes<'a>(
+    declared: impl IntoIterator<Item = &'a String> + Clone,
+    stack: &StackStatus,
+) -> Vec<String> {
+    let is_declared = |name: &&String| {
+        (declared.clone().into_iter()).any(|own| own == *name || may_become(own, name))
+    };
+    let names = stack.volumes.iter().map(|volume| &volume.name);
+    names.filter(is_declared).cloned().collect()
+}
+
+fn mounted_volumes(containers: &[&ContainerSummary]) -> BTreeSet<String> {
+    let mounts = containers.iter().flat_map(|container| &container.mounts);
+    let volumes = mounts.filter(|mount| mount.kind == "volume");
+    volumes.map(|mount| mount.name.clone()).collect()
+}
+
+fn preview_resources(networks: &[String], volumes: &[String]) {
+    for network in networks {
+        output::would(format!("remove network {network}"));
+    }
+    for volume in volumes {
+        output::would(format!("remove volume {volume}"));
+    }
+}
+
+async fn remove_resources(client: &Client, kind: Kind, names: &[String], progress: &mut Progress) {
+    let (title, collection) = match kind {
+        Kind::Network => ("Network", "networks"),
+        Kind::Volume => ("Volume", "volumes"),
+    };
+    for name in names {
+        let path = format!("/{collection}/{}", escape(name));
+        let (text, status, details) = match client.call(Method::DELETE, &path).await {
+            Ok(()) => ("Removed", EventStatus::Done, String::new()),
+            Err(error) if error.status() == Some(404) => continue,
+            Err(error) => ("Kept", EventStatus::Warning, error.to_string()),
+        };
+        progress.show(ProgressEvent {
+            id: format!("{title} {name}"),
+            text,
+            status,
+            details,
+            bytes: None,
+        });
+    }
+    progress.redraw();
+}
+
+/// Returns the longest stop timeout of the stack's containers. A container that is already gone
+/// counts as zero.
+async fn longest_stop_timeout(client: &Client, stack: &StackStatus) -> Duration {
+    let mut longest = 0;
+    for container in stack
+        .services
+        .iter()
+        .flat_map(|service| &service.containers)
+    {
+        let path = format!("/containers/{}/json", container.id);
+        let inspected = tokio::time::timeout(
+            STATUS_TIMEOUT,
+            client.get_optional::<ContainerInspect>(&path),
+        )
+        .await;
+        if let Ok(Ok(Some(inspected))) = inspected {
+            let seconds = inspected.config.stop_timeout.unwrap_or(10);
+            longest = longest.max(seconds.max(0).unsigned_abs());
+        }
+    }
+    Duration::from_secs(longest)
+}
+
+/// Returns the error for a removal that timed out, listing the remaining resources and the node's
+/// errors.
+async fn timeout_error(client: &Client, project: &str, waited: Duration) -> CliError {
+    let seconds = waited.as_secs();
+    let status = tokio::time::timeout(STATUS_TIMEOUT, converge::status(client, project)).await;
+    let remaining = match status {
+        Ok(Ok(stack)) => remaining::describe(&stack),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the node is not responding".to_owned(),
+    };
+    CliError::new(format!(
+        "project \"{project}\" was not removed within {}: {remaining}",
+        plural(seconds, "second")
+    ))
+    .hint("The node keeps trying. Check its log, or run `wharfie down` again to keep waiting.")
+}
+
+/// Warns about services that are not in the Compose files, and are therefore kept along with the
+/// networks.
+fn warn_of_orphans(project: &ProjectNames, stack: &StackStatus) {
+    let orphans: Vec<&str> = deploy::with_containers_or_schedule(stack)
+        .filter(|name| project.is_orphan(name))
+        .collect();
+    if !orphans.is_empty() {
+        output::note(format!(
+            "warning: found orphan containers ({}) for project \"{}\"; they and the networks are kept: \
+             remove them with `--remove-orphans`",
+            orphans.join(", "),
+            project.name
+        ));
+    }
+}
+
+fn nothing_to_remove(project: &str) -> ExitCode {
+    output::note(format!(
+        "warning: no resource found to remove for project \"{project}\""
+    ));
+    ExitCode::SUCCESS
+}
+
+/// Returns whether the removed stack's network is still in use by others.
+fn is_kept(network: &ResourceStatus) -> bool {
+    !network.users.is_empty()
+}
+
+/// Warns about networks that are kept, and returns whether there are any.
+fn warn_of_kept_networks(stack: &StackStatus) -> bool {
+    let kept = stack.networks.iter().filter(|network| is_kept(network));
+    for network in kept.clone() {
+        let users = network.users.join(", ");
+        output::note(format!(
+            "warning: network {} was not removed: it is still in use by {users}",
+            network.name
+        ));
+    }
+    kept.count() > 0
+}
+
+/// Returns whether nothing is left to remove.
+fn is_empty(stack: &StackStatus, args: &Args, keeps_volumes: bool) -> bool {
+    let in_scope = |name: &String| args.services.is_empty() || args.services.contains(name);
+    let containers = stack
+        .services
+        .iter()
+        .filter(|service| in_scope(&service.name))
+        .flat_map(|service| &service.containers);
+    let leaves_networks = !args.services.is_empty();
+    containers.count() == 0
+        && (leaves_networks || stack.networks.iter().all(is_kept))
+        && (leaves_networks || keeps_volumes || !args.volumes || stack.volumes.is_empty())
+}

@@ -1,0 +1,126 @@
+//! `join` and `leave`: adds this host to a cluster, or removes it.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use hyper::Method;
+use scheduler::control_plane::command::Force;
+use wharfie_api_types::x::cluster::{ClusterInfo, JoinRequest, JoinResponse, LeaveRequest};
+use wharfie_api_types::x::stack::StackSummary;
+use wharfie_client::Client;
+use wharfie_model::node::Role;
+use wharfie_output as output;
+
+use super::CommandResult;
+use super::node::wait_for_vote;
+use super::resource::AvailabilityArg;
+use crate::error::CliError;
+use crate::project::Context;
+
+/// Timeout for the node to start. A node with many containers takes seconds.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Join a cluster as a worker or manager
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Join token, as printed by `wharfie cluster join-token`; determines the node's
+    /// role
+    #[arg(long)]
+    token: String,
+    /// Manager address, as HOST or HOST:PORT; if it does not respond, the next one is tried
+    #[arg(required = true, value_name = "ADDRESS")]
+    managers: Vec<String>,
+    /// Advertised address [default: the local address used to reach the manager]
+    #[arg(long, value_name = "ADDRESS")]
+    advertise_addr: Option<String>,
+    /// Address to listen on for other nodes [default: 0.0.0.0:2377]
+    #[arg(long, value_name = "ADDRESS")]
+    listen_addr: Option<String>,
+    /// Availability of the node
+    #[arg(long, value_enum, default_value = "active")]
+    availability: AvailabilityArg,
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let client = context.node().await?;
+        let request = JoinRequest {
+            token: self.token,
+            managers: self.managers,
+            listen: self.listen_addr,
+            advertise: self.advertise_addr,
+            availability: self.availability.into(),
+        };
+        let joined: JoinResponse = client
+            .send_json(Method::POST, "/x/cluster/join", &request)
+            .await?;
+        wait_until(&client, |info| info.id == joined.cluster).await?;
+        let role = joined.role;
+        if role == Role::Manager {
+            wait_for_vote(&client, "self").await;
+        }
+        output::line(format!("This node joined the cluster as a {role}."));
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Leave the cluster
+#[derive(Debug, clap::Args)]
+pub(crate) struct LeaveArgs {
+    /// Force this node to leave the cluster, ignoring warnings
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl LeaveArgs {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let client = context.client().await?;
+        let force = if self.force { Force::Yes } else { Force::No };
+        client
+            .send(Method::POST, "/x/cluster/leave", &LeaveRequest { force })
+            .await?;
+        wait_until(&client, |info| info.id.is_empty()).await?;
+        output::line("This node left the cluster.");
+        // The message is best effort: the node has left either way.
+        let kept = client.get::<Vec<StackSummary>>("/x/stacks").await;
+        if let Some(kept) = kept.ok().filter(|kept| !kept.is_empty()) {
+            let names: Vec<String> = kept.into_iter().map(|stack| stack.name).collect();
+            output::note(format!(
+                "It was the last manager, and keeps running these projects: {}. `wharfie -p NAME down` removes one.",
+                names.join(", ")
+            ));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Waits until the node has restarted and responds again.
+pub(super) async fn wait_for_restart(client: &Client) -> Result<(), CliError> {
+    // The node may not have stopped yet, and would respond with its pre-restart state.
+    tokio::time::sleep(POLL_INTERVAL * 10).await;
+    wait_until(client, |_| true).await
+}
+
+/// Waits until the restarted node reports the desired state.
+async fn wait_until(
+    client: &Client,
+    is_wanted: impl Fn(&ClusterInfo) -> bool,
+) -> Result<(), CliError> {
+    let started = Instant::now();
+    loop {
+        if let Ok(info) = client.get::<ClusterInfo>("/x/cluster").await
+            && is_wanted(&info)
+        {
+            return Ok(());
+        }
+        if started.elapsed() > START_TIMEOUT {
+            return Err(CliError::new(format!(
+                "the node is not responding {} s after its restart",
+                START_TIMEOUT.as_secs()
+            ))
+            .hint("See its log: agent.log in the data root, or `journalctl -u wharfie`."));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,292 @@
+//! `pull`: pulls the images of services.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use clap::ValueEnum;
+use futures::StreamExt;
+use wharfie_api_types::docker::image::ImageSummary;
+use wharfie_api_types::docker::progress::ProgressMessage;
+use wharfie_client::{ApiError, Client, credentials, url};
+use wharfie_compose::{Purpose, Steps};
+use wharfie_model::container::{ContainerSpec, PullPolicy};
+use wharfie_output as output;
+
+use super::CommandResult;
+use super::resource::repository_and_tag;
+use crate::deploy;
+use crate::error::CliError;
+use crate::progress::{EventStatus, Progress, ProgressEvent};
+use crate::project::{Context, ServiceSelection, Warnings, dependencies};
+
+/// Pull service images
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Continue if an image cannot be pulled
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Ignore images that can be built
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Pull without printing progress information
+    #[arg(short, long)]
+    quiet: bool,
+    /// Also pull services declared as dependencies
+    #[arg(long)]
+    include_deps: bool,
+    /// Apply pull policy
+    #[arg(long, value_enum, default_value = "always")]
+    policy: PullPolicyArg,
+    /// Services whose images to pull [default: all]
+    services: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum PullPolicyArg {
+    Always,
+    // Only images that the node does not have
+    Missing,
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let selection = ServiceSelection::new(&self.services, dependencies(!self.include_deps));
+        // Secrets, and errors that prevent services from running, are irrelevant to a pull.
+        let steps = Steps {
+            purpose: Purpose::Images,
+            ..Steps::default()
+        };
+        let project = context.load(selection, steps, Warnings::Hidden)?;
+        let client = context.node().await?;
+        let built = project.built_services();
+        let mut images = Vec::new();
+        for (name, service) in &project.stack.services {
+            let image = service.container.image.as_str();
+            match built.get(name) {
+                Some(false) => output::note(format!(
+                    "Service {name} Skipped: its image is built locally, and is in no registry"
+                )),
+                Some(true) if self.ignore_buildable => {}
+                Some(true) | None if image.is_empty() => {}
+                Some(true) | None => images.push(image),
+            }
+        }
+        images.sort_unstable();
+        images.dedup();
+        if self.policy == PullPolicyArg::Missing && context.existing_node().await?.is_some() {
+            retain_missing(&client, &mut images).await?;
+        }
+        if context.global.dry_run {
+            (images.iter()).for_each(|image| output::would(format!("pull {image}")));
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut progress = if self.quiet {
+            Progress::Quiet
+        } else {
+            context.progress("Pulling")
+        };
+        let failures = deploy::interruptible(pull_all(
+            &client,
+            &images,
+            context.parallel(),
+            &mut progress,
+        ))
+        .await?;
+        if failures.is_empty() || self.ignore_pull_failures {
+            for failure in &failures {
+                output::note(format!("warning: {failure}"));
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+        Err(CliError::new(failures.join("\n")))
+    }
+}
+
+/// Removes from the list the images that the node already has.
+async fn retain_missing(client: &Client, images: &mut Vec<&str>) -> Result<(), CliError> {
+    let present: Vec<ImageSummary> = client.get("/images/json").await?;
+    images.retain(|image| !present.iter().any(|other| has_tag(other, image)));
+    Ok(())
+}
+
+/// Pulls service images before `up`, at most `--parallel` at a time. Without that limit, each node
+/// pulls an image on demand when a container needs it.
+pub(super) async fn pull_ahead<'a>(
+    context: &Context,
+    client: &Client,
+    containers: impl Iterator<Item = &'a ContainerSpec>,
+    policy: Option<PullPolicy>,
+    quiet: bool,
+) -> Result<(), CliError> {
+    let (mut missing, mut images) = (Vec::new(), Vec::new());
+    for container in containers.filter(|container| !container.image.is_empty()) {
+        match policy.unwrap_or(container.pull_policy) {
+            PullPolicy::Never => {}
+            // The node knows whether the `Every` interval has elapsed.
+            PullPolicy::Missing | PullPolicy::Every(_) => missing.push(container.image.as_str()),
+            PullPolicy::Always => images.push(container.image.as_str()),
+        }
+    }
+    retain_missing(client, &mut missing).await?;
+    images.append(&mut missing);
+    images.sort_unstable();
+    images.dedup();
+    if images.is_empty() {
+        return Ok(());
+    }
+    let mut progress = if quiet {
+        Progress::Quiet
+    } else {
+        context.progress("Pulling")
+    };
+    let pulls = pull_all(client, &images, context.parallel(), &mut progress);
+    let failures = deploy::interruptible(pulls).await?;
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(failures.join("\n")))
+}
+
+fn has_tag(image: &ImageSummary, name: &str) -> bool {
+    let (repository, tag) = repository_and_tag(name);
+    match name.split_once('@') {
+        Some((_, digest)) => image
+            .repo_digests
+            .contains(&format!("{repository}@{digest}")),
+        None => image.repo_tags.contains(&format!("{repository}:{tag}")),
+    }
+}
+
+/// Pulls images, at most `max_parallel` at a time, and returns the errors.
+async fn pull_all(
+    client: &Client,
+    images: &[&str],
+    max_parallel: usize,
+    progress: &mut Progress,
+) -> Result<Vec<String>, CliError> {
+    let (event_tx, mut event_rx) = tokio::sync::mpsc::unbounded_channel();
+    let pulls = images.iter().map(move |image| {
+        let event_tx = event_tx.clone();
+        async move {
+            let report = |event: ProgressEvent| {
+                // The receiver lives as long as the pulls.
+                let _ = event_tx.send(event);
+            };
+            match pull(client, image, None, &report).await {
+                Ok(()) => {
+                    report(event(image, "Pulled", EventStatus::Done, String::new()));
+                    None
+                }
+                Err(error) => {
+                    report(event(image, "Error", EventStatus::Error, error.to_string()));
+                    Some(format!("cannot pull {image}: {error}"))
+                }
+            }
+        }
+    });
+    // `buffered` preallocates for its limit, which could be arbitrarily large.
+    let max_parallel = max_parallel.clamp(1, images.len().max(1));
+    let pulls = futures::stream::iter(pulls)
+        .buffered(max_parallel)
+        .collect::<Vec<_>>();
+    let mut frames = tokio::time::interval(std::time::Duration::from_millis(100));
+    tokio::pin!(pulls);
+    let failures = loop {
+        tokio::select! {
+            biased;
+            Some(event) = event_rx.recv() => progress.show_failed(event),
+            failures = &mut pulls => break failures,
+            _ = frames.tick() => progress.redraw(),
+        }
+    };
+    while let Ok(event) = event_rx.try_recv() {
+        progress.show_failed(event);
+    }
+    progress.redraw();
+    Ok(failures.into_iter().flatten().collect())
+}
+
+/// The error of a pull.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PullError {
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Pulls one image for the given platform (by default the node's platform), and shows the progress.
+pub(super) async fn pull_one(
+    context: &Context,
+    client: &Client,
+    image: &str,
+    platform: Option<&str>,
+    quiet: bool,
+) -> Result<(), CliError> {
+    context.unless_dry_run(format!("pull {image}"))?;
+    let progress = std::cell::RefCell::new(context.progress("Pulling"));
+    let show = |event: ProgressEvent| {
+        if !quiet {
+            let mut progress = progress.borrow_mut();
+            progress.show(event);
+            progress.redraw();
+        }
+    };
+    deploy::interruptible(pull(client, image, platform, &show)).await
+}
+
+/// Pulls one image, and reports the progress.
+pub(crate) async fn pull(
+    client: &Client,
+    image: &str,
+    platform: Option<&str>,
+    report: &dyn Fn(ProgressEvent),
+) -> Result<(), PullError> {
+    report(event(image, "Pulling", EventStatus::Working, String::new()));
+    let (repository, tag) = match image.split_once('@') {
+        Some((repository, digest)) => (repository.to_owned(), digest.to_owned()),
+        None => repository_and_tag(image),
+    };
+    let mut query = vec![("fromImage", repository.as_str()), ("tag", tag.as_str())];
+    query.extend(platform.map(|platform| ("platform", platform)));
+    let path = url("/images/create", &query);
+    let headers = [("X-Registry-Auth", credentials::for_image(image))];
+    let mut lines = client
+        .post_lines::<ProgressMessage>(&path, &headers, None)
+        .await?;
+    let mut layers: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+    while let Some(line) = lines.next().await? {
+        if !line.error.is_empty() {
+            return Err(PullError::Refused(line.error));
+        }
+        if line.status == "Downloading" && line.total_bytes() > 0 {
+            let progress = (line.current_bytes(), line.total_bytes());
+            layers.insert(line.id, progress);
+        }
+        let (current, total) = layers
+            .values()
+            .fold((0, 0), |sum, layer| (sum.0 + layer.0, sum.1 + layer.1));
+        if total > 0 {
+            let details = format!(
+                "{} / {}",
+                output::decimal_size(current),
+                output::decimal_size(total)
+            );
+            report(ProgressEvent {
+                bytes: Some((current, total)),
+                ..event(image, "Pulling", EventStatus::Working, details)
+            });
+        }
+    }
+    Ok(())
+}
+
+fn event(image: &str, text: &'static str, status: EventStatus, details: String) -> ProgressEvent {
+    ProgressEvent {
+        id: format!("Image {image}"),
+        text,
+        status,
+        details,
+        bytes: None,
+    }
+}

@@ -1,0 +1,158 @@
+//! `rm`: removes stopped containers.
+
+use std::io::{self, BufRead};
+use std::process::ExitCode;
+
+use hyper::Method;
+use scheduler::status::{ContainerStatus, StackStatus};
+use wharfie_api_types::x::stack::ServicesRequest;
+use wharfie_client::Client;
+use wharfie_model::id::ContainerId;
+use wharfie_output as output;
+
+use super::CommandResult;
+use crate::converge;
+use crate::converge::{Convergence, overtaken, stack_path};
+use crate::deploy;
+use crate::progress::{Intent, StatusDiff};
+use crate::project::{Context, OrphanSelection};
+
+/// Remove stopped service containers
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Don't ask to confirm removal
+    #[arg(short, long)]
+    force: bool,
+    /// Stop the containers, if required, before removing
+    #[arg(short, long)]
+    stop: bool,
+    /// Remove any anonymous volumes attached to containers
+    #[arg(short, long)]
+    volumes: bool,
+    /// Services whose containers are removed [default: all]
+    services: Vec<String>,
+}
+
+impl Args {
+    /// Returns the arguments for `rm --force --stop SERVICES`.
+    pub(super) fn forced(services: Vec<String>) -> Self {
+        Self {
+            force: true,
+            stop: true,
+            volumes: false,
+            services,
+        }
+    }
+
+    pub(crate) async fn run(mut self, context: &Context) -> CommandResult {
+        let names = context.project_names()?;
+        let project = names.name.clone();
+        let Some(client) = context.existing_node().await? else {
+            return Ok(nothing_to_remove());
+        };
+        let before = converge::status(&client, &project).await?;
+        names.check(&self.services, |name| {
+            before.services.iter().any(|service| service.name == name)
+        })?;
+        match names.select(
+            &self.services,
+            deploy::with_containers(&before),
+            OrphanSelection::Exclude,
+        ) {
+            Some(services) => self.services = services,
+            None => return Ok(nothing_to_remove()),
+        }
+        self.remove(context, &client, &before).await
+    }
+
+    /// Removes the containers of the selected services, and waits until they are gone.
+    pub(super) async fn remove(
+        &self,
+        context: &Context,
+        client: &Client,
+        before: &StackStatus,
+    ) -> CommandResult {
+        let containers = self.containers_to_remove(before);
+        if containers.is_empty() {
+            return Ok(nothing_to_remove());
+        }
+        let names: Vec<&str> = (containers.iter())
+            .map(|container| container.name.as_str())
+            .collect();
+        if context.global.dry_run {
+            (names.iter()).for_each(|name| deploy::preview_removal(name, self.volumes));
+            return Ok(ExitCode::SUCCESS);
+        }
+        if !self.force && !confirm(&names) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        let ids: Vec<ContainerId> = (containers.iter())
+            .map(|container| container.id.clone())
+            .collect();
+        let request = ServicesRequest {
+            services: deploy::existing(&self.services, before),
+            volumes: self.volumes,
+            stop: self.stop,
+            ..ServicesRequest::default()
+        };
+        let path = stack_path(&before.name, "/rm");
+        let accepted = deploy::send_request(client, Method::POST, &path, &request).await?;
+        let mut status_diff = StatusDiff::new(before, Intent::Stop);
+        let mut progress = context.progress("Removing");
+        let stopped = before.services.iter().filter(|service| {
+            let is_removed = |container: &ContainerStatus| ids.contains(&container.id);
+            self.stop && service.job.is_none() && service.containers.iter().any(is_removed)
+        });
+        let scales = overtaken::Scales::of(stopped.map(|it| it.name.as_str()).collect());
+        let goal = |stack: &StackStatus| {
+            scales.observe(stack);
+            let exists = stack
+                .services
+                .iter()
+                .flat_map(|service| &service.containers)
+                .any(|container| ids.contains(&container.id));
+            if exists {
+                Convergence::Pending
+            } else {
+                Convergence::Reached
+            }
+        };
+        let converging = converge::converge(
+            client,
+            &before.name,
+            accepted.revision,
+            &mut status_diff,
+            &mut progress,
+            goal,
+        );
+        let (convergence, status) = deploy::interruptible(converging).await?;
+        scales.check(&convergence, &status)?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Returns the containers to remove. As in Docker Compose, containers created by `run` are
+    /// kept.
+    fn containers_to_remove<'a>(&self, stack: &'a StackStatus) -> Vec<&'a ContainerStatus> {
+        stack
+            .services
+            .iter()
+            .filter(|service| self.services.is_empty() || self.services.contains(&service.name))
+            .flat_map(|service| &service.containers)
+            .filter(|container| !container.one_off)
+            .filter(|container| self.stop || container.state.is_terminal())
+            .collect()
+    }
+}
+
+fn nothing_to_remove() -> ExitCode {
+    output::note("No stopped containers");
+    ExitCode::SUCCESS
+}
+
+/// Prompts for confirmation. Without an answer, nothing is removed.
+fn confirm(names: &[&str]) -> bool {
+    output::note(format!("? Going to remove {} [y/N]", names.join(", ")));
+    let mut answer = String::new();
+    let read = io::stdin().lock().read_line(&mut answer);
+    read.is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
+}

@@ -1,0 +1,136 @@
+//! `secret`: manages the secrets and configs that stacks refer to with `external: true`.
+
+use std::fs;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Subcommand;
+use hyper::Method;
+use serde_json::{Value, json};
+use wharfie_api_types::docker::secret::{SecretCreated, SecretInspect, SecretSpec};
+use wharfie_client::escape;
+use wharfie_output as output;
+use wharfie_output::template::{RowFormat, parse_inspect_format};
+
+use super::CommandResult;
+use super::resource::{Filter, filtered, inspect_all, label_list, parse_labels, remove_all};
+use crate::error::CliError;
+use crate::project::Context;
+
+/// Manage external secrets and configs
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Manage configs instead of secrets
+    #[arg(long, global = true)]
+    config: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create a secret from a file or STDIN
+    Create {
+        /// Secret labels (KEY=VALUE); may be repeated
+        #[arg(short, long = "label", value_name = "KEY=VALUE")]
+        labels: Vec<String>,
+        name: String,
+        /// File to read, `-` for STDIN
+        #[arg(default_value = "-")]
+        file: PathBuf,
+    },
+    /// List secrets, including stack secrets
+    #[command(alias = "list")]
+    Ls {
+        /// Filter output based on conditions provided, such as label=KEY; may be repeated
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        filter: Vec<Filter>,
+        /// Only display names
+        #[arg(short, long)]
+        quiet: bool,
+        /// Format output as `table`, `json`, or with a template such as `{{.Name}}`
+        #[arg(long, default_value = "table")]
+        format: RowFormat,
+    },
+    /// Remove one or more secrets
+    Rm {
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+    /// Display detailed information on one or more secrets (never their contents)
+    Inspect {
+        /// Format output with a template such as `{{.Spec.Name}}`, or as `json`
+        #[arg(short, long, value_parser = parse_inspect_format)]
+        format: Option<RowFormat>,
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+}
+
+fn row(secret: &SecretInspect) -> Value {
+    json!({
+        "CreatedAt": secret.created_at,
+        "ID": secret.id,
+        "Labels": label_list(&secret.spec.labels),
+        "Name": secret.spec.name,
+        "UpdatedAt": secret.updated_at,
+    })
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let path = if self.config { "/configs" } else { "/secrets" };
+        match self.command {
+            Command::Create { labels, name, file } => {
+                let body = SecretSpec {
+                    name,
+                    labels: parse_labels(&labels),
+                    data: Some(STANDARD.encode(read(&file)?)),
+                    ..SecretSpec::default()
+                };
+                let client = context.node().await?;
+                let path = format!("{path}/create");
+                let _: SecretCreated = client.send_json(Method::POST, &path, &body).await?;
+                output::line(&body.name);
+                Ok(ExitCode::SUCCESS)
+            }
+            Command::Ls {
+                filter,
+                quiet,
+                format,
+            } => {
+                let secrets: Vec<SecretInspect> = match context.existing_node().await? {
+                    Some(client) => client.get(&filtered(path, &filter)).await?,
+                    None => Vec::new(),
+                };
+                if quiet {
+                    let names = secrets.iter().map(|secret| &secret.spec.name);
+                    names.for_each(output::line);
+                } else {
+                    let rows = secrets.iter().map(row).collect();
+                    output::result(format.list(&[], &["Name", "CreatedAt"], rows)?);
+                }
+                Ok(ExitCode::SUCCESS)
+            }
+            Command::Rm { names } => remove_all(&context.client().await?, path, &names).await,
+            Command::Inspect { format, names } => {
+                let path = |name: &str| format!("{path}/{}", escape(name));
+                inspect_all(&context.client().await?, &names, format.as_ref(), path).await
+            }
+        }
+    }
+}
+
+fn read(file: &Path) -> Result<Vec<u8>, CliError> {
+    let failed =
+        |error: io::Error| CliError::new(format!("cannot read {}: {error}", file.display()));
+    if file != Path::new("-") {
+        return fs::read(file).map_err(failed);
+    }
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes).map_err(failed)?;
+    Ok(bytes)
+}

@@ -1,0 +1,64 @@
+//! `wait`: blocks until the containers of services have stopped.
+
+use futures::future::{select_all, try_join_all};
+use wharfie_api_types::docker::container::{ContainerSummary, WaitResponse};
+use wharfie_output as output;
+
+use super::CommandResult;
+use crate::deploy;
+use crate::docker;
+use crate::error::CliError;
+use crate::exec_session::exit_code;
+use crate::project::Context;
+
+/// Block until containers of the specified services stop, and print their exit codes
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Remove the project when the first container stops
+    #[arg(long)]
+    down_project: bool,
+    #[arg(required = true)]
+    services: Vec<String>,
+}
+
+impl Args {
+    pub(crate) async fn run(self, context: &Context) -> CommandResult {
+        let project = context.project_name()?;
+        let client = context.client().await?;
+        let mut containers = docker::list_containers(&client, &project).await?;
+        containers.retain(|container| self.services.iter().any(|name| name == container.service()));
+        if containers.is_empty() {
+            return Err(CliError::new(format!(
+                "no containers for project \"{project}\""
+            )));
+        }
+        if self.down_project && context.global.dry_run {
+            return super::down::Args::default().run(context).await;
+        }
+        let wait = |container: &ContainerSummary| {
+            let path = format!("/containers/{}/wait", container.id);
+            let (client, name) = (client.clone(), container.name().to_owned());
+            async move {
+                let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
+                let code = lines
+                    .next()
+                    .await?
+                    .map_or(1, |response| response.status_code);
+                output::line(format!(
+                    "container \"{name}\" exited with status code {code}"
+                ));
+                Ok::<_, CliError>(code)
+            }
+        };
+        if self.down_project {
+            let waits = containers.iter().map(|container| Box::pin(wait(container)));
+            let first = async { select_all(waits).await.0 };
+            let code = deploy::interruptible(first).await?;
+            super::down::Args::default().run(context).await?;
+            return Ok(exit_code(i32::try_from(code).unwrap_or(1)));
+        }
+        let codes = deploy::interruptible(try_join_all(containers.iter().map(wait))).await?;
+        let last = codes.last().and_then(|&code| i32::try_from(code).ok());
+        Ok(exit_code(last.unwrap_or(0)))
+    }
+}

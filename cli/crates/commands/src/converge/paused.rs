@@ -1,0 +1,61 @@
+//! Fails a command that starts services if one of their containers is paused, as Docker Compose
+//! 5.5.1 does.
+//!
+//! A stack's status only reveals a pause through a health check, so this module asks the nodes.
+
+use std::time::{Duration, Instant};
+
+use scheduler::status::StackStatus;
+use wharfie_api_types::docker::container::ContainerSummary;
+use wharfie_client::Client;
+use wharfie_model::task::TaskState;
+
+use super::Convergence;
+use crate::docker;
+use crate::error::CliError;
+
+/// Maximum age at which a list of paused containers is considered current.
+const MAX_LIST_AGE: Duration = Duration::from_secs(1);
+
+/// Waits for `converging`, and fails if it has reached its goal with a paused container. `scope` is empty for all services.
+pub(crate) async fn refuse_paused(
+    client: &Client,
+    before: &StackStatus,
+    scope: &[String],
+    converging: impl Future<Output = Result<(Convergence, StackStatus), CliError>>,
+) -> Result<(Convergence, StackStatus), CliError> {
+    let listing = async {
+        let mut containers = (before.services.iter()).flat_map(|service| &service.containers);
+        let has_running = containers.any(|container| container.state == TaskState::Running);
+        let has_none = !has_running || matches!(find(client, before, scope).await, Ok(None));
+        (has_none, Instant::now())
+    };
+    // Run both concurrently, so that the common case is no slower.
+    let (converged, (had_none, listed_at)) = tokio::join!(converging, listing);
+    let (convergence, status) = converged?;
+    // The command may have replaced a paused container, and another container may have been paused
+    // in the meantime.
+    if convergence == Convergence::Reached
+        && (!had_none || listed_at.elapsed() > MAX_LIST_AGE)
+        && let Some(paused) = find(client, before, scope).await?
+    {
+        let (service, name) = (paused.service(), paused.name());
+        let error = CliError::new(format!(
+            "service {service} failed: container {name} is paused"
+        ));
+        return Err(error.hint(format!("Resume it with `wharfie unpause {service}`.")));
+    }
+    Ok((convergence, status))
+}
+
+async fn find(
+    client: &Client,
+    stack: &StackStatus,
+    scope: &[String],
+) -> Result<Option<ContainerSummary>, CliError> {
+    let containers = docker::list_in_states(client, &stack.name, &["paused"]).await?;
+    Ok(containers.into_iter().find(|container| {
+        let is_meant = scope.is_empty() || scope.iter().any(|name| name == container.service());
+        is_meant && !container.is_one_off()
+    }))
+}

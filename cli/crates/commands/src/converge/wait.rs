@@ -1,0 +1,162 @@
+//! Waits for a command's service changes to take effect, implementing `--wait` and
+//! `--wait-timeout`.
+//!
+//! ```text
+//! converge ─► reached ─► new containers without a health check? ─► a later check ─► still up? ─► done
+//!    ▲                                                                  │ restarted
+//!    └──────────────────────────────────────────────────────────────────┘
+//! ```
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use scheduler::status::{ServiceStatus, StackStatus};
+use wharfie_client::Client;
+use wharfie_model::task::TaskState;
+
+use super::baseline::has_long_restart_delay;
+use super::{Convergence, Goal, converge, reached, refuse_paused, status};
+use crate::error::CliError;
+use crate::progress::{Progress, StatusDiff};
+
+/// Delay after which `--wait` rechecks containers without a health check, as Docker Compose does. A
+/// program that fails immediately has failed by then.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(500);
+
+/// A request that the node has accepted, and the limits on waiting for it.
+pub(crate) struct Wait<'a> {
+    pub(crate) client: &'a Client,
+    /// The status before the request.
+    pub(crate) before: &'a StackStatus,
+    /// The first revision that reflects the request.
+    pub(crate) revision: u64,
+    /// The services of the request; empty for all.
+    pub(crate) scope: &'a [String],
+    /// Whether the command starts containers, in which case a paused container is a failure.
+    pub(crate) starts: bool,
+    /// `--wait`: new containers without a health check have to stay up for [`CONFIRMATION_DELAY`].
+    pub(crate) confirms: bool,
+    /// `--wait-timeout`, in seconds.
+    pub(crate) timeout: Option<u64>,
+}
+
+impl Wait<'_> {
+    /// Shows progress until the goal is reached or has failed, and also returns the last status.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the timeout expires or the node does not respond.
+    pub(crate) async fn run(
+        &self,
+        status_diff: &mut StatusDiff,
+        progress: &mut Progress,
+        goal: impl Fn(&StackStatus) -> Convergence,
+    ) -> Result<(Convergence, StackStatus), CliError> {
+        let confirming = async {
+            let confirming = self.confirm(status_diff, progress, &goal);
+            if self.starts {
+                refuse_paused(self.client, self.before, self.scope, confirming).await
+            } else {
+                confirming.await
+            }
+        };
+        let Some(seconds) = self.timeout.filter(|seconds| *seconds > 0) else {
+            return confirming.await;
+        };
+        let limited = tokio::time::timeout(Duration::from_secs(seconds), confirming).await;
+        limited.map_err(|_| CliError::new(format!("application not healthy after {seconds}s")))?
+    }
+
+    async fn confirm(
+        &self,
+        status_diff: &mut StatusDiff,
+        progress: &mut Progress,
+        goal: &dyn Fn(&StackStatus) -> Convergence,
+    ) -> Result<(Convergence, StackStatus), CliError> {
+        let (client, stack) = (self.client, &self.before.name);
+        // A crash loop cannot make this loop endless, because `converge` counts the restarts.
+        loop {
+            let (convergence, first) =
+                converge(client, stack, self.revision, status_diff, progress, goal).await?;
+            if !self.confirms || convergence != Convergence::Reached {
+                return Ok((convergence, first));
+            }
+            if !has_new_unchecked_containers(self.scope, self.before, &first) {
+                return Ok((convergence, first));
+            }
+            tokio::time::sleep(CONFIRMATION_DELAY).await;
+            let later = status(client, stack).await?;
+            let confirmed = reached(&later, self.scope, Goal::Healthy);
+            if matches!(confirmed, Convergence::Failed(_)) {
+                return Ok((confirmed, later));
+            }
+            if !has_restarted(self.scope, &first, &later) {
+                return Ok((convergence, first));
+            }
+        }
+    }
+}
+
+fn is_in(scope: &[String], service: &ServiceStatus) -> bool {
+    scope.is_empty() || scope.contains(&service.name)
+}
+
+/// Returns whether a restart policy has restarted a container between two statuses, or is about to.
+fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -> bool {
+    let known: BTreeSet<_> = earlier
+        .services
+        .iter()
+        .flat_map(|service| &service.containers)
+        .map(|container| &container.task)
+        .collect();
+    later
+        .services
+        .iter()
+        .filter(|service| is_in(scope, service))
+        .flat_map(|service| &service.containers)
+        .filter(|container| !container.one_off)
+        .any(|container| match container.next_attempt {
+            Some(_) => !has_long_restart_delay(container),
+            None => container.restarted_after.is_some() && !known.contains(&container.task),
+        })
+}
+
+/// Returns whether any container without a health check was started or restarted.
+fn has_new_unchecked_containers(
+    scope: &[String],
+    before: &StackStatus,
+    status: &StackStatus,
+) -> bool {
+    let before = before.services.iter();
+    let known: BTreeSet<_> = before
+        .flat_map(|service| &service.containers)
+        // In a crash loop the task exists before it starts, and may be seen running for a moment.
+        .filter(|container| container.state >= TaskState::Running)
+        .filter(|container| container.restarted_after.is_none())
+        .map(|container| &container.task)
+        .collect();
+    status
+        .services
+        .iter()
+        .filter(|service| !service.has_healthcheck && is_in(scope, service))
+        .flat_map(|service| &service.containers)
+        .any(|container| !known.contains(&container.task))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::progress::tests::parse_stack;
+
+    #[test]
+    fn crash_looping_container_is_rechecked() {
+        let running = parse_stack("web:running");
+        let mut restarted = running.clone();
+        restarted.services[0].containers[0].restarted_after = Some("exit code 1".to_owned());
+        let looks_again = |before| has_new_unchecked_containers(&[], before, &running);
+        let in_backoff = parse_stack("web:assigned");
+        assert!(looks_again(&in_backoff));
+        assert!(looks_again(&restarted));
+        assert!(!looks_again(&running));
+    }
+}

@@ -1,0 +1,153 @@
+//! Follows the logs of all of a stack's containers, including containers that start later.
+//!
+//! ```text
+//! StackStatus ─update─► a reader task for each new run ─► one channel ─► LogEvent
+//! ```
+//!
+//! The task ID identifies a new run, so each run is read once. If the stream of a running container
+//! ends (the node was restarted), it is reopened at the position where it ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use scheduler::status::{ContainerStatus, StackStatus};
+use tokio::sync::mpsc;
+use wharfie_client::Client;
+use wharfie_model::id::{ContainerId, TaskId};
+use wharfie_model::task::TaskState;
+
+use super::{Follow, LogLine, LogPosition, LogQuery, LogReader};
+
+/// Capacity of the queue of events to print, each holding the lines of one chunk. With a slow
+/// terminal, the readers block instead of filling memory.
+const EVENT_QUEUE_LEN: usize = 8;
+
+/// An event of a followed container.
+pub(crate) enum LogEvent {
+    Output {
+        container: ContainerId,
+        /// The lines. Never empty.
+        lines: Vec<LogLine>,
+    },
+    /// The log stream has ended.
+    Ended { container: ContainerId },
+}
+
+pub(crate) struct LogFollower {
+    client: Client,
+    /// How far each log has been printed.
+    printed: BTreeMap<ContainerId, LogPosition>,
+    default_since: Option<Timestamp>,
+    /// The last run of each container that was followed.
+    followed: BTreeMap<ContainerId, TaskId>,
+    /// The containers with a reader task.
+    open: BTreeSet<ContainerId>,
+    event_tx: mpsc::Sender<LogEvent>,
+    event_rx: mpsc::Receiver<LogEvent>,
+}
+
+impl LogFollower {
+    pub(crate) fn new(client: Client, default_since: Option<Timestamp>) -> Self {
+        let (event_tx, event_rx) = mpsc::channel(EVENT_QUEUE_LEN);
+        Self {
+            client,
+            printed: BTreeMap::new(),
+            default_since,
+            followed: BTreeMap::new(),
+            open: BTreeSet::new(),
+            event_tx,
+            event_rx,
+        }
+    }
+
+    /// Sets the position where a container's log resumes.
+    pub(crate) fn printed_until(&mut self, container: ContainerId, position: LogPosition) {
+        self.printed.insert(container, position);
+    }
+
+    /// Starts a reader for each selected container with a new run or an interrupted stream.
+    pub(crate) fn update(
+        &mut self,
+        stack: &StackStatus,
+        is_selected: impl Fn(&str, &ContainerStatus) -> bool,
+    ) {
+        for service in &stack.services {
+            for container in &service.containers {
+                let has_run =
+                    container.state >= TaskState::Running && container.state != TaskState::Rejected;
+                let is_new = self.followed.get(&container.id) != Some(&container.task);
+                let is_interrupted =
+                    !container.state.is_terminal() && !self.open.contains(&container.id);
+                if has_run && (is_new || is_interrupted) && is_selected(&service.name, container) {
+                    self.follow(container);
+                }
+            }
+        }
+    }
+
+    /// Returns the next event. Never returns `None`, since the caller knows when all containers
+    /// have exited.
+    pub(crate) async fn next(&mut self) -> Option<LogEvent> {
+        let event = self.event_rx.recv().await?;
+        match &event {
+            LogEvent::Output { container, lines } => {
+                let previous = self.printed.get(container).copied();
+                if let Some(position) = LogPosition::after_all(lines, previous) {
+                    self.printed.insert(container.clone(), position);
+                }
+            }
+            LogEvent::Ended { container } => {
+                self.open.remove(container);
+            }
+        }
+        Some(event)
+    }
+
+    /// Returns whether all of the container's output has been returned.
+    pub(crate) fn is_drained(&self, container: &ContainerId) -> bool {
+        !self.open.contains(container)
+    }
+
+    fn follow(&mut self, container: &ContainerStatus) {
+        // The reader of the previous run has not finished; the next update tries again.
+        if !self.open.insert(container.id.clone()) {
+            return;
+        }
+        self.followed
+            .insert(container.id.clone(), container.task.clone());
+        let printed = self.printed.get(&container.id).copied();
+        let query = LogQuery {
+            since: printed.map(|position| position.at).or(self.default_since),
+            follow: Follow::Yes,
+            ..LogQuery::default()
+        };
+        let client = self.client.clone();
+        let event_tx = self.event_tx.clone();
+        let id = container.id.clone();
+        tokio::spawn(async move {
+            // An unreadable log does not fail the command, since the status still shows the
+            // progress.
+            if let Ok(mut reader) = LogReader::open(&client, id.as_str(), &query).await {
+                // The query repeats the lines that have the position's timestamp.
+                let mut repeated = printed.map_or(0, |position| position.lines);
+                while let Ok(Some(mut lines)) = reader.next().await {
+                    let old = repeated.min(lines.len());
+                    repeated -= old;
+                    lines.drain(..old);
+                    if lines.is_empty() {
+                        continue;
+                    }
+                    let event = LogEvent::Output {
+                        container: id.clone(),
+                        lines,
+                    };
+                    if event_tx.send(event).await.is_err() {
+                        return;
+                    }
+                }
+            }
+            // The receiver is gone only if the command has ended.
+            let _ = event_tx.send(LogEvent::Ended { container: id }).await;
+        });
+    }
+}

@@ -1,0 +1,48 @@
+//! Requests the plan of a deployment, prints it, and stores it in a file.
+
+mod file;
+mod text;
+
+use hyper::Method;
+use scheduler::plan::{self, Plan};
+use wharfie_api_types::x::stack::{DeployRequest, PlanAnswer};
+use wharfie_client::Client;
+use wharfie_output as output;
+
+pub(crate) use self::file::{read, write};
+use crate::converge::stack_path;
+use crate::error::CliError;
+
+pub(crate) fn print(plan: &Plan) {
+    output::result(text::render(plan));
+}
+
+/// Requests the node's plan for a deployment, or the reason it would be rejected.
+pub(crate) async fn ask(client: &Client, request: &DeployRequest) -> Result<PlanAnswer, CliError> {
+    let path = stack_path(&request.stack.name, "/plan");
+    Ok(client.send_json(Method::POST, &path, request).await?)
+}
+
+/// Requests the plan from the node. A host without a node has no state to compare with.
+pub(crate) async fn preview(
+    client: Option<&Client>,
+    request: &DeployRequest,
+) -> Result<PlanAnswer, CliError> {
+    let answer = match client {
+        Some(client) => ask(client, request).await?,
+        None => {
+            let hostname = nix::unistd::gethostname().unwrap_or_default();
+            let hostname = hostname.to_string_lossy().into_owned();
+            let (stack, options) = (request.stack.clone(), request.options.clone());
+            let plan = plan::on_new_host(hostname, stack, options);
+            PlanAnswer {
+                plan: plan.map_err(|error| CliError::new(error.to_string()))?,
+                ..PlanAnswer::default()
+            }
+        }
+    };
+    for warning in &answer.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    Ok(answer)
+}
