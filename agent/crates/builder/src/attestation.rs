@@ -14,7 +14,7 @@ use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format;
 
-use super::solve::Solved;
+use super::solved::Solved;
 use super::{BuildError, Builder, PlatformBuild, sbom};
 
 const PROVENANCE: &str = "https://slsa.dev/provenance/v1";

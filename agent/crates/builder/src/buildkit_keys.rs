@@ -27,9 +27,9 @@ use wharfie_dockerfile::plan::{BuildGraph, Operation, StepId, Use};
 use wharfie_image::{CachedStep, Digest, Link, Records};
 
 use self::op::{Dependency, Input, Op};
-use super::UsedLayers;
-use super::copy::Source;
 use super::key::is_independent;
+use super::source::Source;
+use super::used_layers::UsedLayers;
 
 /// The files of the build that keys depend on.
 pub(super) struct Sources<'a> {

@@ -10,7 +10,6 @@
 
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, readlinkat};
@@ -23,85 +22,21 @@ use wharfie_archive::decompress::decompress;
 use wharfie_archive::path::{ContainerPath, file_type};
 use wharfie_archive::tarball::{Tarball, starts_with_header};
 use wharfie_archive::unpack::{self, Archive, UnpackError, UnpackOptions};
-use wharfie_build_input::file_digests::FileDigests;
-use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::plan::{CopyItem, CopyStep};
 use wharfie_image::DeferredContents;
 use wharfie_runtime::ContainerError;
-use wharfie_runtime::files::{with_host_directory, with_layers};
+use wharfie_runtime::files::with_host_directory;
 use wharfie_runtime::user::{self, UserFiles};
 use wharfie_sys::tasks;
 
 use super::BuildError;
 use super::chmod::changed_mode;
-use super::error::{ContextError, FileError};
+use super::error::FileError;
 use super::sandbox::Sandbox;
 use super::selection::{Selected, Selection};
+use super::source::{Source, missing};
 use super::transfer::{self, Attributes};
 use super::{key, vacant};
-
-/// The source of the files of a step.
-#[derive(Clone, Debug)]
-pub(super) enum Source {
-    /// A directory of the host, without the ignored files.
-    Directory {
-        path: PathBuf,
-        ignored: Arc<Patterns>,
-        digests: Arc<FileDigests>,
-        /// Removes the directory when the last clone is dropped.
-        temporary: Option<Arc<tempfile::TempDir>>,
-    },
-    /// The files of a stage or image, as its layers, topmost first.
-    Layers(Vec<PathBuf>),
-}
-
-impl Source {
-    /// Runs `work` on the source's files, in another thread.
-    pub(super) async fn with_root<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Root, &Patterns) -> T + Send + 'static,
-    ) -> Result<T, BuildError> {
-        match self {
-            Self::Directory {
-                path,
-                ignored,
-                temporary,
-                ..
-            } => {
-                let (path, ignored) = (path.clone(), ignored.clone());
-                let kept = temporary.clone();
-                let done = tasks::spawn_blocking(move || {
-                    let _kept = kept;
-                    let root = Root::of_host(&path).map_err(|errno| ContextError::Open {
-                        path: path.clone(),
-                        errno,
-                    })?;
-                    Ok(work(&root, &ignored))
-                });
-                done.await?
-            }
-            Self::Layers(layers) => {
-                let layers = layers.clone();
-                Ok(with_layers(layers, move |root| work(root, &Patterns::default())).await?)
-            }
-        }
-    }
-}
-
-pub(super) fn missing(path: &str, error: io::Error) -> BuildError {
-    if error.kind() == io::ErrorKind::NotFound {
-        let path = format!("/{}", path.trim_start_matches('/'));
-        return FileError::NotFound(path).into();
-    }
-    if error.raw_os_error() == Some(libc::ENOLINK) {
-        return FileError::DanglingLink(path.to_owned()).into();
-    }
-    FileError::Read {
-        path: path.to_owned(),
-        cause: error,
-    }
-    .into()
-}
 
 /// One file or directory and its destination path.
 struct Transfer {

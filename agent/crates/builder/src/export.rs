@@ -8,7 +8,7 @@ use wharfie_dockerfile::plan::PlannedHistory;
 use wharfie_image::{Digest, Image, Images, Reference};
 
 use super::error::RequestError;
-use super::solve::Solved;
+use super::solved::Solved;
 use super::{BuildError, Builder, Built, PlatformBuild, source_date_epoch};
 
 impl Builder {

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`error`] | build errors |
 //! | [`solve`] | runs the steps of a plan, or takes them from the cache |
+//! | [`solved`], [`used_layers`] | the outcome of the steps, and the layers that they use |
 //! | [`key`] | computes the cache key, which determines when a step runs again |
 //! | [`remote_cache`] | caches in registries and directories |
 //! | [`prune`] | measures and prunes the cache |
@@ -17,6 +18,7 @@
 //! | [`export`] | creates the image from the last step's files |
 //! | [`attestation`], [`sbom`] | attestations and SBOMs for an image |
 //! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
+//! | [`source`] | the files that a step reads |
 //! | [`source_digest`] | identifies the files that a step reads, and detects concurrent changes to them |
 //! | [`reporter`] | reports progress, merged across platforms |
 //! | [`step_output`] | decodes and limits the output of a step |
@@ -60,7 +62,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use wharfie_api_types::x::build::{BuildEvent, ManifestDescriptor};
 use wharfie_build_input::file_digests::FileDigests;
@@ -72,9 +73,7 @@ use wharfie_dockerfile::plan::{
 };
 use wharfie_dockerfile::{Dockerfile, diagnostics};
 use wharfie_image::config::check_layer_count;
-use wharfie_image::{
-    Digest, Durability, Image, ImageError, Images, LayerRecords, Platform, Reference,
-};
+use wharfie_image::{Durability, Image, ImageError, Images, Platform, Reference};
 use wharfie_model::container::PullPolicy;
 use wharfie_runtime::KeptShimCgroup;
 use wharfie_syntax::diagnostic::Severity;
@@ -86,7 +85,9 @@ use self::remote_cache::Imports;
 use self::reporter::Reporter;
 use self::running_steps::RunningSteps;
 use self::sandbox::UsedSandboxes;
-use self::solve::{Solved, Solver};
+use self::solve::Solver;
+use self::solved::Solved;
+use self::used_layers::UsedLayers;
 
 mod attestation;
 mod buildkit_keys;
@@ -112,6 +113,8 @@ mod sandbox;
 mod sbom;
 mod selection;
 mod solve;
+mod solved;
+mod source;
 mod source_date_epoch;
 mod source_digest;
 mod ssh_agent;
@@ -120,6 +123,7 @@ mod step_output;
 mod transfer;
 mod unchanged;
 mod unportable;
+mod used_layers;
 mod vacant;
 
 use cache_mount::CacheMount;
@@ -132,37 +136,6 @@ pub use sandbox::{SandboxConfig, Sandboxes};
 const CLIENT_FILES_AGE: Duration = Duration::from_secs(48 * 3600);
 /// How long it may take to notice that a client has exited. Until then, its files count as in use.
 const CLIENT_END_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// The layers that a build uses. Other commands may remove their images, or the cache, while it runs.
-#[derive(Default)]
-struct UsedLayers {
-    /// Layers keyed by base image ID, bottom layer first.
-    bases: BTreeMap<String, Vec<Digest>>,
-    /// Registry digests of the base images, keyed by name. Images without one are represented by
-    /// their ID.
-    references: BTreeMap<String, Digest>,
-    /// The same digests keyed by image ID, excluding images without a registry digest.
-    manifests: BTreeMap<String, Digest>,
-    records: Mutex<LayerRecords>,
-}
-
-impl UsedLayers {
-    fn of_image(&self, id: &str) -> Vec<Digest> {
-        self.bases.get(id).cloned().unwrap_or_default()
-    }
-
-    fn add(&self, images: &Images, diff_ids: &[Digest]) {
-        self.lock().extend(images.layer_records(diff_ids));
-    }
-
-    fn records(&self) -> LayerRecords {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LayerRecords> {
-        self.records.lock()
-    }
-}
 
 /// The result of a build.
 pub struct Built {

@@ -16,7 +16,7 @@ use wharfie_sys::error_chain::ErrorChain;
 
 use super::error::RequestError;
 use super::reporter::Reporter;
-use super::solve::Solved;
+use super::solved::Solved;
 use super::{BuildError, Builder};
 
 /// First progress number for import steps, higher than any Dockerfile step's number.

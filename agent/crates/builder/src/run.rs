@@ -39,9 +39,10 @@ use wharfie_sys::tasks::blocking;
 use wharfie_volume::secret::SecretFile;
 
 use super::cache_mount::{CacheMount, CacheRequest};
-use super::copy::{self, Source};
+use super::copy;
 use super::error::{Cause, FileError, RunError};
 use super::sandbox::{Sandbox, Sandboxes};
+use super::source::Source;
 use super::step_output::WholeCharacters;
 use super::{BuildError, mount_points, ssh_agent, unportable};
 

@@ -34,15 +34,16 @@ use wharfie_image::{CachedStep, CachedSteps, Digest, Durability, Records};
 
 use self::known::KnownResult;
 use super::buildkit_keys::BuildKitKeys;
-use super::copy::Source;
 use super::error::{ContextError, RunError};
 use super::key::{Keys, is_independent};
 use super::lookup::Origin;
 use super::remote_cache::Imports;
 use super::reporter::Reporter;
 use super::sandbox::UsedSandboxes;
+use super::source::Source;
 use super::step_output::StepOutput;
-use super::{BuildError, Builder, PlatformBuild, UsedLayers, key};
+use super::used_layers::UsedLayers;
+use super::{BuildError, Builder, PlatformBuild, key};
 
 /// The files that a step produced.
 #[derive(Clone, Debug)]
@@ -67,16 +68,6 @@ impl Files {
             kind: FilesKind::Layers(diff_ids),
         }
     }
-}
-
-/// The outcome of a build's steps.
-pub(super) struct Solved {
-    /// The result's layers, bottom layer first.
-    pub(super) diff_ids: Vec<Digest>,
-    /// The time at which each step ran (RFC 3339).
-    pub(super) created: BTreeMap<StepId, String>,
-    /// The steps for an exported cache.
-    pub(super) exported: Records,
 }
 
 pub(super) struct Solver<'a> {

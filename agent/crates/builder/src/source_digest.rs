@@ -25,11 +25,11 @@ use wharfie_dockerfile::ignore::Patterns;
 use wharfie_sys::xattrs::Xattrs;
 
 use super::BuildError;
-use super::copy::{Source, missing};
 use super::entry::{Entries, SourceKind};
 use super::key::{Read, ReadKind};
 use super::large_context::{Notice, SizeWatch};
 use super::selection::{Found, Selected, Selection};
+use super::source::{Source, missing};
 
 #[derive(Clone)]
 pub(super) struct SourceDigest {

@@ -23,8 +23,8 @@ use wharfie_image::Digest;
 use wharfie_model::sha256::Sha256;
 use xattr::FileExt as _;
 
-use crate::copy::Source;
 use crate::selection::{Found, Selection};
+use crate::source::Source;
 
 /// The checksum of each file and of each directory's header, keyed by path from the root. The flag
 /// is `true` for a directory. Paths are ordered by component, so a directory's children follow it.

@@ -14,7 +14,7 @@ use wharfie_image::{CachedStep, Digest};
 use super::Solver;
 use super::execute::{Reads, result_on};
 use crate::BuildError;
-use crate::copy::Source;
+use crate::source::Source;
 use crate::source_digest::{SourceDigest, SourceVersion};
 use crate::step_output::StepOutput;
 

@@ -14,11 +14,12 @@ use wharfie_sys::tasks::blocking;
 use wharfie_sys::time_format;
 
 use super::{Files, FilesKind, Inputs, Solver, is_independent, unread};
-use crate::copy::{self, Source};
+use crate::copy;
 use crate::error::FileError;
 use crate::key::{Keys, Read, reads};
 use crate::large_context::Notice;
 use crate::sandbox::Sandbox;
+use crate::source::Source;
 use crate::source_digest::SourceDigest;
 use crate::step_output::StepOutput;
 use crate::{BuildError, run, source_date_epoch, unchanged};
