@@ -10,6 +10,8 @@
 //! | [`path`] | cleans, opens and describes a path in a container, as Docker does |
 //! | [`pack`] | file tree → tar |
 //! | [`unpack`] | tar → file tree |
+//! | [`walk`] | directory listings and hard links, for every reader of a file tree |
+//! | [`create`] | creates files and sets their properties, for every writer of a file tree |
 //! | [`tarball`] | a tar reader that rejects ambiguous archives |
 //! | [`decompress`] | gzip, zstd, xz and bzip2 |
 //!
@@ -39,12 +41,14 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
+pub mod create;
 pub mod decompress;
 pub mod pack;
 pub mod path;
 pub mod root_dir;
 pub mod tarball;
 pub mod unpack;
+pub mod walk;
 
 mod owner_map;
 mod root;
@@ -52,6 +56,7 @@ mod sparse;
 
 pub use owner_map::{IdRange, OwnerMap};
 pub use root::{Root, RootOptions};
+pub use sparse::copy_with_holes;
 
 #[cfg(test)]
 mod tests;

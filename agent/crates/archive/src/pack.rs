@@ -6,17 +6,15 @@
 
 mod journal;
 
-use std::collections::BTreeMap;
-use std::ffi::{CString, OsStr};
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, open, openat, readlinkat};
+use nix::fcntl::{OFlag, open, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, minor};
 use nix::sys::statfs::fstatfs;
 use tar::{EntryType, Header};
@@ -25,8 +23,10 @@ use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_support
 use self::journal::Journal;
 use super::OwnerMap;
 use super::Root;
+use super::create::Child;
 use super::path::{ContainerPath, Ending, file_type};
 use super::sparse;
+use super::walk::{self, HardLinks};
 
 /// Maximum directory depth. One descriptor stays open per level.
 const MAX_DEPTH: usize = 256;
@@ -72,8 +72,7 @@ struct Packer<W: Write> {
     root_device: u64,
     /// See [`RootOptions::ids`](super::RootOptions::ids).
     ids: Option<OwnerMap>,
-    /// Hard-linked files: maps device and inode to the name under which the file was packed.
-    hard_links: BTreeMap<(u64, u64), Vec<u8>>,
+    hard_links: HardLinks,
     /// Present if programs may modify the files concurrently.
     journal: Option<Journal>,
 }
@@ -98,7 +97,7 @@ pub fn pack(
         records: Vec::new(),
         root_device: fstat(root.open("/".as_ref(), OFlag::O_PATH)?)?.st_dev,
         ids: root.options.ids,
-        hard_links: BTreeMap::new(),
+        hard_links: HardLinks::default(),
         journal: None,
     };
     packer.pack_entry(&file, &name, 0)?;
@@ -134,7 +133,7 @@ fn pack_root(
         records: Vec::new(),
         root_device: fstat(&directory)?.st_dev,
         ids: root.options.ids,
-        hard_links: BTreeMap::new(),
+        hard_links: HardLinks::default(),
         journal,
     };
     packer.pack_entry(&directory, name.as_bytes(), 0)?;
@@ -152,13 +151,11 @@ impl<W: Write> Packer<W> {
             Attributes::Basic => capabilities(file, &stat)?,
             Attributes::All => extended_attributes(file, &stat)?,
         };
-        if stat.st_nlink > 1 && !matches!(file_type(&stat), SFlag::S_IFDIR | SFlag::S_IFSOCK) {
-            let key = (stat.st_dev, stat.st_ino);
-            if let Some(first) = self.hard_links.get(&key).cloned() {
-                self.note(name, &stat, None);
-                return self.header(&stat, name, EntryType::Link, 0, &first);
-            }
-            self.hard_links.insert(key, name.to_vec());
+        if !matches!(file_type(&stat), SFlag::S_IFDIR | SFlag::S_IFSOCK)
+            && let Some(first) = self.hard_links.earlier_name(&stat, name)
+        {
+            self.note(name, &stat, None);
+            return self.header(&stat, name, EntryType::Link, 0, &first);
         }
         match file_type(&stat) {
             SFlag::S_IFDIR => self.directory(file, &stat, name, depth),
@@ -199,19 +196,18 @@ impl<W: Write> Packer<W> {
         let children = children(file)?;
         self.note(name, stat, Some(journal::names_checksum(&children)));
         for child in children {
-            let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-            let child_file = match openat(file, child.as_c_str(), flags, Mode::empty()) {
+            let child_file = match Child::new(file, child.as_bytes()).open(OFlag::O_PATH) {
                 // The file was removed in the meantime. `cp` can skip it, but a backup would be
                 // incomplete.
                 Err(Errno::ENOENT) if self.attributes == Attributes::All => {
-                    return Err(changed(&[&directory_name, child.to_bytes()].concat()));
+                    return Err(changed(&[&directory_name, child.as_bytes()].concat()));
                 }
                 Err(Errno::ENOENT) => continue,
                 opened => opened?,
             };
             let child_name = match name {
-                b"." if self.mounts == MountContents::Excluded => child.to_bytes().to_vec(),
-                _ => [&directory_name, child.to_bytes()].concat(),
+                b"." if self.mounts == MountContents::Excluded => child.as_bytes().to_vec(),
+                _ => [&directory_name, child.as_bytes()].concat(),
             };
             self.pack_entry(&child_file, &child_name, depth + 1)?;
         }
@@ -372,17 +368,8 @@ impl<W: Write> Packer<W> {
 }
 
 /// Returns the sorted names in a directory.
-fn children(directory: &OwnedFd) -> io::Result<Vec<CString>> {
-    let readable = reopen(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
-    let mut children = Vec::new();
-    for child in Dir::from_fd(readable)?.iter() {
-        let child = child?.file_name().to_owned();
-        if !matches!(child.to_bytes(), b"." | b"..") {
-            children.push(child);
-        }
-    }
-    children.sort();
-    Ok(children)
+fn children(directory: &OwnedFd) -> nix::Result<Vec<OsString>> {
+    walk::names(reopen(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?)
 }
 
 fn changed(name: &[u8]) -> io::Error {
@@ -397,11 +384,9 @@ fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
     }
     // Attributes cannot be read through an O_PATH descriptor directly.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let names = match xattr::list_deref(&path) {
-        // The file system does not support extended attributes.
-        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => return Ok(records),
-        names => names?,
-    };
+    let names = if_supported(xattr::list_deref(&path))?
+        .into_iter()
+        .flatten();
     for name in names.filter(|name| belongs_to_volume(name.as_bytes())) {
         if let Some(value) = xattr::get_deref(&path, &name)? {
             let key = [&b"SCHILY.xattr."[..], &escape_name(name.as_bytes())].concat();

@@ -5,7 +5,7 @@
 //! Source: GNU tar manual, "Storing Sparse Files".
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
@@ -34,27 +34,9 @@ pub(super) fn data(file: &File, size: u64) -> io::Result<Vec<Part>> {
     let mut parts: Vec<Part> = Vec::new();
     let mut min_hole = MIN_HOLE_BYTES;
     let mut end = 0;
-    while end < size {
-        let offset = match seek(file, end, Whence::SeekData) {
-            // The rest is a hole, or the file has shrunk.
-            Err(Errno::ENXIO) => break,
-            found => found?,
-        };
-        if offset >= size {
-            break;
-        }
-        end = match seek(file, offset, Whence::SeekHole) {
-            Err(Errno::ENXIO) => break,
-            found => found?.min(size),
-        };
-        add(
-            &mut parts,
-            Part {
-                offset,
-                length: end - offset,
-            },
-            min_hole,
-        );
+    while let Some(part) = next_part(file, end, size)? {
+        end = part.end();
+        add(&mut parts, part, min_hole);
         while parts.len() > MAX_PARTS {
             min_hole = min_hole.saturating_mul(2);
             for part in std::mem::take(&mut parts) {
@@ -63,6 +45,38 @@ pub(super) fn data(file: &File, size: u64) -> io::Result<Vec<Part>> {
         }
     }
     Ok(parts)
+}
+
+/// Copies the content of a file that does not change meanwhile to an empty file, preserving all holes.
+pub fn copy_with_holes(source: &mut File, target: &mut File) -> io::Result<()> {
+    let size = source.metadata()?.len();
+    target.set_len(size)?;
+    let mut end = 0;
+    while let Some(part) = next_part(source, end, size)? {
+        end = part.end();
+        source.seek(SeekFrom::Start(part.offset))?;
+        target.seek(SeekFrom::Start(part.offset))?;
+        io::copy(&mut source.by_ref().take(part.length), target)?;
+    }
+    Ok(())
+}
+
+/// Returns the first data part between `start` and `size`.
+fn next_part(file: &File, start: u64, size: u64) -> nix::Result<Option<Part>> {
+    if start >= size {
+        return Ok(None);
+    }
+    let bounds = seek(file, start, Whence::SeekData)
+        .and_then(|offset| Ok((offset, seek(file, offset, Whence::SeekHole)?)));
+    match bounds {
+        Ok((offset, end)) => Ok((offset < size).then(|| Part {
+            offset,
+            length: end.min(size) - offset,
+        })),
+        // The rest is a hole, or the file has shrunk.
+        Err(Errno::ENXIO) => Ok(None),
+        Err(errno) => Err(errno),
+    }
 }
 
 /// Appends a part. If the preceding hole is short, it is treated as data.
@@ -121,6 +135,25 @@ mod tests {
     fn short_holes_become_data() {
         check(&[(0, 4), (8, 4), (100, 1)], 10, &[(0, 12), (100, 1)]);
         check(&[(0, 4), (8, 4)], 4, &[(0, 4), (8, 4)]);
+    }
+
+    #[test]
+    fn a_copy_has_the_same_content_and_holes() {
+        use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+
+        let [mut source, mut target] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        let mut expected = vec![0; 4 << 20];
+        source.set_len(4 << 20).unwrap();
+        for offset in [1 << 20, 2 << 20] {
+            source.write_all_at(b"data", offset as u64).unwrap();
+            expected[offset..offset + 4].copy_from_slice(b"data");
+        }
+        copy_with_holes(&mut source, &mut target).unwrap();
+        let mut copied = Vec::new();
+        target.rewind().unwrap();
+        target.read_to_end(&mut copied).unwrap();
+        assert!(copied == expected);
+        assert!(target.metadata().unwrap().blocks() * 512 < 1 << 20);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
 
+use nix::sys::time::TimeSpec;
 use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 use thiserror::Error;
 
@@ -42,6 +43,13 @@ pub struct TarEntry {
     /// Seconds and nanoseconds since the Unix epoch.
     pub modified: (i64, u32),
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl TarEntry {
+    /// Returns the modification time in the form that system calls take.
+    pub fn time(&self) -> TimeSpec {
+        TimeSpec::new(self.modified.0, self.modified.1.into())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

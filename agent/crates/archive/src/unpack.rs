@@ -5,28 +5,22 @@
 //! directory never replaces another kind of file, or vice versa.
 
 use std::collections::BTreeMap;
-use std::ffi::{CString, OsStr};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2};
-use nix::sys::stat::{
-    FchmodatFlags, Mode, SFlag, UtimensatFlags, fchmod, fchmodat, fstatat, futimens, makedev,
-    mkdirat, mknodat, utimensat,
-};
-use nix::sys::time::TimeSpec;
-use nix::unistd::{
-    Gid, LinkatFlags, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat,
-};
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat2};
+use nix::sys::stat::{FchmodatFlags, Mode, SFlag, fchmod, fchmodat, futimens};
+use nix::unistd::fchownat;
 use thiserror::Error;
-use wharfie_sys::namespace::is_mapped;
-use wharfie_sys::xattrs::{belongs_to_layer, belongs_to_volume, set_on_node, unescape_name};
+use wharfie_sys::xattrs::{CAPABILITY, belongs_to_layer, belongs_to_volume, unescape_name};
 
 use super::Root;
+use super::create::{Child, InvalidOwner, PRIVATE, Properties, components, set_xattr};
 use super::path::{ContainerPath, file_name, file_type};
 use super::tarball::{TarEntry, TarError, TarKind, Tarball};
 
@@ -122,7 +116,7 @@ impl<A: Archive> Archive for OwnedByUser<'_, A> {
             return Ok(None);
         };
         (entry.uid, entry.gid) = (self.user.0.into(), self.user.1.into());
-        let (uid, gid) = owner(self.root, &entry)?;
+        let (uid, gid) = properties(self.root, &entry)?.owner();
         let path = entry_path(self.destination, &entry.name, &entry)?;
         let is_missing =
             |path: &&Path| matches!(self.root.open(path, OFlag::O_PATH), Err(Errno::ENOENT));
@@ -215,7 +209,7 @@ pub fn unpack_with(
             } else {
                 BTreeMap::new()
             };
-            directories.push((path, time_of(&entry), xattrs, entry.mode));
+            directories.push((path, entry.time(), xattrs, entry.mode));
         }
     }
     // Apply these last, because each added file changed its directory's timestamp, and would have
@@ -231,10 +225,6 @@ pub fn unpack_with(
         futimens(&directory, time, time).map_err(UnpackError::Destination)?;
     }
     Ok(())
-}
-
-fn time_of(entry: &TarEntry) -> TimeSpec {
-    TimeSpec::new(entry.modified.0, entry.modified.1.into())
 }
 
 fn unpack_entry(
@@ -261,50 +251,38 @@ fn unpack_entry(
         _ => root.make_directory(parent).map_err(write_error)?,
     };
     let (_, parent_directory) = last_parent.insert((parent.to_owned(), parent_directory));
-    let parent = parent_directory.as_fd();
-    let name = file_name(&path).map_err(write_error)?;
+    let child = Child {
+        parent: parent_directory.as_fd(),
+        name: file_name(&path).map_err(write_error)?,
+    };
     let is_file = matches!(entry.kind, TarKind::File { .. });
-    let exists = !is_file && remove_existing(parent, name, entry, options)? == Existing::Directory;
+    let exists = !is_file && remove_existing(child, entry, options)? == Existing::Directory;
     if exists && (!options.changes_directories || content.is_parent()) {
         return Ok(());
     }
-    let (uid, gid) = owner(root, entry)?;
-    let mode = Mode::from_bits_truncate(entry.mode);
-    let time = time_of(entry);
+    let properties = properties(root, entry)?;
     let set_metadata = |file: &OwnedFd| {
-        // Set the mode after the owner, because changing the owner clears the setuid bit.
-        fchown(file, Some(uid), Some(gid))?;
-        fchmod(file, mode)?;
-        futimens(file, &time, &time)
+        properties.set_owner_and_mode(file)?;
+        properties.set_times(file)
     };
-    let make_node = |kind: SFlag, device: u64| {
-        mknodat(parent, name, kind, Mode::from_bits_truncate(0o600), device)?;
-        fchownat(
-            parent,
-            name,
-            Some(uid),
-            Some(gid),
-            AtFlags::AT_SYMLINK_NOFOLLOW,
-        )?;
+    let make_node = |kind: SFlag, device: (u32, u32)| {
+        child.create_node(kind, PRIVATE, device)?;
+        child.set_owner(&properties)?;
         if options.is_exact || options.sets_layer_xattrs {
-            set_on_node(parent, name, &entry.xattrs)
+            (child.set_xattrs(&entry.xattrs))
                 .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
         }
         // Do not follow symlinks, because a process in the container may have replaced the file
         // with one.
-        fchmodat(parent, name, mode, FchmodatFlags::NoFollowSymlink)?;
-        utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink)
+        let flags = FchmodatFlags::NoFollowSymlink;
+        fchmodat(child.parent, child.name, properties.mode, flags)?;
+        child.set_times(&properties)
     };
-    match &entry.kind {
-        TarKind::Directory if exists => open_directory(parent, name)
-            .and_then(|directory| set_metadata(&directory))
-            .map_err(write_error),
-        TarKind::Directory => mkdirat(parent, name, Mode::from_bits_truncate(0o700))
-            .and_then(|()| open_directory(parent, name))
-            .and_then(|directory| set_metadata(&directory))
-            .map_err(write_error),
+    let created = match &entry.kind {
+        TarKind::Directory if exists => child.open_directory().and_then(|old| set_metadata(&old)),
+        TarKind::Directory => child.create_directory().and_then(|new| set_metadata(&new)),
         TarKind::File { .. } => {
-            let mut file = File::from(create_file(parent, name, entry)?);
+            let mut file = create_file(child, entry)?;
             content
                 .copy_content(&mut file)
                 .map_err(|source| UnpackError::Write {
@@ -316,79 +294,41 @@ fn unpack_entry(
             if options.is_exact || options.sets_layer_xattrs {
                 return set_xattrs(&file, &entry.xattrs, entry.mode, &entry.name);
             }
-            set_capabilities(&file, entry)
+            return set_capabilities(&file, entry);
         }
-        TarKind::Symlink { target } => {
-            let target = CString::new(target.as_slice()).map_err(|_| write_error(Errno::EINVAL))?;
-            let link = || {
-                symlinkat(target.as_c_str(), parent, name)?;
-                fchownat(
-                    parent,
-                    name,
-                    Some(uid),
-                    Some(gid),
-                    AtFlags::AT_SYMLINK_NOFOLLOW,
-                )?;
-                utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink)
-            };
-            link().map_err(write_error)
-        }
+        TarKind::Symlink { target } => child
+            .create_symlink(target)
+            .and_then(|()| child.set_owner(&properties))
+            .and_then(|()| child.set_times(&properties)),
         TarKind::HardLink { target } => {
             let target = entry_path(destination, target, entry)?;
-            let link = || {
-                let target_parent = root.open(
-                    target.parent().unwrap_or(destination),
-                    OFlag::O_PATH | OFlag::O_DIRECTORY,
-                )?;
-                linkat(
-                    &target_parent,
-                    file_name(&target)?,
-                    parent,
-                    name,
-                    LinkatFlags::empty(),
-                )
-            };
-            link().map_err(write_error)
+            let parent = target.parent().unwrap_or(destination);
+            root.open(parent, OFlag::O_PATH | OFlag::O_DIRECTORY)
+                .and_then(|parent| {
+                    child.create_hard_link(Child::new(&parent, file_name(&target)?.as_bytes()))
+                })
         }
-        TarKind::Fifo => make_node(SFlag::S_IFIFO, 0).map_err(write_error),
-        TarKind::CharDevice { major, minor } => {
-            make_node(SFlag::S_IFCHR, makedev((*major).into(), (*minor).into()))
-                .map_err(write_error)
-        }
-        TarKind::BlockDevice { major, minor } => {
-            make_node(SFlag::S_IFBLK, makedev((*major).into(), (*minor).into()))
-                .map_err(write_error)
-        }
-    }
+        TarKind::Fifo => make_node(SFlag::S_IFIFO, (0, 0)),
+        TarKind::CharDevice { major, minor } => make_node(SFlag::S_IFCHR, (*major, *minor)),
+        TarKind::BlockDevice { major, minor } => make_node(SFlag::S_IFBLK, (*major, *minor)),
+    };
+    created.map_err(write_error)
 }
 
 /// Applies the owner and mode of the `.` entry to the destination.
 fn set_destination(root: &Root, destination: &Path, entry: &TarEntry) -> Result<(), UnpackError> {
-    let (uid, gid) = owner(root, entry)?;
-    let change = || {
-        let directory = root.open(destination, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
-        fchown(&directory, Some(uid), Some(gid))?;
-        fchmod(&directory, Mode::from_bits_truncate(entry.mode))
-    };
-    change().map_err(|error| write_error(entry, error))
+    let properties = properties(root, entry)?;
+    root.open(destination, OFlag::O_RDONLY | OFlag::O_DIRECTORY)
+        .and_then(|directory| properties.set_owner_and_mode(directory))
+        .map_err(|error| write_error(entry, error))
 }
 
 /// Returns the path for a name in the archive. Even an absolute name is relative to the
 /// destination.
 fn entry_path(destination: &Path, name: &[u8], entry: &TarEntry) -> Result<PathBuf, UnpackError> {
+    let parts = components(name).ok_or_else(|| refusal(entry, "has `..` in a name"))?;
     let mut path = destination.to_owned();
-    for part in name.split(|byte| *byte == b'/') {
-        match part {
-            b"" | b"." => {}
-            b".." => {
-                return Err(UnpackError::Entry {
-                    name: printable(&entry.name),
-                    problem: "has `..` in a name",
-                });
-            }
-            part => path.push(OsStr::from_bytes(part)),
-        }
-    }
+    path.extend(parts.into_iter().map(OsStr::from_bytes));
     Ok(path)
 }
 
@@ -401,18 +341,12 @@ enum Existing {
 
 /// Unlinks an existing file at an entry's path.
 fn remove_existing(
-    parent: BorrowedFd,
-    name: &OsStr,
+    child: Child<'_>,
     entry: &TarEntry,
     options: UnpackOptions,
 ) -> Result<Existing, UnpackError> {
-    let refuse = |problem| {
-        Err(UnpackError::Entry {
-            name: printable(&entry.name),
-            problem,
-        })
-    };
-    let stat = match fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+    let refuse = |problem| Err(refusal(entry, problem));
+    let stat = match child.stat() {
         Err(Errno::ENOENT) => return Ok(Existing::Nothing),
         stat => stat.map_err(|error| write_error(entry, error))?,
     };
@@ -422,12 +356,11 @@ fn remove_existing(
         (_, TarKind::Directory) if !options.replaces_files => {
             refuse("cannot overwrite a non-directory with a directory")
         }
-        _ if is_mount_point(parent, name) => {
+        _ if is_mount_point(child) => {
             refuse("cannot replace a file that is mounted into the container: change its source")
         }
         _ => {
-            unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)
-                .map_err(|error| write_error(entry, error))?;
+            child.unlink().map_err(|error| write_error(entry, error))?;
             Ok(Existing::Nothing)
         }
     }
@@ -435,60 +368,48 @@ fn remove_existing(
 
 /// Returns whether the name is a mount point. Outside the container's mount namespace, unlink(2) on
 /// a mount point would detach the mount instead of failing.
-fn is_mount_point(parent: BorrowedFd, name: &OsStr) -> bool {
+fn is_mount_point(child: Child<'_>) -> bool {
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_XDEV);
-    matches!(openat2(parent, name, how), Err(Errno::EXDEV))
+    matches!(openat2(child.parent, child.name, how), Err(Errno::EXDEV))
 }
 
 /// Creates a regular file. Most files are new, so it only checks for an existing file if creation
 /// fails.
-fn create_file(parent: BorrowedFd, name: &OsStr, entry: &TarEntry) -> Result<OwnedFd, UnpackError> {
-    let flags =
-        OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let create = || openat(parent, name, flags, Mode::from_bits_truncate(0o600));
-    let created = match create() {
+fn create_file(child: Child<'_>, entry: &TarEntry) -> Result<File, UnpackError> {
+    let created = match child.create_file() {
         Err(Errno::EEXIST) => {
-            remove_existing(parent, name, entry, UnpackOptions::default()).map(|_| create())?
+            remove_existing(child, entry, UnpackOptions::default())?;
+            child.create_file()
         }
         created => created,
     };
     created.map_err(|error| write_error(entry, error))
 }
 
-fn open_directory(parent: BorrowedFd, name: &OsStr) -> nix::Result<OwnedFd> {
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    openat(parent, name, flags, Mode::empty())
-}
-
-/// Returns the entry's owner. Rejects the ID 2^32 - 1, which chown(2) treats as "unchanged" and
-/// which would leave the file owned by root.
-fn owner(root: &Root, entry: &TarEntry) -> Result<(Uid, Gid), UnpackError> {
-    let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
-    match (id(entry.uid), id(entry.gid)) {
-        (Some(uid), Some(gid)) if !is_mapped(uid, gid) => Err(UnpackError::Entry {
-            name: printable(&entry.name),
-            problem: "has an owner outside the user's ranges in /etc/subuid and /etc/subgid",
-        }),
-        (Some(uid), Some(gid)) => {
-            let (uid, gid) = (root.options.ids).map_or((uid, gid), |ids| {
-                (ids.users.to_host(uid), ids.groups.to_host(gid))
-            });
-            Ok((Uid::from_raw(uid), Gid::from_raw(gid)))
-        }
-        _ => Err(UnpackError::Entry {
-            name: printable(&entry.name),
-            problem: "has an invalid uid or gid",
-        }),
+/// Returns the entry's properties, with the owner as the host sees it.
+fn properties(root: &Root, entry: &TarEntry) -> Result<Properties, UnpackError> {
+    let mut properties = Properties::of_entry(entry).map_err(|invalid| {
+        let problem = match invalid {
+            InvalidOwner::OutOfRange => "has an invalid uid or gid",
+            InvalidOwner::Unmapped => {
+                "has an owner outside the user's ranges in /etc/subuid and /etc/subgid"
+            }
+        };
+        refusal(entry, problem)
+    })?;
+    if let Some(ids) = root.options.ids {
+        properties.uid = ids.users.to_host(properties.uid);
+        properties.gid = ids.groups.to_host(properties.gid);
     }
+    Ok(properties)
 }
 
 /// Sets file capabilities; other extended attributes belong to the host where the archive was made.
 fn set_capabilities(file: &OwnedFd, entry: &TarEntry) -> Result<(), UnpackError> {
     use xattr::FileExt as _;
 
-    const CAPABILITY: &str = "security.capability";
     let Some(value) = entry.xattrs.get(CAPABILITY.as_bytes()) else {
         return Ok(());
     };
@@ -507,27 +428,27 @@ fn set_xattrs(
     mode: u32,
     name: &[u8],
 ) -> Result<(), UnpackError> {
-    use xattr::FileExt as _;
-
     if xattrs.is_empty() {
         return Ok(());
     }
     let set = || -> io::Result<()> {
-        let file = File::from(file.try_clone()?);
         for (key, value) in xattrs.iter().filter(|(key, _)| belongs_to_volume(key)) {
-            match file.set_xattr(OsStr::from_bytes(key), value) {
-                // The file system does not support extended attributes.
-                Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {}
-                set => set?,
-            }
+            set_xattr(file, key, value)?;
         }
         // An ACL overwrites the permission bits.
-        Ok(fchmod(&file, Mode::from_bits_truncate(mode))?)
+        Ok(fchmod(file, Mode::from_bits_truncate(mode))?)
     };
     set().map_err(|source| UnpackError::Write {
         name: printable(name),
         source,
     })
+}
+
+fn refusal(entry: &TarEntry, problem: &'static str) -> UnpackError {
+    UnpackError::Entry {
+        name: printable(&entry.name),
+        problem,
+    }
 }
 
 fn write_error(entry: &TarEntry, error: Errno) -> UnpackError {

@@ -7,14 +7,14 @@
 //!
 //! Both use the same entries, so a property cannot be copied without being part of the key.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 
-use nix::sys::stat::{FileStat, SFlag, major, minor};
+use nix::sys::stat::{SFlag, major, minor};
 use wharfie_archive::path::file_type;
 use wharfie_archive::tarball::{TarEntry, TarKind};
+use wharfie_archive::walk::HardLinks;
 use wharfie_sys::xattrs::{self, CAPABILITY, Xattrs};
 use xattr::FileExt as _;
 
@@ -33,15 +33,14 @@ pub(super) enum SourceKind {
 /// Describes the files below one selected path.
 pub(super) struct Entries {
     source: SourceKind,
-    /// The first name described for each hard-linked file, keyed by device and inode.
-    links: HashMap<(u64, u64), Vec<u8>>,
+    links: HardLinks,
 }
 
 impl Entries {
     pub(super) fn new(source: SourceKind) -> Self {
         Self {
             source,
-            links: HashMap::new(),
+            links: HardLinks::default(),
         }
     }
 
@@ -101,7 +100,7 @@ impl Entries {
             SFlag::S_IFLNK => TarKind::Symlink {
                 target: found.link_target()?.into_os_string().into_vec(),
             },
-            SFlag::S_IFREG => match self.first_name(stat, name) {
+            SFlag::S_IFREG => match self.links.earlier_name(stat, name) {
                 Some(target) => TarKind::HardLink { target },
                 None => TarKind::File {
                     size: u64::try_from(stat.st_size).unwrap_or(0),
@@ -112,17 +111,5 @@ impl Entries {
             SFlag::S_IFBLK => TarKind::BlockDevice { major, minor },
             _ => return Ok(None),
         }))
-    }
-
-    fn first_name(&mut self, stat: &FileStat, name: &[u8]) -> Option<Vec<u8>> {
-        if stat.st_nlink < 2 {
-            return None;
-        }
-        let file = (stat.st_dev, stat.st_ino);
-        let first = self.links.get(&file).cloned();
-        if first.is_none() {
-            self.links.insert(file, name.to_owned());
-        }
-        first
     }
 }

@@ -13,9 +13,8 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use serde_json::{Value, json};
 use wharfie_archive::Root;
+use wharfie_archive::walk::names;
 use wharfie_sys::if_exists;
-
-use super::selection::names;
 
 /// The packages of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,20 +10,21 @@
 //!
 //! Source: BuildKit, `dockerfile2llb/convert_copy.go`; fsutil, `copy/copy.go`.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use wharfie_archive::Root;
+use wharfie_archive::create::Child;
 use wharfie_archive::path::file_type;
+use wharfie_archive::walk::names;
 use wharfie_dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, matches_name};
 use wharfie_sys::xattrs::{self, Xattrs};
 
@@ -222,23 +223,9 @@ fn children(root: &Root, path: &Path) -> nix::Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// Returns the names in a directory, sorted.
-pub(super) fn names(directory: OwnedFd) -> nix::Result<Vec<OsString>> {
-    let mut names = Vec::new();
-    for entry in Dir::from_fd(directory)?.iter() {
-        let name = entry?.file_name().to_bytes().to_vec();
-        if name != b"." && name != b".." {
-            names.push(OsString::from_vec(name));
-        }
-    }
-    names.sort();
-    Ok(names)
-}
-
 /// Opens a child with `O_PATH`, without following a link.
 fn open_child(directory: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
-    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    openat(directory, name, flags, Mode::empty())
+    Child::new(directory, name.as_bytes()).open(OFlag::O_PATH)
 }
 
 /// A file found under a selected path. The selected file itself is visited first.

@@ -11,8 +11,7 @@ use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{fstatat, futimens};
 use nix::sys::time::TimeSpec;
 use wharfie_archive::Root;
-
-use super::selection::names;
+use wharfie_archive::walk::names;
 
 /// Returns a vacant target's path with symlinks resolved, or `None` if the target is not vacant.
 /// The directory that receives the files must exist in the overlay `root`. Afterward it also exists

@@ -10,7 +10,6 @@
 //!
 //! Source: tonistiigi/fsutil, `send.go`.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -21,6 +20,7 @@ use nix::sys::stat::{FileStat, SFlag, major, minor};
 use tokio::sync::mpsc;
 use wharfie_archive::Root;
 use wharfie_archive::path::file_type;
+use wharfie_archive::walk::HardLinks;
 use wharfie_builder::visit_files;
 use wharfie_runtime::files::with_layers;
 
@@ -46,7 +46,7 @@ pub(crate) async fn send_files(
                 root,
                 packets: packet_tx,
                 files: Vec::new(),
-                links: HashMap::new(),
+                links: HardLinks::default(),
             };
             sender.serve(directory.as_deref(), request_rx)
         });
@@ -79,8 +79,7 @@ struct Sender<'a> {
     packets: mpsc::Sender<Packet>,
     /// Files indexed by number; `None` for entries without content.
     files: Vec<Option<PathBuf>>,
-    /// The first path seen for each hard-linked file, keyed by device and inode.
-    links: HashMap<(u64, u64), Vec<u8>>,
+    links: HardLinks,
 }
 
 impl Sender<'_> {
@@ -137,12 +136,8 @@ impl Sender<'_> {
             return Ok(());
         };
         let is_file = kind == SFlag::S_IFREG;
-        if is_file && stat.st_nlink > 1 {
-            let key = (stat.st_dev, stat.st_ino);
-            match self.links.get(&key) {
-                Some(first) => target.clone_from(first),
-                None => drop(self.links.insert(key, name.to_vec())),
-            }
+        if is_file && let Some(first) = self.links.earlier_name(stat, name) {
+            target = first;
         }
         let has_content = is_file && target.is_empty();
         self.files.push(has_content.then(|| path.to_owned()));

@@ -4,27 +4,22 @@
 //! namespace. Files are copied through directory descriptors, never by paths that the image
 //! controls, so its links cannot reach host files.
 
-use std::ffi::CStr;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, ResolveFlag, open, openat, readlinkat};
+use nix::fcntl::{OFlag, ResolveFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::stat::{
-    FileStat, Mode, SFlag, UtimensatFlags, fchmod, fstat, fstatat, futimens, mkdirat, mknodat,
-    utimensat,
-};
-use nix::sys::time::TimeSpec;
-use nix::unistd::{Gid, Uid, Whence, fchownat, lseek, symlinkat};
+use nix::sys::stat::{Mode, SFlag, fstat};
+use wharfie_archive::create::{Child, Properties, set_xattr};
+use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
+use wharfie_archive::{copy_with_holes, walk};
 use wharfie_sys::xattrs::{belongs_to_file, overlay_options};
 use xattr::FileExt;
 
@@ -173,128 +168,45 @@ fn copy_directory(source: OwnedFd, target: OwnedFd, depth: u32) -> io::Result<()
     if depth > MAX_DEPTH {
         return Err(io::Error::other("directories are nested too deeply"));
     }
-    let status = fstat(&source)?;
-    let mut entries = Dir::from_fd(source)?;
-    let mut names = Vec::new();
-    for entry in entries.iter() {
-        let entry = entry?;
-        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
-            names.push(entry.file_name().to_owned());
-        }
+    let properties = Properties::of_file(&fstat(&source)?);
+    for name in walk::names(source.try_clone()?)? {
+        let name = name.as_bytes();
+        copy_entry(Child::new(&source, name), Child::new(&target, name), depth)?;
     }
-    for name in &names {
-        copy_entry(&entries, &target, name, depth)?;
-    }
-    let source = File::from(entries.as_fd().try_clone_to_owned()?);
-    let target = File::from(target);
-    copy_metadata(&source, &target, &status)
+    copy_metadata(&source.into(), &target.into(), &properties)
 }
 
-fn copy_entry(from: &Dir, to: &OwnedFd, name: &CStr, depth: u32) -> io::Result<()> {
-    let status = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    let nofollow = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    match SFlag::from_bits_truncate(status.st_mode & SFlag::S_IFMT.bits()) {
+fn copy_entry(from: Child<'_>, to: Child<'_>, depth: u32) -> io::Result<()> {
+    let status = from.stat()?;
+    let properties = Properties::of_file(&status);
+    match file_type(&status) {
         SFlag::S_IFDIR => {
-            mkdirat(to, name, Mode::S_IRWXU)?;
-            let flags = nofollow | OFlag::O_DIRECTORY;
-            let source = openat(from, name, flags, Mode::empty())?;
-            copy_directory(source, openat(to, name, flags, Mode::empty())?, depth + 1)
+            return copy_directory(from.open_directory()?, to.create_directory()?, depth + 1);
         }
         SFlag::S_IFREG => {
             // O_NONBLOCK: if the file has been replaced by a FIFO, opening it must not block.
-            let mut source = File::from(openat(
-                from,
-                name,
-                nofollow | OFlag::O_NONBLOCK,
-                Mode::empty(),
-            )?);
-            let create = nofollow | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
-            let mut target = File::from(openat(to, name, create, Mode::S_IRUSR | Mode::S_IWUSR)?);
-            copy_content(&mut source, &mut target)?;
-            copy_metadata(&source, &target, &status)
+            let mut source = File::from(from.open(OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
+            let mut target = to.create_file()?;
+            copy_with_holes(&mut source, &mut target)?;
+            return copy_metadata(&source, &target, &properties);
         }
-        SFlag::S_IFLNK => {
-            let link = readlinkat(from, name)?;
-            symlinkat(link.as_os_str(), to, name)?;
-            set_owner_and_times(to, name, &status)
-        }
-        SFlag::S_IFIFO => {
-            mknodat(
-                to,
-                name,
-                SFlag::S_IFIFO,
-                Mode::from_bits_truncate(status.st_mode),
-                0,
-            )?;
-            set_owner_and_times(to, name, &status)
-        }
+        SFlag::S_IFLNK => to.create_symlink(readlinkat(from.parent, from.name)?.as_bytes())?,
+        SFlag::S_IFIFO => to.create_node(SFlag::S_IFIFO, properties.mode, (0, 0))?,
         // Devices are skipped for security reasons, and sockets are useless without their process.
-        _ => Ok(()),
+        _ => return Ok(()),
     }
+    to.set_owner(&properties)?;
+    Ok(to.set_times(&properties)?)
 }
 
-/// Copies a file's data, preserving holes.
-fn copy_content(source: &mut File, target: &mut File) -> io::Result<()> {
-    let length = source.metadata()?.len();
-    target.set_len(length)?;
-    let mut end = 0;
-    loop {
-        let data = match lseek(&*source, end, Whence::SeekData) {
-            // The rest of the file is a hole.
-            Err(Errno::ENXIO) => return Ok(()),
-            data => data?,
-        };
-        end = lseek(&*source, data, Whence::SeekHole)?;
-        let start = SeekFrom::Start(data.cast_unsigned());
-        source.seek(start)?;
-        target.seek(start)?;
-        let length = (end - data).cast_unsigned();
-        io::copy(&mut source.by_ref().take(length), target)?;
-    }
-}
-
-/// Sets the owner and times of a link or FIFO, which cannot be opened without side effects.
-fn set_owner_and_times(directory: &OwnedFd, name: &CStr, status: &FileStat) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(status.st_uid), Gid::from_raw(status.st_gid));
-    fchownat(
-        directory,
-        name,
-        Some(uid),
-        Some(gid),
-        AtFlags::AT_SYMLINK_NOFOLLOW,
-    )?;
-    let (accessed, modified) = times(status);
-    Ok(utimensat(
-        directory,
-        name,
-        &accessed,
-        &modified,
-        UtimensatFlags::NoFollowSymlink,
-    )?)
-}
-
-fn copy_metadata(source: &File, target: &File, status: &FileStat) -> io::Result<()> {
-    fchown(target, Some(status.st_uid), Some(status.st_gid))?;
-    // Set the mode after the owner, since changing the owner clears capabilities and setuid bits.
-    fchmod(target, Mode::from_bits_truncate(status.st_mode))?;
+fn copy_metadata(source: &File, target: &File, properties: &Properties) -> io::Result<()> {
+    properties.set_owner_and_mode(target)?;
     for name in source.list_xattr()? {
         if belongs_to_file(name.as_bytes())
             && let Some(value) = source.get_xattr(&name)?
         {
-            match target.set_xattr(&name, &value) {
-                // The volume's file system may not support attributes (NFS).
-                Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {}
-                result => result?,
-            }
+            set_xattr(target, name.as_bytes(), &value)?;
         }
     }
-    let (accessed, modified) = times(status);
-    Ok(futimens(target, &accessed, &modified)?)
-}
-
-fn times(status: &FileStat) -> (TimeSpec, TimeSpec) {
-    (
-        TimeSpec::new(status.st_atime, status.st_atime_nsec),
-        TimeSpec::new(status.st_mtime, status.st_mtime_nsec),
-    )
+    Ok(properties.set_times(target)?)
 }

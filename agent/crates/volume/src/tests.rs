@@ -326,6 +326,9 @@ fn new_volume_is_populated_from_the_image() {
         .unwrap();
         symlink("/etc/passwd", upper.join("srv/www/link")).unwrap();
         symlink("srv", upper.join("var")).unwrap();
+        nix::unistd::mkfifo(&upper.join("srv/www/fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        chown(upper.join("srv/www/fifo"), Some(35), Some(36)).unwrap();
+        xattr::set(upper.join("srv/www/index"), "user.kept", b"yes").unwrap();
         chown(upper.join("srv/www"), Some(33), Some(34)).unwrap();
         fs::set_permissions(upper.join("srv/www"), fs::Permissions::from_mode(0o750)).unwrap();
         fs::set_permissions(
@@ -348,6 +351,16 @@ fn new_volume_is_populated_from_the_image() {
         );
         let top = fs::metadata(&data).unwrap();
         assert_eq!((top.uid(), top.gid(), top.mode() & 0o7777), (33, 34, 0o750));
+        let describe = |directory: &Path, name: &str| {
+            let file = fs::symlink_metadata(directory.join(name)).unwrap();
+            (file.mode(), file.uid(), file.modified().unwrap())
+        };
+        for name in [".", "index", "link", "fifo"] {
+            let original = describe(&layers[0].join("srv/www"), name);
+            assert_eq!(describe(&data, name), original, "{name}");
+        }
+        let kept = xattr::get(data.join("index"), "user.kept").unwrap();
+        assert_eq!(kept.as_deref(), Some(&b"yes"[..]));
         assert_eq!(
             fs::metadata(data.join("index")).unwrap().mode() & 0o7777,
             0o4755

@@ -7,7 +7,7 @@
 //! Only appending to a file is accepted: the archive then has a shorter log, as after a power cut. Any other change may have
 //! mixed files from before and after it.
 
-use std::ffi::{CString, OsStr};
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
 use std::os::fd::OwnedFd;
@@ -106,10 +106,11 @@ impl Journal {
     }
 }
 
-pub(super) fn names_checksum(names: &[CString]) -> u32 {
+pub(super) fn names_checksum(names: &[OsString]) -> u32 {
     let mut hasher = Hasher::new();
     for name in names {
-        hasher.update(name.as_bytes_with_nul());
+        hasher.update(name.as_bytes());
+        hasher.update(b"\0");
     }
     hasher.finalize()
 }

@@ -9,17 +9,17 @@
 //! The bytes must stay the same across all versions. A locally created layer's archive is not
 //! stored but repacked for a push, and it must then have the digest that the image references.
 
-use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, major, minor};
 use tar::{Builder, EntryType, Header};
+use wharfie_archive::walk::HardLinks;
 use wharfie_sys::durable;
 use wharfie_sys::xattrs::{self, Xattrs, overlay_opaque};
 
@@ -59,8 +59,7 @@ struct Packer<'a, W: Write> {
     deferred: Option<DeferredContents>,
     files: u64,
     archive: Builder<W>,
-    /// The first name packed for each hard-linked file, keyed by device and inode.
-    links: HashMap<(u64, u64), PathBuf>,
+    links: HardLinks,
     packed: Packed,
 }
 
@@ -71,7 +70,7 @@ impl<'a, W: Write> Packer<'a, W> {
             deferred,
             files: 0,
             archive: Builder::new(writer),
-            links: HashMap::new(),
+            links: HardLinks::default(),
             packed: Packed::default(),
         }
     }
@@ -204,24 +203,22 @@ impl<'a, W: Write> Packer<'a, W> {
         name: &Path,
         file: Option<&File>,
     ) -> io::Result<bool> {
-        if metadata.nlink() < 2 {
-            return Ok(false);
-        }
-        let key = (metadata.dev(), metadata.ino());
-        let Some(first) = self.links.get(&key) else {
-            self.links.insert(key, name.to_owned());
+        let Some(first) = self
+            .links
+            .earlier_name_of(metadata, name.as_os_str().as_bytes())
+        else {
             return Ok(false);
         };
         let mut header = header(metadata);
         header.set_entry_type(EntryType::Link);
-        let first = first.clone();
         // Docker sets the owner again for each name, which clears the capabilities of the file.
         let mut attributes = file.map(xattrs::of_file).transpose()?.unwrap_or_default();
         attributes.retain(|key, _| key == b"security.capability");
         if !attributes.is_empty() {
             self.extended_header(name, metadata, attributes, None)?;
         }
-        self.archive.append_link(&mut header, name, first)?;
+        self.archive
+            .append_link(&mut header, name, OsStr::from_bytes(&first))?;
         Ok(true)
     }
 

@@ -1,23 +1,25 @@
 //! The directory that a layer is unpacked to. Only this module passes a layer's names to the kernel.
 
 use std::collections::BTreeSet;
-use std::ffi::{CString, OsStr};
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use nix::dir::Dir;
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, ResolveFlag, openat};
-use nix::sys::stat::{self, FileStat, Mode, SFlag, UtimensatFlags};
+use nix::fcntl::{OFlag, ResolveFlag};
+use nix::sys::stat::{self, FileStat, Mode, SFlag};
 use nix::sys::time::TimeSpec;
-use nix::unistd::{self, Gid, LinkatFlags, Uid, UnlinkatFlags};
+use nix::unistd::{self, UnlinkatFlags};
+use wharfie_archive::create::{self, Child, InvalidOwner, PRIVATE, Properties};
+use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
 use wharfie_archive::tarball::{TarEntry, TarKind, Tarball};
-use wharfie_sys::namespace::{in_user_namespace, is_mapped};
-use wharfie_sys::xattrs::{self, belongs_to_layer, overlay_opaque};
+use wharfie_archive::walk;
+use wharfie_sys::namespace::in_user_namespace;
+use wharfie_sys::xattrs::{belongs_to_layer, overlay_opaque};
 
 use super::LayerError;
 
@@ -34,7 +36,7 @@ pub(super) struct Tree {
     /// The last entry's parent, which is usually also the next entry's parent.
     parent: Option<(Vec<u8>, OwnedFd)>,
     /// Directory timestamps. They are set at the end, since each new file changes them.
-    times: Vec<(Vec<u8>, (i64, u32))>,
+    times: Vec<(Vec<u8>, TimeSpec)>,
     /// Default ACLs of directories. They are set at the end, since new files would inherit them.
     default_acls: Vec<(Vec<u8>, Vec<u8>)>,
     /// Directories that contain entries, but have had no entry of their own so far.
@@ -83,7 +85,7 @@ impl Tree {
                 &entry.name,
                 "is a whiteout of an invalid name",
             )),
-            Some(hidden) => whiteout(parent.as_fd(), hidden, &entry.name),
+            Some(hidden) => whiteout(Child::new(&parent, hidden), &entry.name),
             None => self.create(&parent, &parents, name, entry, content),
         }?;
         self.parent = Some((parents, parent));
@@ -95,7 +97,8 @@ impl Tree {
     pub(super) fn finish(self) -> Result<Vec<Vec<u8>>, LayerError> {
         for (path, acl) in &self.default_acls {
             if let Ok(directory) = open_directory(self.root.as_fd(), path) {
-                set_xattr(directory.as_fd(), OsStr::new(DEFAULT_ACL), acl, path)?;
+                create::set_xattr(directory, DEFAULT_ACL.as_bytes(), acl)
+                    .map_err(|error| LayerError::unpack(path, error))?;
             }
         }
         for (path, modified) in self.times.iter().rev() {
@@ -105,8 +108,7 @@ impl Tree {
                 path,
                 OFlag::O_RDONLY | OFlag::O_DIRECTORY,
             ) {
-                let time = time(*modified);
-                stat::futimens(&directory, &time, &time)
+                stat::futimens(&directory, modified, modified)
                     .map_err(|error| LayerError::unpack(path, error))?;
             }
         }
@@ -122,7 +124,7 @@ impl Tree {
             ));
         }
         self.finish_later(b".".to_vec(), entry);
-        set_metadata(&self.root, entry)
+        set_metadata(&self.root, entry).map(drop)
     }
 
     /// Remembers the properties of a directory that [`Self::finish`] sets.
@@ -130,7 +132,7 @@ impl Tree {
         if let Some(acl) = entry.xattrs.get(DEFAULT_ACL.as_bytes()) {
             self.default_acls.push((path.clone(), acl.clone()));
         }
-        self.times.push((path, entry.modified));
+        self.times.push((path, entry.time()));
     }
 
     /// Opens the directory of an entry, and creates it if the layer did not list it.
@@ -183,49 +185,40 @@ impl Tree {
         content: &mut Tarball<impl Read>,
     ) -> Result<(), LayerError> {
         let failed = |error: Errno| LayerError::unpack(&entry.name, error);
-        let existing = clear_path(parent.as_fd(), name, entry).map_err(failed)?;
+        let child = Child::new(parent, name);
+        let existing = clear_path(child, entry).map_err(failed)?;
         match &entry.kind {
             TarKind::Directory => {
                 let path = [parents, b"/", name].concat();
                 let path = path.strip_prefix(b"/").map(<[u8]>::to_vec).unwrap_or(path);
                 self.implied.remove(&path);
                 self.finish_later(path, entry);
-                create_directory(parent.as_fd(), name, entry, existing)
+                create_directory(child, entry, existing)
             }
-            TarKind::File { .. } => create_file(parent.as_fd(), name, entry, content),
-            TarKind::HardLink { target } => self.hard_link(parent.as_fd(), name, target, entry),
+            TarKind::File { .. } => create_file(child, entry, content),
+            TarKind::HardLink { target } => self.hard_link(child, target, entry),
             TarKind::Symlink { target } => {
-                let target = CString::new(target.as_slice()).map_err(|_| failed(Errno::EINVAL))?;
-                unistd::symlinkat(target.as_c_str(), parent, name).map_err(failed)?;
-                set_node_metadata(parent.as_fd(), name, entry)
+                child.create_symlink(target).map_err(failed)?;
+                set_node_metadata(child, entry)
             }
-            TarKind::Fifo => create_node(parent.as_fd(), name, SFlag::S_IFIFO, (0, 0), entry),
+            TarKind::Fifo => create_node(child, SFlag::S_IFIFO, (0, 0), entry),
             TarKind::CharDevice { major: 0, minor: 0 } => Err(LayerError::entry(
                 &entry.name,
                 "is device 0:0, which is reserved for whiteouts",
             )),
-            TarKind::CharDevice { major, minor } => create_node(
-                parent.as_fd(),
-                name,
-                SFlag::S_IFCHR,
-                (*major, *minor),
-                entry,
-            ),
-            TarKind::BlockDevice { major, minor } => create_node(
-                parent.as_fd(),
-                name,
-                SFlag::S_IFBLK,
-                (*major, *minor),
-                entry,
-            ),
+            TarKind::CharDevice { major, minor } => {
+                create_node(child, SFlag::S_IFCHR, (*major, *minor), entry)
+            }
+            TarKind::BlockDevice { major, minor } => {
+                create_node(child, SFlag::S_IFBLK, (*major, *minor), entry)
+            }
         }
     }
 
     /// Creates a hard link to a file of the same layer; the last part of the target is not followed.
     fn hard_link(
         &self,
-        parent: BorrowedFd,
-        name: &[u8],
+        child: Child<'_>,
         target: &[u8],
         entry: &TarEntry,
     ) -> Result<(), LayerError> {
@@ -242,7 +235,7 @@ impl Tree {
             parents.join(&b'/')
         };
         let linked = open_directory(self.root.as_fd(), &parents)
-            .and_then(|from| unistd::linkat(&from, *last, parent, name, LinkatFlags::empty()));
+            .and_then(|from| child.create_hard_link(Child::new(&from, last)));
         match linked {
             Err(Errno::ENOENT) => Err(LayerError::entry(
                 &entry.name,
@@ -279,27 +272,16 @@ pub(crate) fn inherit_ownership(
         let Some(Ok(inherited)) = uppermost else {
             continue;
         };
-        let inherited = stat::fstat(&inherited)?;
-        let directory = open_directory(layer.as_fd(), path)?;
-        let (uid, gid) = (
-            Uid::from_raw(inherited.st_uid),
-            Gid::from_raw(inherited.st_gid),
-        );
-        unistd::fchown(&directory, Some(uid), Some(gid))?;
-        stat::fchmod(&directory, Mode::from_bits_truncate(inherited.st_mode))?;
+        let inherited = Properties::of_file(&stat::fstat(&inherited)?);
+        inherited.set_owner_and_mode(open_directory(layer.as_fd(), path)?)?;
     }
     Ok(())
 }
 
 /// Splits a name into its parts. An absolute name starts at the layer's root, as in Docker.
 fn parts(name: &[u8]) -> Result<Vec<&[u8]>, LayerError> {
-    let parts: Vec<&[u8]> = name
-        .split(|byte| *byte == b'/')
-        .filter(|part| !part.is_empty() && *part != b".")
-        .collect();
-    if parts.iter().any(|part| *part == b"..") {
-        return Err(LayerError::entry(name, "has `..` in a name"));
-    }
+    let parts =
+        create::components(name).ok_or_else(|| LayerError::entry(name, "has `..` in a name"))?;
     if parts.len() > MAX_DEPTH {
         return Err(LayerError::entry(name, TOO_DEEP));
     }
@@ -331,15 +313,15 @@ enum Existing {
 }
 
 /// Removes the file that has a new entry's name, unless both are directories, which are merged.
-fn clear_path(parent: BorrowedFd, name: &[u8], entry: &TarEntry) -> Result<Existing, Errno> {
-    let stat = match stat::fstatat(parent, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+fn clear_path(child: Child<'_>, entry: &TarEntry) -> Result<Existing, Errno> {
+    let stat = match child.stat() {
         Err(Errno::ENOENT) => return Ok(Existing::Nothing),
         other => other?,
     };
     match file_type(&stat) {
         SFlag::S_IFDIR if entry.kind == TarKind::Directory => return Ok(Existing::Directory),
-        SFlag::S_IFDIR => remove_directory(parent, name)?,
-        _ => unistd::unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)?,
+        SFlag::S_IFDIR => remove_directory(child)?,
+        _ => child.unlink()?,
     }
     Ok(if is_whiteout(&stat) {
         Existing::Whiteout
@@ -348,125 +330,85 @@ fn clear_path(parent: BorrowedFd, name: &[u8], entry: &TarEntry) -> Result<Exist
     })
 }
 
-fn file_type(stat: &FileStat) -> SFlag {
-    SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits())
-}
-
 fn is_whiteout(stat: &FileStat) -> bool {
     file_type(stat) == SFlag::S_IFCHR && stat.st_rdev == 0
 }
 
 /// Removes a directory with its content. The recursion is bounded by [`MAX_DEPTH`].
-fn remove_directory(parent: BorrowedFd, name: &[u8]) -> Result<(), Errno> {
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut directory = Dir::openat(parent, name, flags, Mode::empty())?;
-    let children: Vec<CString> = directory
-        .iter()
-        .map(|child| child.map(|child| child.file_name().to_owned()))
-        .collect::<Result<_, _>>()?;
-    for child in children
-        .iter()
-        .map(|child| child.as_bytes())
-        .filter(|child| *child != b"." && *child != b"..")
-    {
-        match unistd::unlinkat(&directory, child, UnlinkatFlags::NoRemoveDir) {
-            Err(Errno::EISDIR | Errno::EPERM) => remove_directory(directory.as_fd(), child)?,
+fn remove_directory(child: Child<'_>) -> Result<(), Errno> {
+    let directory = child.open_directory()?;
+    for name in walk::names(child.open_directory()?)? {
+        let inner = Child::new(&directory, name.as_bytes());
+        match inner.unlink() {
+            Err(Errno::EISDIR | Errno::EPERM) => remove_directory(inner)?,
             other => other?,
         }
     }
-    unistd::unlinkat(parent, name, UnlinkatFlags::RemoveDir)
+    unistd::unlinkat(child.parent, child.name, UnlinkatFlags::RemoveDir)
 }
 
 fn create_directory(
-    parent: BorrowedFd,
-    name: &[u8],
+    child: Child<'_>,
     entry: &TarEntry,
     existing: Existing,
 ) -> Result<(), LayerError> {
-    let failed = |error: Errno| LayerError::unpack(&entry.name, error);
-    if existing != Existing::Directory {
-        stat::mkdirat(parent, name, Mode::from_bits_truncate(0o700)).map_err(failed)?;
-    }
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let directory = openat(parent, name, flags, Mode::empty()).map_err(failed)?;
+    let directory = match existing {
+        Existing::Directory => child.open_directory(),
+        Existing::Nothing | Existing::Whiteout => child.create_directory(),
+    };
+    let directory = directory.map_err(|error| LayerError::unpack(&entry.name, error))?;
     if existing == Existing::Whiteout {
         // The layer has removed the lower directory, and creates a new one in its place.
         set_opaque(directory.as_fd(), &entry.name)?;
     }
-    set_metadata(&directory, entry)
+    set_metadata(&directory, entry).map(drop)
 }
 
 fn create_file(
-    parent: BorrowedFd,
-    name: &[u8],
+    child: Child<'_>,
     entry: &TarEntry,
     content: &mut Tarball<impl Read>,
 ) -> Result<(), LayerError> {
-    let flags =
-        OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let file = openat(parent, name, flags, Mode::from_bits_truncate(0o600));
-    let mut file = File::from(file.map_err(|error| LayerError::unpack(&entry.name, error))?);
+    let failed = |error: Errno| LayerError::unpack(&entry.name, error);
+    let mut file = child.create_file().map_err(failed)?;
     (content.copy_content(&mut file)).map_err(|error| LayerError::unpack(&entry.name, error))?;
-    let file = OwnedFd::from(file);
-    set_metadata(&file, entry)?;
-    let time = time(entry.modified);
-    stat::futimens(&file, &time, &time).map_err(|error| LayerError::unpack(&entry.name, error))
+    set_metadata(&file, entry)?.set_times(&file).map_err(failed)
 }
 
 fn create_node(
-    parent: BorrowedFd,
-    name: &[u8],
+    child: Child<'_>,
     kind: SFlag,
-    (major, minor): (u32, u32),
+    device: (u32, u32),
     entry: &TarEntry,
 ) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
-    let device = stat::makedev(major.into(), minor.into());
-    match stat::mknodat(parent, name, kind, Mode::from_bits_truncate(0o600), device) {
+    match child.create_node(kind, PRIVATE, device) {
         // As in Docker, the device is omitted from the image; containers get their own `/dev`.
         Err(Errno::EPERM) if in_user_namespace() => return Ok(()),
         result => result.map_err(failed)?,
     }
-    let (uid, gid) = owner(entry)?;
-    unistd::fchownat(
-        parent,
-        name,
-        Some(uid),
-        Some(gid),
-        AtFlags::AT_SYMLINK_NOFOLLOW,
-    )
-    .map_err(failed)?;
+    let properties = properties(entry)?;
+    child.set_owner(&properties).map_err(failed)?;
     // Safe to follow: this function has just created the node, in a directory that no other process can reach.
-    let mode = Mode::from_bits_truncate(entry.mode);
-    stat::fchmodat(parent, name, mode, stat::FchmodatFlags::FollowSymlink).map_err(failed)?;
-    set_node_metadata(parent, name, entry)
+    let flags = stat::FchmodatFlags::FollowSymlink;
+    stat::fchmodat(child.parent, child.name, properties.mode, flags).map_err(failed)?;
+    set_node_metadata(child, entry)
 }
 
 /// Sets the metadata of links and device nodes, which cannot be opened.
-fn set_node_metadata(parent: BorrowedFd, name: &[u8], entry: &TarEntry) -> Result<(), LayerError> {
+fn set_node_metadata(child: Child<'_>, entry: &TarEntry) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
-    let (uid, gid) = owner(entry)?;
-    unistd::fchownat(
-        parent,
-        name,
-        Some(uid),
-        Some(gid),
-        AtFlags::AT_SYMLINK_NOFOLLOW,
-    )
-    .map_err(failed)?;
-    xattrs::set_on_node(parent, OsStr::from_bytes(name), &entry.xattrs)
-        .map_err(|error| LayerError::unpack(&entry.name, error))?;
-    let time = time(entry.modified);
-    stat::utimensat(parent, name, &time, &time, UtimensatFlags::NoFollowSymlink).map_err(failed)
+    let properties = properties(entry)?;
+    child.set_owner(&properties).map_err(failed)?;
+    (child.set_xattrs(&entry.xattrs)).map_err(|error| LayerError::unpack(&entry.name, error))?;
+    child.set_times(&properties).map_err(failed)
 }
 
-/// Sets the owner, then the mode, then extended attributes: changing the owner clears set-uid bits and
-/// capabilities.
-fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
-    let failed = |error: Errno| LayerError::unpack(&entry.name, error);
-    let (uid, gid) = owner(entry)?;
-    unistd::fchown(file, Some(uid), Some(gid)).map_err(failed)?;
-    stat::fchmod(file, Mode::from_bits_truncate(entry.mode)).map_err(failed)?;
+/// Sets the owner, the mode and the extended attributes of an open file. Returns the entry's properties.
+fn set_metadata(file: &impl AsFd, entry: &TarEntry) -> Result<Properties, LayerError> {
+    let properties = properties(entry)?;
+    (properties.set_owner_and_mode(file))
+        .map_err(|error| LayerError::unpack(&entry.name, error))?;
     for (name, value) in &entry.xattrs {
         if name.starts_with(b"trusted.overlay.") {
             return Err(LayerError::entry(
@@ -475,39 +417,23 @@ fn set_metadata(file: &OwnedFd, entry: &TarEntry) -> Result<(), LayerError> {
             ));
         }
         if belongs_to_layer(name) && name != DEFAULT_ACL.as_bytes() {
-            set_xattr(file.as_fd(), OsStr::from_bytes(name), value, &entry.name)?;
+            create::set_xattr(file, name, value)
+                .map_err(|error| LayerError::unpack(&entry.name, error))?;
         }
     }
-    Ok(())
+    Ok(properties)
 }
 
-/// Refuses ids of 2^32 - 1 and above: for chown(2) that id means "unchanged", which would be root.
-fn owner(entry: &TarEntry) -> Result<(Uid, Gid), LayerError> {
-    let id = |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX);
-    match (id(entry.uid), id(entry.gid)) {
-        (Some(uid), Some(gid)) if !is_mapped(uid, gid) => Err(LayerError::entry(
-            &entry.name,
-            "has an owner outside the user's ranges in /etc/subuid and /etc/subgid",
-        )),
-        (Some(uid), Some(gid)) => Ok((Uid::from_raw(uid), Gid::from_raw(gid))),
-        _ => Err(LayerError::entry(
-            &entry.name,
-            "has an owner id that is out of range",
-        )),
-    }
-}
-
-fn set_xattr(file: BorrowedFd, name: &OsStr, value: &[u8], entry: &[u8]) -> Result<(), LayerError> {
-    use xattr::FileExt as _;
-    let file = File::from(
-        file.try_clone_to_owned()
-            .map_err(|error| LayerError::unpack(entry, error))?,
-    );
-    match file.set_xattr(name, value) {
-        // As in Docker, attributes that this file system does not support are skipped.
-        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => Ok(()),
-        other => other.map_err(|error| LayerError::unpack(entry, error)),
-    }
+fn properties(entry: &TarEntry) -> Result<Properties, LayerError> {
+    Properties::of_entry(entry).map_err(|invalid| {
+        let problem = match invalid {
+            InvalidOwner::OutOfRange => "has an owner id that is out of range",
+            InvalidOwner::Unmapped => {
+                "has an owner outside the user's ranges in /etc/subuid and /etc/subgid"
+            }
+        };
+        LayerError::entry(&entry.name, problem)
+    })
 }
 
 fn set_opaque(directory: BorrowedFd, entry: &[u8]) -> Result<(), LayerError> {
@@ -523,20 +449,15 @@ fn set_opaque(directory: BorrowedFd, entry: &[u8]) -> Result<(), LayerError> {
 
 /// Creates a whiteout, which hides a name in the layers below. A file with that name in this layer
 /// is kept.
-fn whiteout(parent: BorrowedFd, name: &[u8], entry: &[u8]) -> Result<(), LayerError> {
+fn whiteout(child: Child<'_>, entry: &[u8]) -> Result<(), LayerError> {
     let failed = |error: Errno| LayerError::unpack(entry, error);
-    match stat::mknodat(parent, name, SFlag::S_IFCHR, Mode::empty(), 0) {
+    match child.create_node(SFlag::S_IFCHR, Mode::empty(), (0, 0)) {
         Err(Errno::EEXIST) => {}
         other => return other.map_err(failed),
     }
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    match openat(parent, name, flags, Mode::empty()) {
+    match child.open_directory() {
         Ok(directory) => set_opaque(directory.as_fd(), entry),
         Err(Errno::ENOTDIR | Errno::ELOOP | Errno::ENXIO) => Ok(()),
         Err(error) => Err(failed(error)),
     }
-}
-
-fn time((seconds, nanos): (i64, u32)) -> TimeSpec {
-    TimeSpec::new(seconds, i64::from(nanos))
 }

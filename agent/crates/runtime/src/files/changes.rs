@@ -6,16 +6,14 @@
 //! The container's programs may modify the layer concurrently. Every name is resolved beneath the
 //! layer's own descriptor, so a link in it can never reach host files.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{SFlag, fstat};
 use wharfie_archive::Root;
 use wharfie_archive::path::file_type;
+use wharfie_archive::walk;
 use wharfie_model::id::ContainerId;
 
 use super::with_layers;
@@ -100,14 +98,8 @@ fn entries(layer: &Root, directory: &Path) -> nix::Result<Vec<PathBuf>> {
         Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(Vec::new()),
         opened => opened?,
     };
-    let mut paths = Vec::new();
-    for entry in Dir::from_fd(opened)?.iter() {
-        let name = entry?.file_name().to_bytes().to_owned();
-        if !matches!(name.as_slice(), b"." | b"..") {
-            paths.push(directory.join(OsStr::from_bytes(&name)));
-        }
-    }
-    Ok(paths)
+    let names = walk::names(opened)?;
+    Ok(names.iter().map(|name| directory.join(name)).collect())
 }
 
 #[cfg(test)]
