@@ -9,7 +9,7 @@ mod journal;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
@@ -18,6 +18,7 @@ use nix::fcntl::{OFlag, open, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, minor};
 use nix::sys::statfs::fstatfs;
 use tar::{EntryType, Header};
+use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
 use self::journal::Journal;
@@ -383,7 +384,7 @@ fn extended_attributes(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
         return Ok(records);
     }
     // Attributes cannot be read through an O_PATH descriptor directly.
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let path = descriptor_path(file);
     let names = if_supported(xattr::list_deref(&path))?
         .into_iter()
         .flatten();
@@ -402,7 +403,7 @@ fn capabilities(file: &OwnedFd, stat: &FileStat) -> io::Result<Vec<u8>> {
     if file_type(stat) != SFlag::S_IFREG {
         return Ok(records);
     }
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let path = descriptor_path(file);
     if let Some(mut value) = if_supported(xattr::get_deref(path, CAPABILITY))?.flatten() {
         // Revision 3 ends with the root ID of a user namespace, which is meaningless elsewhere: see
         // capabilities(7).
@@ -476,8 +477,11 @@ fn fill(field: &mut [u8; HEADER_NAME_BYTES], text: &[u8]) {
 
 /// Reopens an `O_PATH` file or directory for reading.
 fn reopen(file: &OwnedFd, flags: OFlag) -> nix::Result<OwnedFd> {
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    open(path.as_str(), flags | OFlag::O_CLOEXEC, Mode::empty())
+    open(
+        &descriptor_path(file),
+        flags | OFlag::O_CLOEXEC,
+        Mode::empty(),
+    )
 }
 
 /// Returns whether the directory is on a pseudo file system, whose contents are not packed.

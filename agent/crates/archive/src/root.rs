@@ -1,12 +1,13 @@
 //! A file tree that is read and written without ever leaving its root directory.
 
 use std::io::Read as _;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{Mode, SFlag, fstat};
+use wharfie_sys::proc::descriptor_path;
 
 use super::OwnerMap;
 use super::root_dir::{RootDir, kind};
@@ -57,7 +58,7 @@ impl Root {
         if kind(&file)? != SFlag::S_IFREG {
             return Err(std::io::Error::other("it is not a regular file"));
         }
-        std::fs::File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        std::fs::File::open(descriptor_path(&file))
     }
 
     /// Opens a file with `O_PATH`; fails with `ELOOP` if any part of the path is a symlink.
@@ -79,9 +80,9 @@ impl Root {
 
     /// Returns the path of an open file in the container, or `None` if it was deleted.
     pub fn path_of(&self, file: &OwnedFd) -> Option<PathBuf> {
-        let link = |fd: i32| nix::fcntl::readlink(format!("/proc/self/fd/{fd}").as_str()).ok();
+        let link = |file: &OwnedFd| nix::fcntl::readlink(&descriptor_path(file)).ok();
         let root = self.open(Path::new("/"), OFlag::O_PATH).ok()?;
-        let (root, path) = (link(root.as_raw_fd())?, link(file.as_raw_fd())?);
+        let (root, path) = (link(&root)?, link(file)?);
         let below = Path::new(&path).strip_prefix(&root).ok()?.to_owned();
         Some(Path::new("/").join(below))
     }

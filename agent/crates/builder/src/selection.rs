@@ -13,7 +13,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -26,6 +26,7 @@ use wharfie_archive::create::Child;
 use wharfie_archive::path::file_type;
 use wharfie_archive::walk::names;
 use wharfie_dockerfile::ignore::{Patterns, escape_wildcards, has_wildcards, matches_name};
+use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{self, Xattrs};
 
 use super::key::{Read, ReadKind};
@@ -263,7 +264,7 @@ impl<'a> Found<'a> {
     /// Fails if another file has taken its name. That file is never opened, because it may be a
     /// device.
     pub(super) fn open(&self) -> io::Result<File> {
-        let reopen = |file: &OwnedFd| File::open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let reopen = |file: &OwnedFd| File::open(descriptor_path(file));
         let file = match self.location {
             Location::Open(file) => return reopen(file),
             Location::Child(directory, name) => open_child(directory, name)?,
@@ -283,8 +284,7 @@ impl<'a> Found<'a> {
         match self.location {
             Location::Open(file) => xattrs::of_descriptor(file.as_fd()),
             Location::Child(directory, name) => {
-                let directory = format!("/proc/self/fd/{}", directory.as_raw_fd());
-                xattrs::of_path(&Path::new(&directory).join(name))
+                xattrs::of_path(&descriptor_path(directory).join(name))
             }
         }
     }

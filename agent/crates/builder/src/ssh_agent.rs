@@ -1,13 +1,13 @@
 //! A step's SSH agent: a dedicated socket with the owner and mode that the Dockerfile requests.
 
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use futures::FutureExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
+use wharfie_sys::proc::descriptor_path;
 
 /// Creates a socket `name` in `directory` that forwards connections to `agent`. It works as long as
 /// the returned tasks run.
@@ -20,7 +20,7 @@ pub(super) fn listen(
     let path = directory.join(name);
     // The address of a socket has at most 108 bytes: unix(7).
     let opened = std::fs::File::open(directory)?;
-    let short = format!("/proc/self/fd/{}/{name}", opened.as_raw_fd());
+    let short = descriptor_path(&opened).join(name);
     let listener = UnixListener::bind(short)?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))?;
     chown(&path, Some(uid), Some(gid))?;

@@ -18,7 +18,15 @@ pub mod process;
 pub mod routes;
 pub mod sockets;
 
+use std::os::fd::{AsFd, AsRawFd as _};
+use std::path::PathBuf;
 use std::{fs, io};
+
+/// Returns a path to an open file, for system calls that take no descriptor, or none that was opened with `O_PATH`.
+/// The path is valid only as long as the file stays open.
+pub fn descriptor_path(file: &impl AsFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()).into()
+}
 
 /// Reads and parses a file. A file that does not parse is an error of the kind `InvalidData`.
 fn read<T>(path: &str, parse: impl FnOnce(&str) -> Option<T>) -> io::Result<T> {

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 
 use xattr::FileExt as _;
 
 use super::namespace::in_user_namespace;
+use super::proc::descriptor_path;
 
 /// The attribute that holds a file's capabilities.
 pub const CAPABILITY: &str = "security.capability";
@@ -42,7 +43,7 @@ pub fn of_file(file: &File) -> io::Result<Xattrs> {
 
 /// Like [`of_path`], for a descriptor that was opened with `O_PATH`.
 pub fn of_descriptor(file: BorrowedFd<'_>) -> io::Result<Xattrs> {
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let path = descriptor_path(&file);
     read(xattr::list_deref(&path), |name| {
         xattr::get_deref(&path, name)
     })
@@ -64,7 +65,7 @@ pub fn capability(path: &Path) -> io::Result<Option<Vec<u8>>> {
 pub fn set_on_node(parent: BorrowedFd<'_>, name: &OsStr, all: &Xattrs) -> io::Result<()> {
     for (key, value) in all {
         if belongs_to_layer(key) && !key.starts_with(b"user.") {
-            let path = Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name);
+            let path = descriptor_path(&parent).join(name);
             if_supported(xattr::set(path, OsStr::from_bytes(key), value))?;
         }
     }

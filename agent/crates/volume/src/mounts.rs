@@ -4,14 +4,14 @@
 use std::fs;
 use std::io;
 use std::net::ToSocketAddrs;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use wharfie_model::sha256::Sha256;
-use wharfie_sys::proc::mount_table;
+use wharfie_sys::proc::{descriptor_path, mount_table};
 
 use super::options::MountOptions;
 use super::{VolumeError, io_error};
@@ -81,7 +81,7 @@ pub(super) fn bind_subpath(
     if mounted_below(&mount_point)?.contains(&mount_point) {
         return Ok(mount_point);
     }
-    let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    let source = descriptor_path(&opened);
     let mount = || {
         if fs::metadata(&source)?.is_dir() {
             fs::create_dir_all(&mount_point)?;

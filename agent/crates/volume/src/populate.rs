@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -20,6 +20,7 @@ use wharfie_archive::create::{Child, Properties, set_xattr};
 use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
 use wharfie_archive::{copy_with_holes, walk};
+use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{belongs_to_file, overlay_options};
 use xattr::FileExt;
 
@@ -151,7 +152,7 @@ fn mount_overlay(mount_point: &Path, layers: &[&Path]) -> io::Result<()> {
     // accepts.
     let paths: Vec<String> = layers
         .iter()
-        .map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd()))
+        .map(|layer| descriptor_path(layer).display().to_string())
         .collect();
     let options = overlay_options(&format!("lowerdir={}", paths.join(":")));
     mount(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +19,7 @@ use wharfie_archive::root_dir::open_in_root;
 use wharfie_archive::tarball::{TarEntry, TarKind, Tarball};
 use wharfie_archive::walk;
 use wharfie_sys::namespace::in_user_namespace;
+use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{belongs_to_layer, overlay_opaque};
 
 use super::LayerError;
@@ -299,8 +300,7 @@ fn open_directory(root: BorrowedFd, path: &[u8]) -> Result<OwnedFd, Errno> {
 
 /// Returns the number of components in a directory's absolute path.
 fn depth(directory: &OwnedFd) -> Result<usize, Errno> {
-    let link = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
-    let path = nix::fcntl::readlink(&link)?;
+    let path = nix::fcntl::readlink(&descriptor_path(directory))?;
     Ok(path.as_bytes().iter().filter(|byte| **byte == b'/').count())
 }
 
