@@ -1,6 +1,4 @@
-//! Formats and parses times and durations as Docker does.
-
-use std::time::Duration;
+//! Formats and parses times as Docker does.
 
 use wharfie_model::time::Timestamp;
 use wharfie_syntax::value::parse_duration;
@@ -62,38 +60,6 @@ fn parse_seconds(text: &str) -> Option<Timestamp> {
     Some(Timestamp::from_nanos(
         seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?,
     ))
-}
-
-/// Formats a duration as `docker ps` does: `About a minute`, `3 hours`.
-///
-/// Source: docker/go-units, `HumanDuration`.
-pub fn human(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let minutes = seconds / 60;
-    let hours = (duration.as_secs_f64() / 3600.0).round() as u64;
-    if seconds < 1 {
-        "Less than a second".to_owned()
-    } else if seconds == 1 {
-        "1 second".to_owned()
-    } else if seconds < 60 {
-        format!("{seconds} seconds")
-    } else if minutes == 1 {
-        "About a minute".to_owned()
-    } else if minutes < 60 {
-        format!("{minutes} minutes")
-    } else if hours == 1 {
-        "About an hour".to_owned()
-    } else if hours < 48 {
-        format!("{hours} hours")
-    } else if hours < 24 * 7 * 2 {
-        format!("{} days", hours / 24)
-    } else if hours < 24 * 30 * 2 {
-        format!("{} weeks", hours / 24 / 7)
-    } else if hours < 24 * 365 * 2 {
-        format!("{} months", hours / 24 / 30)
-    } else {
-        format!("{} years", hours / 24 / 365)
-    }
 }
 
 #[cfg(test)]

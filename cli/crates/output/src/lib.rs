@@ -32,7 +32,8 @@ pub mod template;
 pub mod terminal;
 mod units;
 
-pub use units::{age, binary_size, decimal_size, decimal_sum, duration, timestamp};
+pub use units::{age, timestamp};
+pub use wharfie_syntax::human::{binary_size, decimal_size, decimal_sum, duration};
 
 static HAS_LOST_RESULTS: AtomicBool = AtomicBool::new(false);
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`diagnostic`] | errors and warnings with a location, as text or JSON |
 //! | [`value`] | sizes, durations, integers and booleans |
+//! | [`human`] | sizes and durations as Docker prints them |
 //! | [`path`] | lexical operations on paths |
 //! | [`source_url`] | URLs whose credentials are never printed |
 //! | [`suggest`] | suggestions for misspelled names |
@@ -29,6 +30,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod diagnostic;
+pub mod human;
 pub mod path;
 pub mod source_url;
 pub mod suggest;

@@ -6,7 +6,7 @@ use scheduler::state::State;
 use serde::{Deserialize, Serialize};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
-use wharfie_sys::time_format::human;
+use wharfie_syntax::human;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -122,7 +122,8 @@ impl Phase {
         last_ended_run: Option<&Task>,
         now: Timestamp,
     ) -> String {
-        let elapsed = |at: Option<Timestamp>| human(at.map_or(Duration::ZERO, |at| now.since(at)));
+        let elapsed =
+            |at: Option<Timestamp>| human::duration(at.map_or(Duration::ZERO, |at| now.since(at)));
         let uptime = || elapsed(task.status.started_at);
         let exit_code = last_ended_run
             .and_then(|run| run.status.exit_code)

@@ -8,6 +8,7 @@ use wharfie_api_types::docker::progress::{
 };
 use wharfie_image::{LayerState, ProgressEvent};
 use wharfie_model::quantity::plural;
+use wharfie_syntax::human::decimal_sum;
 
 use crate::response;
 use crate::sorted::Sorted;
@@ -92,7 +93,7 @@ fn layer_message(state: &LayerState) -> ProgressMessage {
 /// Draws `[=====>     ]  1.5MB/3MB`, 50 characters wide.
 fn bar(current: u64, total: u64) -> String {
     if total == 0 || current > total {
-        return bytes(current);
+        return decimal_sum(current);
     }
     let done = usize::try_from(current.saturating_mul(50) / total)
         .unwrap_or(50)
@@ -103,34 +104,9 @@ fn bar(current: u64, total: u64) -> String {
         "[{}{arrow}{}] {}/{}",
         "=".repeat(done),
         " ".repeat(rest),
-        bytes(current),
-        bytes(total)
+        decimal_sum(current),
+        decimal_sum(total)
     )
-}
-
-/// Formats with four significant digits in decimal units, e.g. `1.234MB`, as Docker's `units.HumanSize`.
-fn bytes(count: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    #[allow(clippy::cast_precision_loss)]
-    let mut size = count as f64;
-    let mut unit = 0;
-    while size >= 1000.0 && unit + 1 < UNITS.len() {
-        size /= 1000.0;
-        unit += 1;
-    }
-    let decimals = match size {
-        s if s >= 1000.0 || unit == 0 => 0,
-        s if s >= 100.0 => 1,
-        s if s >= 10.0 => 2,
-        _ => 3,
-    };
-    let number = format!("{size:.decimals$}");
-    let short = if decimals > 0 {
-        number.trim_end_matches('0').trim_end_matches('.')
-    } else {
-        &number
-    };
-    format!("{short}{}", UNITS[unit])
 }
 
 #[cfg(test)]
@@ -183,16 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_four_digits_as_docker_writes_them() {
-        for (count, expected) in [
-            (0, "0B"),
-            (999, "999B"),
-            (1_000, "1kB"),
-            (1_234_000, "1.234MB"),
-            (213_000_000, "213MB"),
-        ] {
-            assert_eq!(bytes(count), expected);
-        }
+    fn the_bar_handles_unknown_complete_and_huge_totals() {
         assert_eq!(bar(5, 0), "5B");
         assert_eq!(bar(10, 10).len(), "[] 10B/10B".len() + 50);
         let _ = bar(u64::MAX, u64::MAX);

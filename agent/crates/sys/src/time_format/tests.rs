@@ -33,16 +33,3 @@ fn times_are_parsed_in_all_docker_formats() {
     check("", None);
     check("99999999999999999999", None);
 }
-
-#[test]
-fn durations_are_formatted_as_in_docker_ps() {
-    let words = |seconds| human(Duration::from_secs(seconds));
-    assert_eq!(words(0), "Less than a second");
-    assert_eq!(words(59), "59 seconds");
-    assert_eq!(words(61), "About a minute");
-    assert_eq!(words(3 * 60), "3 minutes");
-    assert_eq!(words(3600), "About an hour");
-    assert_eq!(words(47 * 3600), "47 hours");
-    assert_eq!(words(49 * 3600), "2 days");
-    assert_eq!(words(21 * 86400), "3 weeks");
-}
