@@ -15,7 +15,7 @@ pub(crate) mod resource_usage;
 pub mod shared_map;
 
 mod index;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -41,7 +41,8 @@ pub fn draw(shorthand: &str) -> State {
     state
 }
 
-fn service(name: &str) -> Service {
+/// Returns a standalone service at its first version.
+pub(crate) fn service(name: &str) -> Service {
     let mut spec = ServiceSpec {
         name: name.into(),
         mode: ServiceMode::Standalone { auto_remove: false },
@@ -94,10 +95,9 @@ fn network(attachment: &Attachment) -> Arc<Network> {
     })
 }
 
-fn task(name: &str, number: usize, words: &str) -> Task {
-    let second = |second: u64| Timestamp::from_nanos(second * 1_000_000_000);
-    let number = u64::try_from(number).unwrap();
-    let mut task = Task {
+/// Returns a new task in the first slot of the service `name`. Tasks sort by `number`.
+pub(crate) fn new_task(name: &str, number: usize) -> Task {
+    Task {
         id: TaskId::new(format!("{number:04}")),
         container: ContainerId::new(name),
         service: ServiceId::new(name),
@@ -119,7 +119,15 @@ fn task(name: &str, number: usize, words: &str) -> Task {
         start_after: Timestamp::EPOCH,
         created_at: second(1),
         container_created_at: second(1),
-    };
+    }
+}
+
+fn second(second: u64) -> Timestamp {
+    Timestamp::from_nanos(second * 1_000_000_000)
+}
+
+fn task(name: &str, number: usize, words: &str) -> Task {
+    let mut task = new_task(name, number);
     for word in words.split_whitespace() {
         match word.split_once('=') {
             None => task.status.state = serde_json::from_value(word.into()).unwrap(),

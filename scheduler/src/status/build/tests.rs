@@ -1,20 +1,19 @@
 use std::sync::Arc;
 
 use wharfie_model::container::{Mount, MountSource};
-use wharfie_model::id::{NodeId, ServiceId, TaskId};
+use wharfie_model::id::NodeId;
 use wharfie_model::lease::Leases;
 use wharfie_model::node::Node;
 use wharfie_model::rollout::Rollout;
 use wharfie_model::service::{
-    AnonymousVolumes, Dependency, DependencyCondition, RestartCondition, RestartPolicy,
-    ServiceMode, ServiceSpec,
+    Dependency, DependencyCondition, RestartCondition, RestartPolicy, ServiceMode, ServiceSpec,
 };
 use wharfie_model::task::{Health, StopRequest, TaskStatus, WaitsFor};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::*;
-use crate::state::{Batch, Change};
+use crate::state::{Batch, Change, testing};
 
 /// Builds a stack from one service or task per line, and compares phase and reason of `web`.
 ///
@@ -77,25 +76,8 @@ fn service<'a>(name: &str, words: impl Iterator<Item = &'a str>) -> Service {
         ..ServiceSpec::default()
     };
     let mut service = Service {
-        id: ServiceId::new(name),
         stack: Some("shop".into()),
-        spec: Arc::default(),
-        version: 1,
-        versions: BTreeMap::new(),
-        stopped_slots: BTreeSet::new(),
-        withdrawn_slots: BTreeSet::new(),
-        stop: StopRequest::default(),
-        removal: None,
-        rollout: Rollout::default(),
-        anonymous_volumes: AnonymousVolumes::TakeOver,
-        virtual_addresses: BTreeMap::new(),
-        virtual_addresses_ipv6: BTreeMap::new(),
-        spare_attachments: BTreeMap::new(),
-        restart: None,
-        job: None,
-        created_at: Timestamp::EPOCH,
-        updated_at: Timestamp::EPOCH,
-        revision: 0,
+        ..testing::service(name)
     };
     for word in words {
         match word.split_once('=') {
@@ -161,27 +143,13 @@ fn task<'a>(
     words: impl Iterator<Item = &'a str>,
 ) -> Task {
     let mut task = Task {
-        id: TaskId::new(format!("{number:04}")),
         container: ContainerId::new(format!("c{number}")),
-        service: ServiceId::new(service),
         slot,
         name: format!("shop-{service}-{slot}"),
-        version: 1,
-        node: None,
-        desired: DesiredState::Running,
-        stop: None,
         status: TaskStatus::new(TaskState::New, Timestamp::EPOCH, reason),
-        attachments: Vec::new(),
-        replaces: None,
-        waits_for: Default::default(),
-        failures: 0,
-        restarts: 0,
-        failed_nodes: 0,
-        stopped_as_unhealthy: None,
-        resources: BTreeMap::new(),
-        start_after: Timestamp::EPOCH,
         created_at: Timestamp::EPOCH,
         container_created_at: Timestamp::EPOCH,
+        ..testing::new_task(service, number)
     };
     let named = |text: &str| serde_json::from_value(serde_json::Value::from(text));
     for word in words {
