@@ -12,12 +12,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::{Mode, umask};
+use nix::sys::stat::Mode;
 use url::Position;
 use wharfie_dockerfile::plan::GitSource;
 use wharfie_syntax::source_url::redact_urls;
-use wharfie_sys::git;
-use wharfie_sys::host_network;
+use wharfie_sys::git::{Git, GitError, History};
 
 use super::{FetchError, SourceCredentials, parse_url, write_error};
 
@@ -47,19 +46,17 @@ pub async fn clone(
         let (url, reference) = (url.clone(), reference.to_owned());
         return Err(FetchError::InvalidReference { url, reference });
     }
-    let (git, origin) = Git::new(source, credentials, directory)?;
-    git.run(&["init", "--quiet"]).await?;
-    git.run(&["remote", "add", "--", "origin", &origin]).await?;
-    let reference = &git.prefer_branch(reference).await?;
-    let commit = git.fetch(source, reference).await?;
+    let (repository, origin) = Repository::new(source, credentials, directory)?;
+    repository.git.init(&origin).await?;
+    let reference = &repository.prefer_branch(reference).await?;
+    let commit = repository.fetch(source, reference).await?;
     if let Some(expected) = &source.checksum {
-        git.verify(source, &commit, expected).await?;
+        repository.verify(source, &commit, expected).await?;
     }
-    git.run(&["checkout", "--quiet", "--detach", &commit])
-        .await?;
+    repository.git.check_out(&commit).await?;
     let mut work_trees = vec![directory.to_owned()];
     if source.submodules && directory.join(".gitmodules").exists() {
-        let submodules = git.check_out_submodules().await;
+        let submodules = repository.check_out_submodules().await;
         work_trees.extend(submodules.map_err(|error| FetchError::Submodules {
             url: url.clone(),
             source: Box::new(error),
@@ -72,7 +69,7 @@ pub async fn clone(
         .trim_matches('/');
     for work_tree in &work_trees {
         if source.keep_git_dir && matches!(subdirectory, "" | ".") {
-            git.make_reproducible(work_tree).await?;
+            repository.make_reproducible(work_tree).await?;
         } else {
             remove(&work_tree.join(".git"))?;
         }
@@ -92,13 +89,13 @@ pub async fn clone(
     })
 }
 
-/// Runs `git` in one repository.
-struct Git<'a> {
+/// The local repository of one checkout.
+struct Repository<'a> {
     directory: &'a Path,
-    environment: Vec<(String, OsString)>,
+    git: Git,
 }
 
-impl<'a> Git<'a> {
+impl<'a> Repository<'a> {
     /// Sets up `git` for a repository. Also returns the repository's URL without credentials.
     fn new(
         source: &GitSource,
@@ -129,13 +126,15 @@ impl<'a> Git<'a> {
         if let Some(socket) = &credentials.ssh_agent {
             environment.push(("SSH_AUTH_SOCK".to_owned(), socket.into()));
         }
-        Ok((
-            Self {
-                directory,
-                environment,
-            },
-            origin,
-        ))
+        environment.push(("GIT_TERMINAL_PROMPT".to_owned(), "0".into()));
+        environment.push(("GIT_CONFIG_NOSYSTEM".to_owned(), "1".into()));
+        let git = Git {
+            directory: Some(directory.to_owned()),
+            environment,
+            // The modes of the files must not depend on the caller.
+            umask: Some(Mode::from_bits_truncate(0o022)),
+        };
+        Ok((Self { directory, git }, origin))
     }
 
     /// Returns the full name of the branch with this name, if there is one. `git fetch` would
@@ -145,7 +144,7 @@ impl<'a> Git<'a> {
         if reference == "HEAD" || reference.starts_with("refs/") {
             return Ok(reference.to_owned());
         }
-        let found = self.run(&["ls-remote", "origin", &branch]).await?;
+        let found = self.git.run(&["ls-remote", "origin", &branch]).await?;
         let mut names = found.lines().filter_map(|line| line.split_once('\t'));
         let is_branch = names.any(|(_, name)| name == branch);
         Ok(if is_branch {
@@ -158,26 +157,20 @@ impl<'a> Git<'a> {
     /// Fetches a branch, tag or commit and returns its object ID. For an annotated tag, this is the
     /// tag object's ID.
     async fn fetch(&self, source: &GitSource, reference: &str) -> Result<String, FetchError> {
-        let shallow = [
-            "fetch",
-            "--quiet",
-            "--no-tags",
-            "--depth=1",
-            "origin",
-            reference,
-        ];
-        // A plain web server does not support shallow fetches.
-        let whole = ["fetch", "--quiet", "--no-tags", "origin", reference];
-        if self.run(&shallow).await.is_ok() || self.run(&whole).await.is_ok() {
-            let object = self.run(&["rev-parse", "FETCH_HEAD"]).await?;
+        let fetch = |history| self.git.fetch(reference, history);
+        if fetch(History::Shallow).await.is_ok() || fetch(History::Complete).await.is_ok() {
+            let object = self.git.run(&["rev-parse", "FETCH_HEAD"]).await?;
             self.keep_fetched_tag(reference, &object).await?;
             return Ok(object);
         }
         // Some servers serve a commit only as part of its branch, and none resolves an abbreviated
         // commit ID.
-        self.run(&["fetch", "--quiet", "--tags", "origin"]).await?;
+        self.git
+            .run(&["fetch", "--quiet", "--tags", "origin"])
+            .await?;
         let commit = format!("{reference}^{{commit}}");
         let found = self
+            .git
             .run(&["rev-parse", "--quiet", "--verify", &commit])
             .await;
         found.map_err(|_| FetchError::UnknownReference {
@@ -195,7 +188,8 @@ impl<'a> Git<'a> {
             .trim_start_matches("tags/");
         // The line is `OBJECT<tab><tab>tag 'NAME' of URL`, in every locale.
         if String::from_utf8_lossy(&fetched).contains(&format!("\ttag '{name}' of ")) {
-            self.run(&["update-ref", &format!("refs/tags/{name}"), object])
+            self.git
+                .run(&["update-ref", &format!("refs/tags/{name}"), object])
                 .await?;
         }
         Ok(())
@@ -209,6 +203,7 @@ impl<'a> Git<'a> {
         expected: &str,
     ) -> Result<(), FetchError> {
         let commit = self
+            .git
             .run(&["rev-parse", &format!("{object}^{{commit}}")])
             .await?;
         if commit.starts_with(expected) || object.starts_with(expected) {
@@ -223,27 +218,20 @@ impl<'a> Git<'a> {
 
     /// Returns the work trees of all submodules, at any depth.
     async fn check_out_submodules(&self) -> Result<Vec<PathBuf>, FetchError> {
-        let update = [
-            "submodule",
-            "--quiet",
-            "update",
-            "--init",
-            "--recursive",
-            "--no-recommend-shallow",
-        ];
-        if self
-            .run(&[&update[..], &["--depth=1"]].concat())
-            .await
-            .is_err()
-        {
+        let shallow = ["--no-recommend-shallow", "--depth=1"];
+        if self.git.update_submodules(&shallow).await.is_err() {
             // Fall back as for the repository itself. Existing shallow clones would stay shallow.
-            self.run(&["submodule", "--quiet", "deinit", "--force", "--all"])
+            self.git
+                .run(&["submodule", "--quiet", "deinit", "--force", "--all"])
                 .await?;
             remove(&self.directory.join(".git/modules"))?;
-            self.run(&update).await?;
+            self.git
+                .update_submodules(&["--no-recommend-shallow"])
+                .await?;
         }
         let print = r#"printf '%s\0' "$displaypath""#;
         let paths = self
+            .git
             .run(&["submodule", "--quiet", "foreach", "--recursive", print])
             .await?;
         Ok(paths
@@ -254,55 +242,29 @@ impl<'a> Git<'a> {
 
     /// Removes what differs between two clones of the same commit, so that the steps that use it are cached.
     async fn make_reproducible(&self, work_tree: &Path) -> Result<(), FetchError> {
-        let git_dir = self
-            .run_in(work_tree, &["rev-parse", "--absolute-git-dir"])
-            .await?;
+        let git = self.git.in_directory(work_tree);
+        let git_dir = git.run(&["rev-parse", "--absolute-git-dir"]).await?;
         for name in ["index", "logs", "FETCH_HEAD", "ORIG_HEAD"] {
             remove(&Path::new(&git_dir).join(name))?;
         }
         // This index has no inode numbers and times.
-        self.run_in(work_tree, &["read-tree", "HEAD"]).await?;
+        git.run(&["read-tree", "HEAD"]).await?;
         // A server may send the same objects in different packs.
-        self.run_in(work_tree, &["repack", "-q", "-a", "-d", "-F", "-n"])
-            .await?;
+        git.run(&["repack", "-q", "-a", "-d", "-F", "-n"]).await?;
         Ok(())
     }
+}
 
-    async fn run(&self, args: &[&str]) -> Result<String, FetchError> {
-        self.run_in(self.directory, args).await
-    }
-
-    /// Runs `git` in a directory and returns its output without the trailing newline.
-    async fn run_in(&self, directory: &Path, args: &[&str]) -> Result<String, FetchError> {
-        let mut command = git::command(args);
-        command
-            .current_dir(directory)
-            .envs(self.environment.clone())
-            .env("GIT_TERMINAL_PROMPT", "0")
-            .env("GIT_CONFIG_NOSYSTEM", "1");
-        // The modes of the files must not depend on the caller.
-        let set_umask = || {
-            umask(Mode::from_bits_truncate(0o022));
-            Ok(())
-        };
-        // SAFETY: umask(2) is async-signal-safe, and the closure allocates nothing.
-        #[allow(unsafe_code)]
-        unsafe {
-            command.pre_exec(set_umask);
+impl From<GitError> for FetchError {
+    fn from(error: GitError) -> Self {
+        match error {
+            GitError::NotRun(cause) => Self::GitNotRun(cause),
+            GitError::Timeout { .. } => Self::GitTimeout,
+            GitError::Failed { action, stderr, .. } => Self::Git {
+                action,
+                output: redact_urls(&stderr),
+            },
         }
-        let output = host_network::run(async move { command.output().await });
-        let output = tokio::time::timeout(git::TIMEOUT, output).await;
-        let output = output.map_err(|_| FetchError::GitTimeout)?;
-        let output = output.map_err(FetchError::GitNotRun)?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout)
-                .trim_end_matches('\n')
-                .to_owned());
-        }
-        Err(FetchError::Git {
-            action: args.first().copied().unwrap_or_default().to_owned(),
-            output: redact_urls(String::from_utf8_lossy(&output.stderr).trim()),
-        })
     }
 }
 

@@ -8,10 +8,9 @@
 //! `git` never prompts, and uses no transport that could run a program named in the URL.
 
 use std::path::{Path, PathBuf};
-use std::process::Output;
 
 use wharfie_compose::{FetchError, Fetched, Repository, discover};
-use wharfie_sys::git;
+use wharfie_sys::git::{Git, GitError, History};
 
 use super::{StagingDirectory, WithHint, error, io_error};
 
@@ -33,14 +32,15 @@ pub(super) async fn fetch(repository: &Repository, cache: &Path) -> Result<Fetch
 
 /// Resolves a branch or a tag to its current commit.
 async fn resolve(url: &str, revision: &str) -> Result<String, FetchError> {
-    let output = git(None, &["ls-remote", "--exit-code", "--", url, revision]).await?;
-    if output.status.code() == Some(NO_SUCH_REF) {
-        return Err(error(format!(
-            "the repository has no branch, tag or commit `{revision}`"
-        )));
-    }
-    let output = check_success(output)?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let arguments = ["ls-remote", "--exit-code", "--", url, revision];
+    let text = match user_git().run(&arguments).await {
+        Err(GitError::Failed { status, .. }) if status.code() == Some(NO_SUCH_REF) => {
+            return Err(error(format!(
+                "the repository has no branch, tag or commit `{revision}`"
+            )));
+        }
+        listed => listed.map_err(git_error)?,
+    };
     choose_commit(&text, revision).ok_or_else(|| {
         error(format!(
             "unexpected output from git for `{revision}`: {text}"
@@ -80,69 +80,55 @@ fn is_commit(text: &str) -> bool {
 async fn check_out(url: &str, commit: &str, root: &Path) -> Result<(), FetchError> {
     let staging =
         StagingDirectory::new(root.to_owned()).map_err(|cause| io_error("create", root, &cause))?;
-    let directory = Some(staging.path());
-    check_success(git(directory, &["init", "--quiet", "."]).await?)?;
-    check_success(git(directory, &["remote", "add", "--", "origin", url]).await?)?;
-    check_success(
-        git(
-            directory,
-            &["fetch", "--quiet", "--depth=1", "origin", commit],
-        )
-        .await?,
-    )?;
-    check_success(git(directory, &["checkout", "--quiet", "--detach", commit]).await?)?;
+    let git = user_git().in_directory(staging.path());
+    git.init(url).await.map_err(git_error)?;
+    git.fetch(commit, History::Shallow)
+        .await
+        .map_err(git_error)?;
+    git.check_out(commit).await.map_err(git_error)?;
     if staging.path().join(".gitmodules").exists() {
-        let update = ["submodule", "--quiet", "update", "--init", "--recursive"];
-        check_success(git(directory, &update).await?)?;
+        git.update_submodules(&[]).await.map_err(git_error)?;
     }
     staging
         .publish()
         .map_err(|cause| io_error("create", root, &cause))
 }
 
-async fn git(directory: Option<&Path>, arguments: &[&str]) -> Result<Output, FetchError> {
-    let mut command = git::command(arguments);
-    command
-        .env("GIT_HTTP_LOW_SPEED_LIMIT", "1")
-        .env("GIT_HTTP_LOW_SPEED_TIME", "60");
+/// Returns a `git` that has the user's configuration, and does not prompt unless the user's variables ask for it.
+fn user_git() -> Git {
+    let mut variables = vec![
+        ("GIT_HTTP_LOW_SPEED_LIMIT", "1"),
+        ("GIT_HTTP_LOW_SPEED_TIME", "60"),
+    ];
     let is_unset = |name: &str| std::env::var_os(name).is_none_or(|value| value.is_empty());
     if is_unset("GIT_TERMINAL_PROMPT") {
-        command.env("GIT_TERMINAL_PROMPT", "0");
+        variables.push(("GIT_TERMINAL_PROMPT", "0"));
     }
     if is_unset("GIT_SSH") && is_unset("GIT_SSH_COMMAND") {
-        command.env(
+        variables.push((
             "GIT_SSH_COMMAND",
             "ssh -o ControlMaster=no -o BatchMode=yes",
-        );
+        ));
     }
-    if let Some(directory) = directory {
-        command.current_dir(directory);
-    }
-    match tokio::time::timeout(git::TIMEOUT, command.output()).await {
-        Ok(Ok(output)) => Ok(output),
-        Ok(Err(cause)) if cause.kind() == std::io::ErrorKind::NotFound => {
-            Err(error("`git` is not installed")
-                .with_hint("install git, which is needed to fetch repositories"))
-        }
-        Ok(Err(cause)) => Err(error(format!("cannot run `git`: {cause}"))),
-        Err(_) => Err(error(format!(
-            "`git {}` timed out after {} s",
-            arguments.first().unwrap_or(&""),
-            git::TIMEOUT.as_secs()
-        ))),
+    let owned = |(name, value): (&str, &str)| (name.to_owned(), value.into());
+    Git {
+        environment: variables.into_iter().map(owned).collect(),
+        ..Git::default()
     }
 }
 
-fn check_success(output: Output) -> Result<Output, FetchError> {
-    if output.status.success() {
-        return Ok(output);
+fn git_error(failure: GitError) -> FetchError {
+    match &failure {
+        GitError::NotRun(cause) if cause.kind() == std::io::ErrorKind::NotFound => {
+            error("`git` is not installed")
+                .with_hint("install git, which is needed to fetch repositories")
+        }
+        GitError::NotRun(cause) => error(format!("{failure}: {cause}")),
+        GitError::Failed { stderr, .. } if !stderr.is_empty() => {
+            error(format!("git failed: {stderr}"))
+        }
+        GitError::Failed { .. } | GitError::Timeout { .. } => error(failure.to_string()),
     }
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let message = match stderr.trim() {
-        "" => format!("git exited with {}", output.status),
-        text => format!("git failed: {text}"),
-    };
-    Err(error(message))
 }
 
 /// Returns the file at a path in the repository, or the Compose file in it if the path is a
