@@ -1,7 +1,6 @@
 //! Parses crontab(5) expressions: `*/15 8-18 * * mon-fri`, `@daily`, and Go-style `@every 90m`.
 //!
-//! Hand-written because the glue code for a crate would be just as long: each error needs a
-//! position in the expression and a hint.
+//! Each error has a position in the expression and a hint. ARCHITECTURE.md explains why no crate is used.
 
 use std::ops::Range;
 use std::time::Duration;
