@@ -85,14 +85,16 @@ impl Context {
     /// Reports this host's current routes and waits until they appear in the cluster state, so that
     /// a new network is not assigned a subnet that the host already uses. Times out quickly,
     /// because the network may specify its own subnet.
-    pub(crate) async fn publish_routes(&self) {
+    pub(crate) async fn publish_routes(&self) -> Result<(), EngineError> {
         let routes = self.own_description.refresh_routes();
+        let routes = routes.map_err(|error| EngineError::internal(&error))?;
         let mut states = self.watch();
         let is_published = states.wait_for(|state| {
             let node = state.nodes.get(&self.node);
             node.is_none_or(|node| node.description.host_routes == routes)
         });
         let _ = tokio::time::timeout(ROUTES_TIMEOUT, is_published).await;
+        Ok(())
     }
 
     /// Executes a command and returns once it is committed.

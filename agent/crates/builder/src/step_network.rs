@@ -275,7 +275,7 @@ fn set_defaults() -> std::io::Result<()> {
 
 /// Returns a network on the first subnet that the host has no route to.
 fn free_network() -> Result<AssignedNetwork, BuildError> {
-    let used = host_routes();
+    let used = host_routes().map_err(StepNetworkError::Routes)?;
     let subnets = (0..=u8::MAX)
         .rev()
         .map(|third| Ipv4Net::new(Ipv4Addr::new(198, 19, third, 0), PREFIX_LEN));

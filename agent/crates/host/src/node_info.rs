@@ -1,6 +1,7 @@
 //! Describes this node for its registration: hostname, hardware, resources, routes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use ipnet::Ipv4Net;
 use thiserror::Error;
 use tokio::sync::watch;
 use wharfie_model::node::NodeDescription;
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::proc::memory::HostMemory;
 use wharfie_sys::proc::routes;
 
@@ -65,6 +67,11 @@ impl GenericResources {
     }
 }
 
+/// The host's routes are unknown.
+#[derive(Debug, Error)]
+#[error("cannot read the route table")]
+pub struct RoutesError(#[from] io::Error);
+
 /// The current description of this node. The host's routes change while it runs, as with a VPN, and subnets of new
 /// networks must not overlap with them.
 pub struct OwnDescription(watch::Sender<NodeDescription>);
@@ -84,34 +91,40 @@ impl OwnDescription {
     }
 
     /// Reads the host's routes again, and returns them.
-    pub fn refresh_routes(&self) -> Vec<Ipv4Net> {
-        let routes = host_routes();
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the route table cannot be read. The description then keeps the last known routes.
+    pub fn refresh_routes(&self) -> Result<Vec<Ipv4Net>, RoutesError> {
+        let routes = host_routes()?;
         self.0.send_if_modified(|description| {
             let has_changed = description.host_routes != routes;
             description.host_routes.clone_from(&routes);
             has_changed
         });
-        routes
+        Ok(routes)
     }
 
     /// Refreshes the routes regularly.
     pub async fn watch_routes(&self) {
         loop {
             tokio::time::sleep(ROUTES_INTERVAL).await;
-            self.refresh_routes();
+            if let Err(error) = self.refresh_routes() {
+                tracing::warn!(error = %ErrorChain(&error), "keeping the last known routes");
+            }
         }
     }
 }
 
 /// Returns the host's own routes to private addresses, which the subnets of new networks must
 /// avoid.
-fn host_routes() -> Vec<Ipv4Net> {
-    let mut routes = routes::host_routes();
+fn host_routes() -> Result<Vec<Ipv4Net>, RoutesError> {
+    let mut routes = routes::host_routes()?;
     routes.retain(|route| is_private(&route.network) && !is_own_bridge(&route.interface));
     // A bridge that was deleted meanwhile could not be recognized any more.
-    let remaining = routes::host_routes();
+    let remaining = routes::host_routes()?;
     routes.retain(|route| remaining.contains(route));
-    routes.into_iter().map(|route| route.network).collect()
+    Ok(routes.into_iter().map(|route| route.network).collect())
 }
 
 /// Describes this machine. Values that cannot be read keep their defaults.
@@ -130,7 +143,11 @@ pub fn detect(
         engine_labels: engine_labels.clone(),
         generic_resources: resources.counted.clone(),
         named_resources: resources.named.clone(),
-        host_routes: host_routes(),
+        // The routes are read again before this node creates a network.
+        host_routes: host_routes().unwrap_or_else(|error| {
+            tracing::warn!(error = %ErrorChain(&error), "describing the node without its routes");
+            Vec::new()
+        }),
         // These are added by the daemon's settings and the session.
         address_pools: Vec::new(),
         ca: String::new(),

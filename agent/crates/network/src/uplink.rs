@@ -10,7 +10,7 @@ use super::{NetworkError, kernel};
 
 /// Returns the MTU of the default route's interface, or `None` if there is no default route.
 pub(super) async fn mtu(netlink: &Netlink) -> Result<Option<u32>, NetworkError> {
-    let interfaces = routes::default_interfaces().unwrap_or_default();
+    let interfaces = routes::default_interfaces().map_err(kernel("read the route table"))?;
     let Some(name) = interfaces.first() else {
         return Ok(None);
     };

@@ -290,7 +290,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
     }
     let spec = network_spec(body)?;
     let name = spec.name.clone();
-    context.publish_routes().await;
+    context.publish_routes().await?;
     let answer = context.command(Command::CreateNetwork { spec }).await?;
     let Reply::NetworkCreated { id } = answer.reply else {
         return Err(EngineError::Internal(format!(

@@ -203,7 +203,7 @@ impl Prepared {
             ..
         } = self;
         options.pins = images.pins;
-        context.publish_routes().await;
+        context.publish_routes().await?;
         let mut warnings = images.warnings;
         warnings.extend(own_warnings);
         warnings.extend(context.networks.warnings_with(proxied_ports(&stack)));

@@ -13,6 +13,8 @@ pub enum StepNetworkError {
         "build steps need a free subnet in 198.19.0.0/16, but this host has routes to the whole range"
     )]
     NoSubnet,
+    #[error("cannot read the route table: {0}")]
+    Routes(std::io::Error),
     #[error("build steps need an IPv4 network")]
     NoIpv4,
     #[error("too many concurrent build steps: all 253 network addresses are in use")]

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use crate::host_network;
+use crate::{host_network, if_exists};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostRoute {
@@ -13,20 +13,22 @@ pub struct HostRoute {
     pub network: Ipv4Net,
 }
 
-/// Returns the current routes, including routes in a rootless node's own namespace. Returns none if
-/// they cannot be read.
-pub fn host_routes() -> Vec<HostRoute> {
-    let read = |table: &str| parse(&std::fs::read_to_string(table).unwrap_or_default());
-    let mut routes = read(&host_network::table("route"));
+/// Returns the current routes, including routes in a rootless node's own namespace.
+///
+/// # Errors
+///
+/// Returns an error if a route table exists but cannot be read.
+pub fn host_routes() -> io::Result<Vec<HostRoute>> {
+    let mut routes = parse(&if_exists::text(host_network::table("route"))?);
     if host_network::is_rootless() {
-        routes.extend(read("/proc/net/route"));
+        routes.extend(parse(&if_exists::text("/proc/net/route")?));
     }
-    routes
+    Ok(routes)
 }
 
 /// The interfaces of the default routes in the calling thread's network namespace, lowest metric first.
 pub fn default_interfaces() -> io::Result<Vec<String>> {
-    let table = std::fs::read_to_string("/proc/thread-self/net/route")?;
+    let table = if_exists::text("/proc/thread-self/net/route")?;
     Ok(parse_default_interfaces(&table))
 }
 
