@@ -181,14 +181,20 @@ impl CacheDirectory {
         Ok(())
     }
 
-    /// Returns a manifest and everything that it references.
+    /// Returns a manifest and everything that it references. A missing manifest references nothing, but a corrupt
+    /// one is an error, because its references are unknown.
     fn blobs_of(&self, entry: &Value) -> io::Result<Vec<Digest>> {
         let digest = |value: &Value| value["digest"].as_str()?.parse::<Digest>().ok();
-        let Some(own) = digest(entry) else {
+        let corrupt = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
+        let own =
+            digest(entry).ok_or_else(|| corrupt("index.json has an invalid digest".into()))?;
+        let Some(manifest) = if_exists::found(fs::read(self.blob_path(&own)))? else {
             return Ok(Vec::new());
         };
-        let manifest = if_exists::found(fs::read(self.blob_path(&own)))?.unwrap_or_default();
-        let manifest: Value = serde_json::from_slice(&manifest).unwrap_or_default();
+        if Digest::of(&manifest) != own {
+            return Err(corrupt(format!("manifest {own} is corrupt")));
+        }
+        let manifest: Value = serde_json::from_slice(&manifest)?;
         let lists = ["layers", "manifests"].map(|list| manifest[list].as_array());
         let parts = lists
             .into_iter()
@@ -289,13 +295,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn keeps_blobs_that_an_unreadable_manifest_may_name() {
-        let scratch = tempfile::tempdir().unwrap();
-        let cache = CacheDirectory::new(scratch.path().to_owned());
-        write(&cache, "a", b"shared").await.unwrap();
-        let other = write(&cache, "b", b"shared").await.unwrap();
-        make_unreadable(&cache.blob_path(&other));
-        write(&cache, "a", b"new").await.unwrap();
-        assert!(cache.blob_path(&Digest::of(b"shared")).exists());
+    async fn keeps_blobs_that_an_unreadable_or_corrupt_manifest_may_name() {
+        let damages: [fn(&Path); 3] = [
+            make_unreadable,
+            |path| fs::write(path, "{").unwrap(),
+            |path| fs::write(path, "{}").unwrap(),
+        ];
+        for damage in damages {
+            let scratch = tempfile::tempdir().unwrap();
+            let cache = CacheDirectory::new(scratch.path().to_owned());
+            write(&cache, "a", b"shared").await.unwrap();
+            let other = write(&cache, "b", b"shared").await.unwrap();
+            damage(&cache.blob_path(&other));
+            write(&cache, "a", b"new").await.unwrap();
+            assert!(cache.blob_path(&Digest::of(b"shared")).exists());
+        }
     }
 }
