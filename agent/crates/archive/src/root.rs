@@ -51,6 +51,16 @@ impl Root {
         Ok(bytes)
     }
 
+    /// Reads a text file. Returns `None` only if it does not exist. Bytes that are not UTF-8 become U+FFFD.
+    pub fn read_text(&self, path: &Path) -> std::io::Result<Option<String>> {
+        use std::io::ErrorKind::{NotADirectory, NotFound};
+        match self.read(path) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Opens a regular file for reading. Any other file type is an error and is never opened,
     /// because a FIFO would block and a device belongs to the host.
     pub fn open_regular(&self, path: &Path) -> std::io::Result<std::fs::File> {

@@ -37,7 +37,7 @@ impl Builder {
         let created = created.unwrap_or_else(|| time_format::rfc3339(wall_time()));
         if options.sbom {
             let layers = self.images.layers(image);
-            let found = with_layers(layers, sbom::read).await?;
+            let found = with_layers(layers, sbom::read).await??;
             let name = build.request.tags.first().cloned().unwrap_or_default();
             attestations.push(Attestation {
                 predicate_type: SBOM,

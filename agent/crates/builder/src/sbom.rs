@@ -10,11 +10,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use serde_json::{Value, json};
 use wharfie_archive::Root;
 use wharfie_archive::walk::names;
-use wharfie_sys::if_exists;
+
+use super::error::FileError;
 
 /// The packages of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,35 +38,48 @@ struct Package {
     license: String,
 }
 
-/// Reads the databases. Files that are missing or damaged count as empty.
-pub(super) fn read(root: &Root) -> Inventory {
-    let text = |path: &str| {
-        let content = if_exists::found(root.read(Path::new(path))).unwrap_or_else(|error| {
-            tracing::warn!(path, %error, "cannot read a file for the SBOM; it may be incomplete");
-            None
-        });
-        let content = content.unwrap_or_default();
-        String::from_utf8_lossy(&content).into_owned()
+/// Reads the databases. A missing database is empty, and an unreadable one is an error.
+pub(super) fn read(root: &Root) -> Result<Inventory, FileError> {
+    const STATUS_DIRECTORY: &str = "/var/lib/dpkg/status.d";
+    let mut debian = first_text(root, &["/var/lib/dpkg/status"])?;
+    let directory = root.open(
+        Path::new(STATUS_DIRECTORY),
+        OFlag::O_RDONLY | OFlag::O_DIRECTORY,
+    );
+    let files = match directory.and_then(names) {
+        Err(Errno::ENOENT | Errno::ENOTDIR) => Vec::new(),
+        files => files.map_err(|errno| unreadable(STATUS_DIRECTORY, errno.into()))?,
     };
-    let mut debian = text("/var/lib/dpkg/status");
-    let directory = Path::new("/var/lib/dpkg/status.d");
-    if let Ok(directory) = root.open(directory, OFlag::O_RDONLY | OFlag::O_DIRECTORY) {
-        for name in names(directory).unwrap_or_default() {
-            let name = name.to_string_lossy();
-            if !name.ends_with(".md5sums") {
-                debian += &format!("\n\n{}", text(&format!("/var/lib/dpkg/status.d/{name}")));
-            }
+    for name in files {
+        let name = name.to_string_lossy();
+        if !name.ends_with(".md5sums") {
+            debian += "\n\n";
+            debian += &first_text(root, &[&format!("{STATUS_DIRECTORY}/{name}")])?;
         }
     }
-    let alpine = ["/lib/apk/db/installed", "/usr/lib/apk/db/installed"];
-    let alpine = alpine.into_iter().map(text).find(|text| !text.is_empty());
-    let release = ["/etc/os-release", "/usr/lib/os-release"];
-    let release = release.into_iter().map(text).find(|text| !text.is_empty());
-    Inventory::parse(
-        &release.unwrap_or_default(),
-        &debian,
-        &alpine.unwrap_or_default(),
-    )
+    let alpine = first_text(
+        root,
+        &["/lib/apk/db/installed", "/usr/lib/apk/db/installed"],
+    )?;
+    let release = first_text(root, &["/etc/os-release", "/usr/lib/os-release"])?;
+    Ok(Inventory::parse(&release, &debian, &alpine))
+}
+
+/// Returns the contents of the first file that exists and is not empty, or an empty string.
+fn first_text(root: &Root, paths: &[&str]) -> Result<String, FileError> {
+    for path in paths {
+        let text = root.read_text(Path::new(path));
+        match text.map_err(|error| unreadable(path, error))? {
+            Some(text) if !text.is_empty() => return Ok(text),
+            _ => {}
+        }
+    }
+    Ok(String::new())
+}
+
+fn unreadable(path: &str, cause: std::io::Error) -> FileError {
+    let path = path.to_owned();
+    FileError::PackageDatabase { path, cause }
 }
 
 impl Inventory {
@@ -215,5 +230,17 @@ mod tests {
         assert_eq!(document["creationInfo"]["created"], "2026-01-02T03:04:05Z");
         let none = Inventory::parse("", "", "").spdx("", "00", "");
         assert_eq!(none["packages"], json!([]));
+    }
+
+    #[test]
+    fn a_missing_database_is_empty_but_an_unreadable_one_is_an_error() {
+        let image = tempfile::tempdir().unwrap();
+        let root = Root::of_host(image.path()).unwrap();
+        assert_eq!(read(&root).unwrap(), Inventory::default());
+        std::fs::create_dir_all(image.path().join("var/lib/dpkg/status")).unwrap();
+        assert_eq!(
+            read(&root).unwrap_err().to_string(),
+            "cannot read /var/lib/dpkg/status for the SBOM: it is not a regular file"
+        );
     }
 }

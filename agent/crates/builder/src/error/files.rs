@@ -20,6 +20,8 @@ pub enum FileError {
     DanglingLink(String),
     #[error("cannot read {path}: {cause}")]
     Read { path: String, cause: io::Error },
+    #[error("cannot read {path} for the SBOM: {cause}")]
+    PackageDatabase { path: String, cause: io::Error },
     #[error("cannot read the files to copy: {0}")]
     ReadSource(io::Error),
     #[error("cannot read the files of the step: {0}")]
