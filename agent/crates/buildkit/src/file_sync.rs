@@ -179,8 +179,8 @@ impl SyncedFiles {
             let (Some(PacketType::PacketStat), Some(stat)) = (packet.kind(), packet.stat) else {
                 break;
             };
-            self.waiting
-                .extend(entry(stat).map(|entry| (number, entry)));
+            let entry = entry(stat).map_err(UnpackError::Read)?;
+            self.waiting.extend(entry.map(|entry| (number, entry)));
         }
         Ok(())
     }
@@ -263,26 +263,35 @@ impl Read for SyncedFiles {
 }
 
 /// `None` for sockets, which cannot be copied.
-fn entry(stat: Stat) -> Option<TarEntry> {
+fn entry(stat: Stat) -> io::Result<Option<TarEntry>> {
     let (name, mode, target) = (stat.path, stat.mode, stat.linkname);
     let has = |bit: u32| mode & (1 << bit) != 0;
-    let number = |number: i64| u32::try_from(number).unwrap_or_default();
-    let (major, minor) = (number(stat.devmajor), number(stat.devminor));
+    let invalid = |what: &str, number: i64| {
+        let message = format!(
+            "{} has an invalid {what}: {number}",
+            String::from_utf8_lossy(&name)
+        );
+        io::Error::new(io::ErrorKind::InvalidData, message)
+    };
     // Source: Go's `io/fs`, `FileMode`.
     let kind = if has(31) {
         TarKind::Directory
     } else if has(27) {
         TarKind::Symlink { target }
-    } else if has(26) && has(21) {
-        TarKind::CharDevice { major, minor }
     } else if has(26) {
-        TarKind::BlockDevice { major, minor }
+        let number = |number| u32::try_from(number).map_err(|_| invalid("device number", number));
+        let (major, minor) = (number(stat.devmajor)?, number(stat.devminor)?);
+        if has(21) {
+            TarKind::CharDevice { major, minor }
+        } else {
+            TarKind::BlockDevice { major, minor }
+        }
     } else if has(25) {
         TarKind::Fifo
     } else if has(24) || has(19) {
-        return None;
+        return Ok(None);
     } else if target.is_empty() {
-        let size = stat.size.cast_unsigned();
+        let size = u64::try_from(stat.size).map_err(|_| invalid("size", stat.size))?;
         TarKind::File { size }
     } else {
         TarKind::HardLink { target }
@@ -294,7 +303,7 @@ fn entry(stat: Stat) -> Option<TarEntry> {
         .sum();
     let nanos = stat.mod_time;
     let xattrs = stat.xattrs.into_iter();
-    Some(TarEntry {
+    Ok(Some(TarEntry {
         name,
         kind,
         mode: mode & 0o777 | special,
@@ -302,8 +311,36 @@ fn entry(stat: Stat) -> Option<TarEntry> {
         gid: 0,
         modified: (
             nanos.div_euclid(1_000_000_000),
-            u32::try_from(nanos.rem_euclid(1_000_000_000)).unwrap_or_default(),
+            // The remainder is between 0 and 999,999,999.
+            nanos.rem_euclid(1_000_000_000) as u32,
         ),
         xattrs: xattrs.map(|xattr| (xattr.name, xattr.value)).collect(),
-    })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_that_are_out_of_range_are_rejected() {
+        let check = |mode, devmajor, size| {
+            let path = b"file".to_vec();
+            let stat = Stat {
+                path,
+                mode,
+                devmajor,
+                size,
+                ..Stat::default()
+            };
+            entry(stat).err().map(|error| error.to_string())
+        };
+        let device = 1 << 26;
+        assert_eq!(check(device, 8, 0), None);
+        assert_eq!(
+            check(device, 1 << 32, 0).unwrap(),
+            "file has an invalid device number: 4294967296"
+        );
+        assert_eq!(check(0, 0, -1).unwrap(), "file has an invalid size: -1");
+    }
 }
