@@ -167,17 +167,45 @@ fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Receive
     ReceiveError::Files(error.into())
 }
 
-/// Returns the contents of a Dockerfile and its `.dockerignore`. Symlinks cannot escape the
-/// context.
-pub fn read_dockerfile(context: &Path, name: &str) -> Option<(String, String)> {
-    let root = Root::of_host(context).ok()?;
-    let read = |path: &str| {
-        let content = root.read(Path::new(path)).ok()?;
-        Some(String::from_utf8_lossy(&content).into_owned())
+/// A file in a build context exists but cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {name}: {cause}")]
+pub struct ContextFileError {
+    name: String,
+    cause: io::Error,
+}
+
+/// Reads a text file in a context, or returns `None` if it does not exist. Symlinks cannot escape the context.
+///
+/// # Errors
+///
+/// Returns [`ContextFileError`] if the file cannot be read, or is not a regular file.
+pub fn read_context_file(context: &Path, name: &str) -> Result<Option<String>, ContextFileError> {
+    let read = || Root::of_host(context)?.read_text(Path::new(name));
+    read().map_err(|cause| ContextFileError {
+        name: name.to_owned(),
+        cause,
+    })
+}
+
+/// Returns the contents of a Dockerfile and its `.dockerignore`, or `None` if the Dockerfile does not exist.
+///
+/// # Errors
+///
+/// Returns [`ContextFileError`] if either file cannot be read. Without its patterns, the build would copy files that
+/// the user has excluded.
+pub fn read_dockerfile(
+    context: &Path,
+    name: &str,
+) -> Result<Option<(String, String)>, ContextFileError> {
+    let Some(text) = read_context_file(context, name)? else {
+        return Ok(None);
     };
-    let text = read(name)?;
-    let ignore = read(&format!("{name}.dockerignore")).or_else(|| read(".dockerignore"));
-    Some((text, ignore.unwrap_or_default()))
+    let ignore = match read_context_file(context, &format!("{name}.dockerignore"))? {
+        Some(ignore) => ignore,
+        None => read_context_file(context, ".dockerignore")?.unwrap_or_default(),
+    };
+    Ok(Some((text, ignore)))
 }
 
 #[cfg(test)]
@@ -187,7 +215,20 @@ mod tests {
     async fn receive(content: Vec<u8>) -> Result<Option<(String, String)>, ReceiveError> {
         let directory = tempfile::tempdir().unwrap();
         let context = TemporaryContext::receive(io::Cursor::new(content), directory).await?;
-        Ok(read_dockerfile(context.files(), "Dockerfile"))
+        Ok(read_dockerfile(context.files(), "Dockerfile").unwrap())
+    }
+
+    #[test]
+    fn an_unreadable_ignore_file_is_not_an_empty_one() {
+        let context = tempfile::tempdir().unwrap();
+        let read = || read_dockerfile(context.path(), "Dockerfile");
+        assert_eq!(read().unwrap(), None);
+        std::fs::write(context.path().join("Dockerfile"), "FROM a").unwrap();
+        std::fs::create_dir(context.path().join(".dockerignore")).unwrap();
+        assert_eq!(
+            read().unwrap_err().to_string(),
+            "cannot read .dockerignore: it is not a regular file"
+        );
     }
 
     #[tokio::test]

@@ -39,7 +39,10 @@ mod request;
 mod sent_context;
 
 pub use attestation::{AttestationOptionError, AttestationOptions, ProvenanceMode};
-pub use context::{ContextOptions, TemporaryContext, read_dockerfile, unpack_files};
+pub use context::{
+    ContextFileError, ContextOptions, TemporaryContext, read_context_file, read_dockerfile,
+    unpack_files,
+};
 pub use error::{InvalidRequest, ReceiveError};
 pub use limits::{LimitError, requested_limits, set_limit};
 pub use request::{BuildRequest, answer, base_names, remote_names};

@@ -9,10 +9,7 @@ use bollard_buildkit_proto::moby::upload::v1::BytesMessage;
 use tokio::io::AsyncWriteExt as _;
 use tokio::task::JoinSet;
 use tokio_util::io::SyncIoBridge;
-use wharfie_archive::Root;
-use wharfie_build_input::ContextOptions;
-use wharfie_build_input::TemporaryContext;
-use wharfie_build_input::read_dockerfile;
+use wharfie_build_input::{ContextOptions, TemporaryContext, read_context_file, read_dockerfile};
 use wharfie_builder::Builder;
 use wharfie_sys::error_chain::ErrorChain;
 
@@ -113,8 +110,10 @@ pub(crate) async fn receive(
         && !origin.has_own_dockerfile
     {
         let texts = read_dockerfile(fetched.files(), &origin.dockerfile);
-        let (text, ignore) = texts.ok_or_else(missing)?;
-        let has_policy = read(fetched.files(), &policy).is_some();
+        let (text, ignore) = texts
+            .map_err(|error| Status::new(error.to_string()))?
+            .ok_or_else(missing)?;
+        let has_policy = read(fetched.files(), &policy)?.is_some();
         return Ok(Definition {
             text,
             ignore,
@@ -134,10 +133,10 @@ pub(crate) async fn receive(
         ..Selection::default()
     };
     file_sync::receive(&session.channel, "dockerfile", selection, &definition).await?;
-    let text = read(&definition, &origin.dockerfile).ok_or_else(missing)?;
-    let ignore = match (read(&definition, &own_ignore), &remote) {
+    let text = read(&definition, &origin.dockerfile)?.ok_or_else(missing)?;
+    let ignore = match (read(&definition, &own_ignore)?, &remote) {
         (Some(ignore), _) => ignore,
-        (None, Some(remote)) => read(remote.files(), ".dockerignore").unwrap_or_default(),
+        (None, Some(remote)) => read(remote.files(), ".dockerignore")?.unwrap_or_default(),
         (None, None) => {
             let shared = subdirectory(temporary, "ignore")?;
             let paths = [".dockerignore".to_owned()];
@@ -146,10 +145,10 @@ pub(crate) async fn receive(
                 ..Selection::default()
             };
             file_sync::receive(&session.channel, "context", selection, &shared).await?;
-            read(&shared, ".dockerignore").unwrap_or_default()
+            read(&shared, ".dockerignore")?.unwrap_or_default()
         }
     };
-    let has_policy = read(&definition, &policy).is_some();
+    let has_policy = read(&definition, &policy)?.is_some();
     Ok(Definition {
         text,
         ignore,
@@ -223,8 +222,6 @@ fn local(error: std::io::Error) -> Status {
 }
 
 /// Reads a file in `directory`. Symlinks must not resolve to other files on this host.
-fn read(directory: &Path, name: &str) -> Option<String> {
-    let root = Root::of_host(directory).ok()?;
-    let content = root.read(Path::new(name)).ok()?;
-    Some(String::from_utf8_lossy(&content).into_owned())
+fn read(directory: &Path, name: &str) -> Result<Option<String>, Status> {
+    read_context_file(directory, name).map_err(|error| Status::new(error.to_string()))
 }

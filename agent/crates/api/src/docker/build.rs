@@ -66,6 +66,7 @@ pub(crate) async fn build(context: Arc<Context>, mut request: ApiRequest) -> Api
     let files = files.map_err(|error| bad_request(error.to_string()))?;
     let dockerfile = dockerfile(&request);
     let (text, ignore) = read_dockerfile(files.files(), &dockerfile)
+        .map_err(|error| bad_request(error.to_string()))?
         .ok_or_else(|| bad_request(format!("Cannot locate specified Dockerfile: {dockerfile}")))?;
     let wanted = build_request(&request, files.files(), text, ignore)?;
     let is_quiet = is_set(&request, "q");

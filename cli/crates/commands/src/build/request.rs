@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use wharfie_build_input::BuildRequest;
 use wharfie_build_input::ContextOptions;
 use wharfie_build_input::TemporaryContext;
-use wharfie_build_input::cache_option::{CacheOptionError, CacheStore, CacheTarget};
+use wharfie_build_input::cache_option::{CacheStore, CacheTarget};
 use wharfie_compose::{Dockerfile, ServiceBuild};
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_model::notation::variable::{self, VariableError};
@@ -89,7 +90,7 @@ pub(crate) fn fetched_dockerfile(
     context: &Path,
     path: &Path,
 ) -> Result<(PathBuf, String, String), CliError> {
-    let found = wharfie_build_input::read_dockerfile(context, &path.to_string_lossy());
+    let found = wharfie_build_input::read_dockerfile(context, &path.to_string_lossy())?;
     let (text, ignore) = found.ok_or_else(|| {
         let path = path.display();
         CliError::new(format!(
@@ -153,13 +154,18 @@ pub(crate) fn read_dockerfile(path: &Path) -> Result<String, CliError> {
 ///
 /// # Errors
 ///
-/// [`CliError`] for a malformed pattern, with the file and the line.
+/// [`CliError`] for an unreadable file, and for a malformed pattern, with the file and the line.
 pub(crate) fn read_ignore(context: &Path, dockerfile: &Path) -> Result<String, CliError> {
     let mut own = dockerfile.as_os_str().to_owned();
     own.push(".dockerignore");
     for path in [PathBuf::from(own), context.join(".dockerignore")] {
-        let Ok(bytes) = fs::read(&path) else {
-            continue;
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if is_absent(&path, error.kind()) => continue,
+            Err(error) => {
+                let action = format!("cannot read {}", path.display());
+                return Err(CliError::from(error).context(action));
+            }
         };
         let text = String::from_utf8_lossy(&bytes).into_owned();
         return match Patterns::parse(&text) {
@@ -168,6 +174,13 @@ pub(crate) fn read_ignore(context: &Path, dockerfile: &Path) -> Result<String, C
         };
     }
     Ok(String::new())
+}
+
+/// Returns whether a failed read means that there is no such file. A Dockerfile that is inline or on standard input
+/// has its ignore file in the working directory, which the user may be unable to search.
+fn is_absent(path: &Path, failure: ErrorKind) -> bool {
+    matches!(failure, ErrorKind::NotFound | ErrorKind::NotADirectory)
+        || (failure == ErrorKind::PermissionDenied && !path.exists())
 }
 
 /// Applies `--build-arg`. A bare name takes its value from `lookup`, and is omitted if it has none.
@@ -188,8 +201,12 @@ pub(crate) fn add_caches(
     request: &mut BuildRequest,
     from: &[String],
     to: &[String],
-) -> Result<(), CacheOptionError> {
-    let directory = std::env::current_dir().unwrap_or_default();
+) -> Result<(), CliError> {
+    if from.is_empty() && to.is_empty() {
+        return Ok(());
+    }
+    let directory = std::env::current_dir()
+        .map_err(|error| CliError::from(error).context("the working directory cannot be read"))?;
     for text in from {
         request
             .cache_from
@@ -232,4 +249,18 @@ pub(crate) fn add_secret(request: &mut BuildRequest, text: &str) -> Result<(), S
     };
     request.secrets.insert(id, SecretBytes::new(content));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_ignore_file_is_not_an_empty_one() {
+        let context = tempfile::tempdir().unwrap();
+        let read = || read_ignore(context.path(), &context.path().join("Dockerfile"));
+        assert_eq!(read().unwrap(), "");
+        fs::create_dir(context.path().join(".dockerignore")).unwrap();
+        assert!(read().is_err());
+    }
 }
