@@ -154,7 +154,7 @@ async fn a_new_agent_adopts_running_containers() {
     let quick = host.start(host.config("exit 6")).await.id;
     host.exit_of(&quick).await;
     host.restart_agent().await;
-    let running = host.containers.observe(&id).await.unwrap();
+    let running = host.containers.observe(&id).await.unwrap().unwrap();
     assert!(
         matches!(running.phase, Phase::Running { .. }),
         "{running:?}"
@@ -162,7 +162,7 @@ async fn a_new_agent_adopts_running_containers() {
     let adopted = Running { host: &host, id };
     assert_eq!(adopted.exec("touch /go").await, (0, String::new()));
     let id = adopted.id;
-    let ended = host.containers.observe(&quick).await.unwrap();
+    let ended = host.containers.observe(&quick).await.unwrap().unwrap();
     assert!(
         matches!(&ended.phase, Phase::Ended(exit) if exit.code == 6),
         "{ended:?}"
@@ -227,7 +227,7 @@ async fn a_container_at_the_gate_can_be_removed() {
     let mut host = Host::new().await;
     let id = host.create(host.config("echo never")).await.id;
     assert!(matches!(
-        host.containers.observe(&id).await.unwrap().phase,
+        host.containers.observe(&id).await.unwrap().unwrap().phase,
         Phase::Created { .. }
     ));
     host.containers.kill(&id).await.unwrap();
@@ -241,7 +241,14 @@ async fn a_container_at_the_gate_can_be_removed() {
 async fn a_container_can_join_namespaces_of_another() {
     let mut host = Host::new().await;
     let first = host.start(host.config("sleep 1000000")).await.id;
-    let pid = match host.containers.observe(&first).await.unwrap().phase {
+    let pid = match host
+        .containers
+        .observe(&first)
+        .await
+        .unwrap()
+        .unwrap()
+        .phase
+    {
         Phase::Running { pid, .. } => pid,
         other => panic!("{other:?}"),
     };

@@ -77,7 +77,7 @@ impl Host {
 
     /// Returns the host pid of a running container's first process.
     pub(crate) async fn pid(&self, id: &ContainerId) -> u32 {
-        match self.containers.observe(id).await.unwrap().phase {
+        match self.containers.observe(id).await.unwrap().unwrap().phase {
             Phase::Running { pid, .. } => pid,
             other => panic!("the container does not run: {other:?}"),
         }

@@ -62,7 +62,7 @@ pub async fn stop_containers(config: &DaemonConfig, limit: Duration) -> Result<(
 async fn stop_all(containers: &Arc<Containers>, limit: Duration) -> Result<(), RunError> {
     for id in &running(containers).await? {
         containers.unpause_for_stop(id).await;
-        containers.signal(id, containers.stop_signal(id)).await?;
+        containers.signal(id, containers.stop_signal(id)?).await?;
     }
     let remaining = wait_for_exits(containers, limit).await?;
     for id in &remaining {

@@ -27,9 +27,12 @@ pub(super) async fn wait_for_first_report(context: &Context) {
     let mut ended = Vec::new();
     for task in state.node_tasks(&context.node) {
         if task.status.state == TaskState::Running {
-            let observed = context.containers.observe(&task.container).await;
-            if observed.is_none_or(|observed| matches!(observed.phase, Phase::Ended(_))) {
-                ended.push(&task.id);
+            match context.containers.observe(&task.container).await {
+                Ok(Some(observed)) if !matches!(observed.phase, Phase::Ended(_)) => {}
+                Ok(_) => ended.push(&task.id),
+                Err(error) => {
+                    tracing::warn!(container = %task.container, %error, "cannot check whether a container is running");
+                }
             }
         }
     }

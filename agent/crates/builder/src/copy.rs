@@ -271,7 +271,7 @@ fn follow_dangling(root: &Root, path: PathBuf) -> PathBuf {
 /// Without an `/etc/passwd`, fails for anything other than numbers and `root`.
 fn resolve_owner(owner: &str, layers: &[PathBuf]) -> Result<(u32, u32), BuildError> {
     let (name, group) = owner.split_once(':').unwrap_or((owner, ""));
-    let accounts = UserFiles::from_layers(layers);
+    let accounts = UserFiles::from_layers(layers)?;
     let number = name.parse::<u32>().ok();
     let account = user::resolve(name, &[], &accounts).ok();
     let (uid, own_gid) = match (number, account) {

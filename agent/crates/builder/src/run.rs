@@ -204,7 +204,7 @@ fn configure(
         ..ContainerSpec::default()
     };
     let container = sandbox.sandboxes.defaults.complete(&container);
-    let accounts = UserFiles::from_layers(&sandbox.layers);
+    let accounts = UserFiles::from_layers(&sandbox.layers)?;
     let user = user::resolve(&step.user, &[], &accounts).map_err(|error| match error {
         UserError::UnknownUser { user } => RunError::UnknownUser(user),
         UserError::UnknownGroup { group } => RunError::UnknownGroup(group),

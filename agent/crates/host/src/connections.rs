@@ -72,7 +72,13 @@ impl LinuxHost {
 
     /// Returns when the container has had no open connection for a moment, or after `limit`.
     pub(super) async fn drain(&self, container: &ContainerId, limit: Duration) {
-        let observed = self.drivers.containers.observe(container).await;
+        let observed = match self.drivers.containers.observe(container).await {
+            Ok(observed) => observed,
+            Err(error) => {
+                tracing::warn!(%container, %error, "cannot wait for the connections of a container");
+                return;
+            }
+        };
         let Some(Phase::Running { pid, .. }) = observed.map(|container| container.phase) else {
             return;
         };

@@ -171,7 +171,7 @@ impl LinuxHost {
     async fn signal(&self, container: &ContainerId, signal: Option<&str>) -> Result<(), OpError> {
         let signal = match signal {
             Some(text) => wharfie_runtime::spec::parse_signal(text)?,
-            None => self.drivers.containers.stop_signal(container),
+            None => self.drivers.containers.stop_signal(container)?,
         };
         self.drivers.containers.unpause_for_stop(container).await;
         self.drivers
@@ -276,9 +276,10 @@ impl LinuxHost {
         }
         for _ in 0..500 {
             let container = self.drivers.containers.observe(id).await;
-            if !container
-                .is_some_and(|container| matches!(container.phase, DriverPhase::Created { .. }))
-            {
+            let is_created = |container: ObservedContainer| {
+                matches!(container.phase, DriverPhase::Created { .. })
+            };
+            if container.is_ok_and(|container| !container.is_some_and(is_created)) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -42,7 +42,7 @@ impl LinuxHost {
             .as_ref()
             .map(|login| Credentials::from_header(login.reveal()))
             .transpose()?;
-        let image = match self.own_image(&run.task.container).await {
+        let image = match self.own_image(&run.task.container).await? {
             // A container keeps its image as long as it exists, as in Docker, even if the image's name is gone.
             Some(image) => image,
             None => {
@@ -142,7 +142,7 @@ impl LinuxHost {
         let (drivers, spec, id) = (&self.drivers, &run.task.spec, &run.task.container);
         let defaults = Self::image_defaults(image);
         let layers = drivers.images.layers(image);
-        let accounts = UserFiles::from_layers(&layers);
+        let accounts = UserFiles::from_layers(&layers)?;
         let wanted = spec::effective_user(&defaults, spec);
         let mut user = user::resolve(wanted, &spec.group_add, &accounts)?;
         let vendor = vendor_devices(spec).await?;
@@ -436,10 +436,10 @@ impl LinuxHost {
             NetworkMode::Attached(_) | NetworkMode::None => Namespace::Private,
             NetworkMode::Host => Namespace::Host,
             NetworkMode::Container(_) | NetworkMode::Service(_) => {
-                self.joined(run, "network", "net").await
+                self.joined(run, "network", "net").await?
             }
         };
-        let ipc = self.namespace(run, &spec.ipc, "ipc", "ipc").await;
+        let ipc = self.namespace(run, &spec.ipc, "ipc", "ipc").await?;
         let shm = match (&spec.ipc, &ipc) {
             (NamespaceMode::Host, _) => Some(PathBuf::from("/dev/shm")),
             (_, Namespace::Join(path)) => shm_beside(path),
@@ -447,43 +447,46 @@ impl LinuxHost {
         };
         Ok(Namespaces {
             network,
-            pid: self.namespace(run, &spec.pid, "pid", "pid").await,
+            pid: self.namespace(run, &spec.pid, "pid", "pid").await?,
             ipc,
-            uts: self.namespace(run, &spec.uts, "uts", "uts").await,
-            cgroup: self.namespace(run, &spec.cgroup, "cgroup", "cgroup").await,
+            uts: self.namespace(run, &spec.uts, "uts", "uts").await?,
+            cgroup: self
+                .namespace(run, &spec.cgroup, "cgroup", "cgroup")
+                .await?,
             shm,
         })
     }
 
-    async fn namespace(&self, run: &Run, mode: &NamespaceMode, key: &str, file: &str) -> Namespace {
-        match mode {
+    async fn namespace(
+        &self,
+        run: &Run,
+        mode: &NamespaceMode,
+        key: &str,
+        file: &str,
+    ) -> Result<Namespace, OpError> {
+        Ok(match mode {
             NamespaceMode::Private | NamespaceMode::Shareable => Namespace::Private,
             NamespaceMode::Host => Namespace::Host,
             NamespaceMode::Container(_) | NamespaceMode::Service(_) => {
-                self.joined(run, key, file).await
+                self.joined(run, key, file).await?
             }
-        }
+        })
     }
 
     /// Returns the other container's namespace, or a private one while that container is not
     /// running. The bundle is rewritten right before the start, which waits for the other
     /// container.
-    async fn joined(&self, run: &Run, key: &str, file: &str) -> Namespace {
+    async fn joined(&self, run: &Run, key: &str, file: &str) -> Result<Namespace, OpError> {
         let Some(other) = run.task.joins.get(key) else {
-            return Namespace::Private;
+            return Ok(Namespace::Private);
         };
-        match self
-            .drivers
-            .containers
-            .observe(other)
-            .await
-            .map(|container| container.phase)
-        {
+        let observed = self.drivers.containers.observe(other).await?;
+        Ok(match observed.map(|container| container.phase) {
             Some(Phase::Running { pid, .. }) => {
                 Namespace::Join(format!("/proc/{pid}/ns/{file}").into())
             }
             _ => Namespace::Private,
-        }
+        })
     }
 }
 

@@ -266,7 +266,7 @@ impl LinuxHost {
             .drivers
             .containers
             .observe(id)
-            .await
+            .await?
             .map(|container| container.phase);
         let Some(Phase::Running { pid, started_at }) = phase else {
             // The container has exited, which is reported by an event.
@@ -356,7 +356,7 @@ impl LinuxHost {
     /// Returns the image that the container was prepared from, even if its name now refers to
     /// another image.
     async fn image(&self, run: &Run) -> Result<Arc<Image>, OpError> {
-        let found = match self.own_image(&run.task.container).await {
+        let found = match self.own_image(&run.task.container).await? {
             Some(image) => return Ok(image),
             // The container's record is damaged.
             None => match &run.task.spec.pin {
@@ -368,9 +368,13 @@ impl LinuxHost {
     }
 
     /// Returns the image of a previously prepared container, if the image still exists.
-    pub(super) async fn own_image(&self, container: &ContainerId) -> Option<Arc<Image>> {
-        let image = self.drivers.containers.observe(container).await?.image?;
-        self.drivers.images.resolve(&image.id).ok()
+    pub(super) async fn own_image(
+        &self,
+        container: &ContainerId,
+    ) -> Result<Option<Arc<Image>>, ContainerError> {
+        let observed = self.drivers.containers.observe(container).await?;
+        let image = observed.and_then(|observed| observed.image);
+        Ok(image.and_then(|image| self.drivers.images.resolve(&image.id).ok()))
     }
 }
 

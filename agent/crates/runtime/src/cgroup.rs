@@ -20,7 +20,7 @@ use wharfie_sys::proc::mount_table::{self, MountEntry};
 
 use super::Stats;
 use super::oci::LinuxResources;
-use super::runtime_error::{ErrorContext, RuntimeError};
+use super::runtime_error::{ErrorContext, ReadError, RuntimeError};
 
 mod delegated;
 pub(super) mod shims;
@@ -293,7 +293,7 @@ impl Cgroup {
         }
         let begin = Instant::now();
         self.request_freeze(target)?;
-        while self.freeze_state() != Some(target) {
+        while self.freeze_state()? != Some(target) {
             if begin.elapsed() > FREEZE_TIMEOUT {
                 let reason = format!(
                     "no response from the kernel within {} s",
@@ -317,7 +317,7 @@ impl Cgroup {
     }
 
     /// Returns the freezer state, or `None` during a transition or if the cgroup does not exist.
-    pub(super) fn freeze_state(&self) -> Option<FreezerState> {
+    pub(super) fn freeze_state(&self) -> Result<Option<FreezerState>, ReadError> {
         match &*self.layout {
             CgroupLayout::V1(hierarchies) => v1::freeze_state(hierarchies, &self.path),
             CgroupLayout::V2(mount) => v2::freeze_state(&mount.join(&self.path)),
@@ -340,7 +340,7 @@ impl Cgroup {
             // Fails only if the process has exited.
             let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
         }
-        if frozen.is_ok() || self.freeze_state() != Some(FreezerState::Thawed) {
+        if frozen.is_ok() || !matches!(self.freeze_state(), Ok(Some(FreezerState::Thawed))) {
             let _ = self.freeze(FreezerState::Thawed);
         }
     }
@@ -353,7 +353,7 @@ impl Cgroup {
         }
     }
 
-    pub(super) fn stats(&self) -> Stats {
+    pub(super) fn stats(&self) -> Result<Stats, ReadError> {
         match &*self.layout {
             CgroupLayout::V1(hierarchies) => v1::stats(hierarchies, &self.path),
             CgroupLayout::V2(mount) => v2::stats(&mount.join(&self.path)),
@@ -432,13 +432,28 @@ fn remove_tree(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns `None` if a cgroup file does not exist: its controller is not enabled, or the cgroup has been removed.
+fn if_present<T>(file: &Path, result: io::Result<T>) -> Result<Option<T>, ReadError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        // ENODEV means that the cgroup was removed after the path was resolved.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(None),
+        Err(error) => Err(ReadError::new(file, error)),
+    }
+}
+
+/// Reads a cgroup file. A file that does not exist is empty.
+fn read_text(file: &Path) -> Result<String, ReadError> {
+    Ok(if_present(file, fs::read_to_string(file))?.unwrap_or_default())
+}
+
 /// Reads a file that holds one number. Returns `None` if it is missing, `max`, or a number that
 /// means no limit.
-fn number(file: &Path) -> Option<u64> {
+fn number(file: &Path) -> Result<Option<u64>, ReadError> {
     // v1 writes "no limit" as the largest multiple of the page size.
     const NO_LIMIT: u64 = i64::MAX as u64 / 4096 * 4096;
-    let value = fs::read_to_string(file).ok()?.trim().parse().ok()?;
-    (value < NO_LIMIT).then_some(value)
+    let value = read_text(file)?.trim().parse().ok();
+    Ok(value.filter(|value| *value < NO_LIMIT))
 }
 
 /// Parses all `KEY VALUE` lines of a "flat keyed" file (`cgroup-v2.rst`, "Format").

@@ -7,9 +7,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::oci::{LinuxResources, Spec};
 use parking_lot::{Mutex, MutexGuard};
@@ -19,6 +21,7 @@ use wharfie_model::run::Exit;
 use wharfie_model::run::FormerContainer;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::durable::Durability;
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::blocking;
 
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
@@ -27,12 +30,13 @@ use super::log::FormerLogs;
 use super::overlay::Purpose;
 use super::protocol::{Reply, Request};
 use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
+use super::runtime_error::ReadError;
 use super::session::{self, AttachInput, AttachOutput, ExecSession};
 use super::shim_connection::ShimConnection;
 use super::spawner::Spawner;
 use super::{
     Bundle, ContainerError, ExecRequest, ExitEvent, ImageUse, ObservedContainer, Phase, Stats,
-    kernel, overlay, shim,
+    overlay, shim,
 };
 use crate::memfd_exe;
 
@@ -45,6 +49,8 @@ use watch::{stop_shim, unknown_exit};
 pub(super) const INIT_LAYER: &str = "init-layer";
 // All containers on a large host may exit at the same time.
 const EXIT_EVENT_QUEUE_LEN: usize = 4096;
+/// How long a background task waits before it reads a container's state again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Manages the containers under one root directory.
 pub struct Containers {
@@ -219,7 +225,11 @@ impl Containers {
     /// Returns the error for a request to a shim that has exited, taking the reason from its exit
     /// record.
     async fn start_error(&self, id: &ContainerId, error: io::Error) -> ContainerError {
-        match self.observe(id).await {
+        let observed = match self.observe(id).await {
+            Ok(observed) => observed,
+            Err(error) => return error,
+        };
+        match observed {
             Some(ObservedContainer {
                 phase:
                     Phase::Ended(Exit {
@@ -243,21 +253,17 @@ impl Containers {
     }
 
     /// Returns the signal that stops a container if the caller names none.
-    pub fn stop_signal(&self, id: &ContainerId) -> i32 {
-        self.bundle(id)
-            .map_or(libc::SIGTERM, |bundle| bundle.stop_signal)
+    pub fn stop_signal(&self, id: &ContainerId) -> Result<i32, ContainerError> {
+        Ok((self.bundle(id)?).map_or(libc::SIGTERM, |bundle| bundle.stop_signal))
     }
 
     /// Sends a signal to PID 1. Does nothing if the container has exited.
     pub async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), ContainerError> {
-        let Some(state) = self.live_state(id) else {
+        let Some(state) = self.live_state(id)? else {
             return self.require_exists(id);
         };
-        if let Some(pidfd) = state.process.open() {
-            // Fails only if the process has just exited.
-            let _ = kernel::pidfd_signal(&pidfd, signal);
-        }
-        if signal == libc::SIGKILL && self.is_paused(id).unwrap_or(false) {
+        state.process.signal(signal)?;
+        if signal == libc::SIGKILL && self.is_paused(id)? {
             self.unpause(id).await?;
         }
         Ok(())
@@ -267,8 +273,8 @@ impl Containers {
     pub async fn kill(self: &Arc<Self>, id: &ContainerId) -> Result<(), ContainerError> {
         let (this, id) = (self.clone(), id.clone());
         blocking(move || {
-            if let Some(pidfd) = this.live_state(&id).and_then(|state| state.process.open()) {
-                let _ = kernel::pidfd_signal(&pidfd, libc::SIGKILL);
+            if let Some(state) = this.live_state(&id)? {
+                state.process.signal(libc::SIGKILL)?;
             }
             if let Some(cgroup) = this.cgroup(&id)? {
                 cgroup.kill();
@@ -279,30 +285,35 @@ impl Containers {
     }
 
     /// Returns the state of one container, or `None` if it was never prepared.
-    pub async fn observe(&self, id: &ContainerId) -> Option<ObservedContainer> {
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::Io`] if it is unknown whether the container is running.
+    pub async fn observe(
+        &self,
+        id: &ContainerId,
+    ) -> Result<Option<ObservedContainer>, ContainerError> {
         // Reads three small files, which are usually in the page cache.
         self.observe_blocking(id)
     }
 
     /// Returns the state of all containers.
     pub async fn list(&self) -> Result<Vec<ObservedContainer>, ContainerError> {
-        Ok(self
-            .ids()?
-            .iter()
-            .filter_map(|id| self.observe_blocking(id))
-            .collect())
+        let ids = self.ids()?;
+        let observed = ids.iter().map(|id| self.observe_blocking(id));
+        observed.filter_map(Result::transpose).collect()
     }
 
     /// Returns the images and layers that the containers use.
     ///
     /// # Errors
     ///
-    /// [`ContainerError::Damaged`] if the bundle record of a container cannot be read.
+    /// [`ContainerError::Damaged`] if the bundle record of a container is missing or damaged.
     pub fn image_uses(&self) -> Result<Vec<ImageUse>, ContainerError> {
         let mut uses = Vec::new();
         for id in self.ids()? {
             let directory = self.directory(&id);
-            match self.bundle(&id) {
+            match self.bundle(&id)? {
                 Some(bundle) => uses.push(ImageUse {
                     image: bundle.image,
                     layers: [bundle.layers, bundle.mounted_layers].concat(),
@@ -317,13 +328,17 @@ impl Containers {
 
     /// Returns one message for each setting of the current run that this host does not support.
     pub fn warnings(&self, id: &ContainerId) -> Vec<String> {
-        let from_prepare = self.bundle(id).map(|bundle| bundle.warnings);
-        let from_create = self.live_state(id).map(|state| state.warnings);
-        [from_prepare, from_create]
-            .into_iter()
-            .flatten()
-            .flatten()
-            .collect()
+        let from_prepare = self.bundle(id).map(|bundle| Some(bundle?.warnings));
+        let from_create = self.live_state(id).map(|state| Some(state?.warnings));
+        let mut warnings = Vec::new();
+        for found in [from_prepare, from_create] {
+            match found {
+                Ok(found) => warnings.extend(found.into_iter().flatten()),
+                // The container has started, so the failure is only another warning.
+                Err(error) => warnings.push(ErrorChain(&ContainerError::from(error)).to_string()),
+            }
+        }
+        warnings
     }
 
     /// Runs a program in a running container.
@@ -375,9 +390,11 @@ impl Containers {
     /// Unpauses a container that is about to be stopped. A frozen program would not see the signal,
     /// and would be killed.
     pub async fn unpause_for_stop(&self, id: &ContainerId) {
-        if matches!(self.is_paused(id), Ok(true))
-            && let Err(error) = self.unpause(id).await
-        {
+        let unpaused = match self.is_paused(id) {
+            Ok(true) => self.unpause(id).await,
+            other => other.map(drop),
+        };
+        if let Err(error) = unpaused {
             tracing::warn!(container = %id, %error, "cannot unpause a container before it stops");
         }
     }
@@ -396,9 +413,17 @@ impl Containers {
     /// Waits until [`Self::is_paused`] differs from `was_paused`.
     pub async fn pause_changed(&self, id: &ContainerId, was_paused: bool) {
         let mut freezer_rx = self.freezer_tx.subscribe();
-        while self.is_paused(id).unwrap_or(false) == was_paused {
-            // The sender lives as long as `self`.
-            let _ = freezer_rx.changed().await;
+        loop {
+            match self.is_paused(id) {
+                Ok(is_paused) if is_paused != was_paused => return,
+                // The sender lives as long as `self`.
+                Ok(_) => drop(freezer_rx.changed().await),
+                Err(error) => {
+                    let error = ErrorChain(&error).to_string();
+                    tracing::warn!(container = %id, error, "cannot check whether a container is paused");
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
         }
     }
 
@@ -410,7 +435,7 @@ impl Containers {
         limits: LinuxResources,
     ) -> Result<(), ContainerError> {
         self.require_exists(id)?;
-        let cgroup = match self.live_state(id) {
+        let cgroup = match self.live_state(id)? {
             Some(_) => self.cgroup(id)?,
             None => None,
         };
@@ -419,7 +444,7 @@ impl Containers {
             if let Some(cgroup) = cgroup {
                 cgroup.update(&limits)?;
             }
-            let Some(mut spec) = record::read::<Spec>(&directory, record::CONFIG) else {
+            let Some(mut spec) = record::read::<Spec>(&directory, record::CONFIG)? else {
                 return Ok(());
             };
             let devices = std::mem::take(&mut spec.linux.resources.devices);
@@ -433,14 +458,16 @@ impl Containers {
 
     /// Returns whether the container's processes are frozen, or `false` if it has no processes.
     pub fn is_paused(&self, id: &ContainerId) -> Result<bool, ContainerError> {
-        let state = self.cgroup(id)?.and_then(|cgroup| cgroup.freeze_state());
-        Ok(state == Some(FreezerState::Frozen))
+        let Some(cgroup) = self.cgroup(id)? else {
+            return Ok(false);
+        };
+        Ok(cgroup.freeze_state()? == Some(FreezerState::Frozen))
     }
 
     /// Returns the host PIDs of the container's processes.
     pub async fn pids(&self, id: &ContainerId) -> Result<Vec<u32>, ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        Ok(match self.live_state(id).filter(|_| !cgroup.is_real()) {
+        Ok(match self.live_state(id)?.filter(|_| !cgroup.is_real()) {
             Some(state) => state.process.sharing_mounts(),
             None => cgroup.pids(),
         })
@@ -448,14 +475,14 @@ impl Containers {
 
     pub async fn stats(&self, id: &ContainerId) -> Result<Stats, ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        blocking(move || Ok(cgroup.stats())).await
+        blocking(move || Ok(cgroup.stats()?)).await
     }
 
     /// Returns a reader for a running container's counters, which is cheaper than [`Self::stats`]
     /// and can be used repeatedly.
     pub fn usage_reader(&self, id: &ContainerId) -> Result<UsageReader, ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        UsageReader::open(&cgroup).ok_or_else(|| ContainerError::NotRunning { id: id.clone() })
+        UsageReader::open(&cgroup)?.ok_or_else(|| ContainerError::NotRunning { id: id.clone() })
     }
 
     /// Kills the container and deletes all of its files. Succeeds if it does not exist.
@@ -464,7 +491,7 @@ impl Containers {
             Ok(()) | Err(ContainerError::Unknown { .. }) => {}
             Err(error) => return Err(error),
         }
-        if let Some(pidfd) = self.live_state(id).and_then(|state| state.shim.open()) {
+        if let Some(pidfd) = self.open_shim(id)? {
             stop_shim(&pidfd).await;
         }
         let (this, id) = (self.clone(), id.clone());
@@ -478,27 +505,30 @@ impl Containers {
         .await
     }
 
-    fn observe_blocking(&self, id: &ContainerId) -> Option<ObservedContainer> {
+    fn observe_blocking(
+        &self,
+        id: &ContainerId,
+    ) -> Result<Option<ObservedContainer>, ContainerError> {
         let directory = self.directory(id);
         if !directory.exists() {
-            return None;
+            return Ok(None);
         }
-        let image = self.bundle(id).and_then(|bundle| bundle.image);
+        let image = self.bundle(id)?.and_then(|bundle| bundle.image);
         let observed = |task, phase| {
-            Some(ObservedContainer {
+            Ok(Some(ObservedContainer {
                 id: id.clone(),
                 task,
                 phase,
                 image,
-            })
+            }))
         };
-        let Some(task) = self.latest_task(id) else {
+        let Some(task) = self.latest_task(id)? else {
             return observed(None, Phase::Prepared);
         };
-        if let Some(exit) = self.exit(&directory, &task) {
+        if let Some(exit) = self.exit(&directory, &task)? {
             return observed(Some(task), Phase::Ended(exit));
         }
-        if let Some(state) = self.live_state(id).filter(|state| state.task == task) {
+        if let Some(state) = self.live_state(id)?.filter(|state| state.task == task) {
             let pid = state.process.pid;
             let phase = match state.started_at {
                 Some(started_at) => Phase::Running { pid, started_at },
@@ -510,34 +540,50 @@ impl Containers {
             return observed(None, Phase::Prepared);
         }
         // The shim may have written its exit record since the first read.
-        let exit = self.exit(&directory, &task).unwrap_or_else(unknown_exit);
+        let exit = self.exit(&directory, &task)?.unwrap_or_else(unknown_exit);
         observed(Some(task), Phase::Ended(exit))
     }
 
     /// Returns the task of the latest run, from the run record or else from one of the shim's
     /// records.
-    fn latest_task(&self, id: &ContainerId) -> Option<TaskId> {
+    fn latest_task(&self, id: &ContainerId) -> Result<Option<TaskId>, ReadError> {
         let directory = self.directory(id);
-        let run = record::read::<RunRecord>(&directory, record::RUN).map(|run| run.task);
-        let exit = || record::read::<ExitRecord>(&directory, record::EXIT).map(|exit| exit.task);
-        run.or_else(|| Some(self.live_state(id)?.task))
-            .or_else(exit)
+        if let Some(run) = record::salvage::<RunRecord>(&directory, record::RUN)? {
+            return Ok(Some(run.task));
+        }
+        if let Some(state) = self.live_state(id)? {
+            return Ok(Some(state.task));
+        }
+        Ok(record::salvage::<ExitRecord>(&directory, record::EXIT)?.map(|exit| exit.task))
     }
 
-    fn bundle(&self, id: &ContainerId) -> Option<BundleRecord> {
-        record::read(&self.directory(id), record::BUNDLE)
+    fn bundle(&self, id: &ContainerId) -> Result<Option<BundleRecord>, ReadError> {
+        record::salvage(&self.directory(id), record::BUNDLE)
     }
 
-    fn exit(&self, directory: &Path, task: &TaskId) -> Option<Exit> {
-        record::read::<ExitRecord>(directory, record::EXIT)
+    fn exit(&self, directory: &Path, task: &TaskId) -> Result<Option<Exit>, ReadError> {
+        let record = record::salvage::<ExitRecord>(directory, record::EXIT)?;
+        Ok(record
             .filter(|record| record.task == *task)
-            .map(|record| record.exit)
+            .map(|record| record.exit))
+    }
+
+    /// Returns the state record, which outlives a shim that was killed.
+    fn state(&self, id: &ContainerId) -> Result<Option<StateRecord>, ReadError> {
+        record::read(&self.exec_directory(id), record::STATE)
     }
 
     /// Returns the state record of a container whose shim is running.
-    pub(super) fn live_state(&self, id: &ContainerId) -> Option<StateRecord> {
-        record::read::<StateRecord>(&self.exec_directory(id), record::STATE)
-            .filter(|state| state.shim.is_alive())
+    pub(super) fn live_state(&self, id: &ContainerId) -> Result<Option<StateRecord>, ReadError> {
+        match self.state(id)? {
+            Some(state) if state.shim.is_alive()? => Ok(Some(state)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Opens a pidfd for a container's shim, if the shim is running.
+    fn open_shim(&self, id: &ContainerId) -> Result<Option<OwnedFd>, ReadError> {
+        (self.live_state(id)?).map_or(Ok(None), |state| state.shim.open())
     }
 
     fn ids(&self) -> Result<Vec<ContainerId>, ContainerError> {
@@ -566,19 +612,21 @@ impl Containers {
 
     fn cgroup(&self, id: &ContainerId) -> Result<Option<Cgroup>, ContainerError> {
         let directory = self.directory(id);
-        let recorded = || Some(record::read::<RunRecord>(&directory, record::RUN)?.cgroup);
-        let configured = || {
-            let spec = record::read::<Spec>(&directory, record::CONFIG)?;
-            Some(shim::cgroup_of(&spec, id.as_str()))
+        let path = if let Some(state) = self.live_state(id)? {
+            state.cgroup
+        } else if let Some(run) = record::salvage::<RunRecord>(&directory, record::RUN)? {
+            run.cgroup
+        } else if let Some(spec) = record::salvage::<Spec>(&directory, record::CONFIG)? {
+            shim::cgroup_of(&spec, id.as_str())
+        } else {
+            return Ok(None);
         };
-        let of_live_run = self.live_state(id).map(|state| state.cgroup);
-        let path = of_live_run.or_else(recorded).or_else(configured);
-        Ok(path.map(|path| Cgroup::at(&path)).transpose()?)
+        Ok(Some(Cgroup::at(&path)?))
     }
 
     fn running_cgroup(&self, id: &ContainerId) -> Result<Cgroup, ContainerError> {
         self.require_exists(id)?;
-        match self.live_state(id) {
+        match self.live_state(id)? {
             Some(_) => self.cgroup(id)?,
             None => None,
         }

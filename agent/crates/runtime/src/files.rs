@@ -27,12 +27,13 @@ use nix::sys::stat::{Mode, fstat, stat};
 use wharfie_archive::root_dir::RootDir;
 use wharfie_archive::{Root, RootOptions};
 use wharfie_model::id::ContainerId;
+use wharfie_sys::proc::process::if_running;
 
 use super::driver::{Containers, INIT_LAYER, damaged_record, io_error, make_overlay_directories};
 use super::oci::{Mount, Spec};
 use super::overlay::Overlay;
 use super::record::{self, BundleRecord, StateRecord};
-use super::runtime_error::{ErrorContext, RuntimeError};
+use super::runtime_error::{ErrorContext, ReadError, RuntimeError};
 use super::user_namespace::IdMap;
 use super::{ContainerError, overlay, rootfs};
 
@@ -54,12 +55,12 @@ impl Containers {
     fn root(&self, id: &ContainerId) -> Result<Root, ContainerError> {
         let directory = self.directory(id);
         self.require_exists(id)?;
-        let spec: Spec = record::read(&directory, record::CONFIG)
+        let spec: Spec = record::read(&directory, record::CONFIG)?
             .ok_or_else(|| damaged_record(id, directory.join(record::CONFIG)))?;
         let running = self
-            .live_state(id)
+            .live_state(id)?
             .filter(|state| state.started_at.is_some());
-        let (root, ids) = match running.and_then(|state| root_of(&state)) {
+        let (root, ids) = match running.map_or(Ok(None), |state| root_of(&state))? {
             Some(root) => (root, IdMap::of(&spec.linux)),
             None => (self.mount_stopped(id, &directory, &spec)?, None),
         };
@@ -81,7 +82,7 @@ impl Containers {
         directory: &Path,
         spec: &Spec,
     ) -> Result<OwnedFd, ContainerError> {
-        let bundle: BundleRecord = record::read(directory, record::BUNDLE)
+        let bundle: BundleRecord = record::read(directory, record::BUNDLE)?
             .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
         leave_mount_namespace()?;
         make_overlay_directories(directory)?;
@@ -184,14 +185,20 @@ fn binds(spec: &Spec) -> impl Iterator<Item = &Mount> {
 }
 
 /// Returns the root of a container's PID 1, or `None` if the process has just exited.
-fn root_of(state: &StateRecord) -> Option<OwnedFd> {
-    let process = state.process.open()?;
+fn root_of(state: &StateRecord) -> Result<Option<OwnedFd>, ReadError> {
+    let Some(process) = state.process.open()? else {
+        return Ok(None);
+    };
     let path = format!("/proc/{}/root", state.process.pid);
-    let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    let root = open(path.as_str(), flags, Mode::empty()).ok()?;
-    // If the process is alive now, its pid was not reused when the path was opened.
-    super::kernel::pidfd_signal(&process, 0).ok()?;
-    // A started process has switched its root; the host's root must never be returned.
-    let (own, host) = (fstat(&root).ok()?, stat("/").ok()?);
-    ((own.st_dev, own.st_ino) != (host.st_dev, host.st_ino)).then_some(root)
+    let open_root = || -> nix::Result<Option<OwnedFd>> {
+        let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        let root = open(path.as_str(), flags, Mode::empty())?;
+        // If the process is alive now, its pid was not reused when the path was opened.
+        super::kernel::pidfd_signal(&process, 0)?;
+        // A started process has switched its root; the host's root must never be returned.
+        let (own, host) = (fstat(&root)?, stat("/")?);
+        Ok(((own.st_dev, own.st_ino) != (host.st_dev, host.st_ino)).then_some(root))
+    };
+    let root = if_running(open_root().map_err(Into::into));
+    Ok(root.map_err(|error| ReadError::new(path, error))?.flatten())
 }

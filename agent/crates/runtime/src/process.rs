@@ -3,11 +3,14 @@
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 
+use nix::errno::Errno;
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
-use wharfie_sys::proc::process::{ProcessStat, process_ids};
+use wharfie_sys::if_exists;
+use wharfie_sys::proc::process::{ProcessStat, if_running, process_ids};
 
 use super::kernel;
+use super::runtime_error::ReadError;
 
 /// A PID together with the boot ID and the process's start time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,24 +22,42 @@ pub(super) struct ProcessId {
 }
 
 impl ProcessId {
-    /// Identifies a process that is alive (or a child that has not been reaped).
-    pub(super) fn of(pid: Pid) -> Option<Self> {
-        Some(Self {
-            pid: u32::try_from(pid.as_raw()).ok()?,
-            start: start_ticks(pid)?,
-            boot: boot_id().to_owned(),
-        })
+    /// Identifies a process that is alive (or a child that has not been reaped). Returns `None` if it is gone.
+    pub(super) fn of(pid: Pid) -> Result<Option<Self>, ReadError> {
+        let pid = pid.as_raw().cast_unsigned();
+        let Some(stat) = stat(pid)? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            pid,
+            start: stat.start_ticks,
+            boot: boot_id()?.to_owned(),
+        }))
     }
 
     /// Opens a pidfd. Returns `None` if the process has exited.
-    pub(super) fn open(&self) -> Option<OwnedFd> {
-        if self.boot != boot_id() {
-            return None;
+    pub(super) fn open(&self) -> Result<Option<OwnedFd>, ReadError> {
+        if self.boot != boot_id()? {
+            return Ok(None);
         }
-        let pid = Pid::from_raw(i32::try_from(self.pid).ok()?);
-        let pidfd = kernel::pidfd_open(pid).ok()?;
+        let pidfd = match kernel::pidfd_open(Pid::from_raw(self.pid.cast_signed())) {
+            Ok(pidfd) => pidfd,
+            // If a thread has reused the PID, the error is EINVAL or ENOENT, depending on the kernel.
+            Err(Errno::ESRCH | Errno::EINVAL | Errno::ENOENT) => return Ok(None),
+            Err(errno) => return Err(ReadError::new(format!("/proc/{}", self.pid), errno.into())),
+        };
         // Checked after opening the pidfd: if the start time matches now, the pidfd refers to the same process.
-        (start_ticks(pid) == Some(self.start)).then_some(pidfd)
+        let is_same = stat(self.pid)?.is_some_and(|stat| stat.start_ticks == self.start);
+        Ok(is_same.then_some(pidfd))
+    }
+
+    /// Sends a signal. Does nothing if the process has exited.
+    pub(super) fn signal(&self, signal: i32) -> Result<(), ReadError> {
+        if let Some(pidfd) = self.open()? {
+            // Fails only if the process has just exited.
+            let _ = kernel::pidfd_signal(&pidfd, signal);
+        }
+        Ok(())
     }
 
     /// Returns the processes in this process's mount namespace, which are the processes of a
@@ -50,24 +71,49 @@ impl ProcessId {
     }
 
     /// Returns whether the process is running and not a zombie.
-    pub(super) fn is_alive(&self) -> bool {
-        self.open()
-            .is_some_and(|pidfd| kernel::pidfd_signal(&pidfd, 0).is_ok())
-            && ProcessStat::of(self.pid).is_ok_and(|stat| !stat.is_zombie)
+    pub(super) fn is_alive(&self) -> Result<bool, ReadError> {
+        let exists = (self.open()?).is_some_and(|pidfd| kernel::pidfd_signal(&pidfd, 0).is_ok());
+        Ok(exists && stat(self.pid)?.is_some_and(|stat| !stat.is_zombie))
     }
 }
 
-/// Returns the kernel's ID for the current boot.
-pub(super) fn boot_id() -> &'static str {
+/// Returns the kernel's ID for the current boot. The ID is empty if the kernel has none.
+pub(super) fn boot_id() -> Result<&'static str, ReadError> {
+    const PATH: &str = "/proc/sys/kernel/random/boot_id";
     static BOOT: OnceLock<String> = OnceLock::new();
-    BOOT.get_or_init(|| {
-        std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-            .map(|text| text.trim().to_owned())
-            .unwrap_or_default()
-    })
+    if let Some(boot) = BOOT.get() {
+        return Ok(boot);
+    }
+    let text = if_exists::text(PATH).map_err(|error| ReadError::new(PATH, error))?;
+    Ok(BOOT.get_or_init(|| text.trim().to_owned()))
 }
 
-fn start_ticks(pid: Pid) -> Option<u64> {
-    let stat = ProcessStat::of(u32::try_from(pid.as_raw()).ok()?).ok()?;
-    Some(stat.start_ticks)
+/// Returns `None` if there is no such process.
+fn stat(pid: u32) -> Result<Option<ProcessStat>, ReadError> {
+    if_running(ProcessStat::of(pid))
+        .map_err(|error| ReadError::new(format!("/proc/{pid}/stat"), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exited_process_or_a_reused_pid_is_not_an_error() {
+        let own = ProcessId::of(Pid::this()).unwrap().unwrap();
+        assert!(own.is_alive().unwrap());
+        let reused = ProcessId {
+            start: own.start + 1,
+            ..own.clone()
+        };
+        // No PID is above 2^22.
+        let exited = ProcessId {
+            pid: 1 << 23,
+            ..own
+        };
+        for process in [reused, exited] {
+            assert!(process.open().unwrap().is_none());
+            assert!(!process.is_alive().unwrap());
+        }
+    }
 }

@@ -11,6 +11,10 @@
 //! A corrupt record only loses its own content: a running shim rewrites its state, the next
 //! `prepare` rewrites the configuration and the bundle, and any of the last three records
 //! identifies the task.
+//!
+//! An unreadable record is not a missing one: [`read`] fails. Only the code that lists, stops and removes containers
+//! uses [`salvage`], so that one bad disk block cannot block the node. Whether a container is running never depends on
+//! a salvaged record.
 
 use std::fs;
 use std::io::{self, Write};
@@ -25,6 +29,7 @@ use wharfie_sys::durable::{self, Durability};
 use wharfie_sys::if_exists;
 
 use super::process::ProcessId;
+use super::runtime_error::ReadError;
 use super::{ContainerImage, LogOptions, Stdin};
 
 pub(super) const CONFIG: &str = "config.json";
@@ -74,14 +79,38 @@ pub(super) struct StateRecord {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads a record; `None` if it is missing or damaged. A failure to read it is logged, and also gives `None`.
-pub(super) fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> Option<T> {
+/// Reads a record. Returns `None` if it is missing or corrupt.
+pub(super) fn read<T: DeserializeOwned>(
+    directory: &Path,
+    name: &str,
+) -> Result<Option<T>, ReadError> {
     let path = directory.join(name);
-    let bytes = if_exists::found(fs::read(&path)).unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "cannot read a record of a container");
-        None
-    })?;
-    serde_json::from_slice(&bytes).ok()
+    let bytes = if_exists::found(fs::read(&path)).map_err(|error| ReadError::new(path, error))?;
+    Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+}
+
+/// Like [`read`], but a file that the disk cannot deliver is logged and counts as corrupt. A lack of descriptors or
+/// memory is still an error, because the record may be intact.
+pub(super) fn salvage<T: DeserializeOwned>(
+    directory: &Path,
+    name: &str,
+) -> Result<Option<T>, ReadError> {
+    match read(directory, name) {
+        Err(ReadError { path, source }) if !is_exhaustion(&source) => {
+            tracing::warn!(path = %path.display(), error = %source, "cannot read a record of a container");
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// Returns whether an operation failed because the node or the host has run out of descriptors or memory.
+pub(super) fn is_exhaustion(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::OutOfMemory
+        || matches!(
+            error.raw_os_error(),
+            Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS)
+        )
 }
 
 pub(super) fn write(
@@ -101,5 +130,24 @@ pub(super) fn delete(directory: &Path, name: &str) -> io::Result<()> {
     match fs::remove_file(directory.join(name)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_record_is_an_error_unless_it_is_salvaged() {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
+        fs::write(directory.join("intact"), "7").unwrap();
+        fs::write(directory.join("corrupt"), "{").unwrap();
+        fs::create_dir(directory.join("unreadable")).unwrap();
+        assert_eq!(read::<u8>(directory, "intact").unwrap(), Some(7));
+        assert_eq!(read::<u8>(directory, "missing").unwrap(), None);
+        assert_eq!(read::<u8>(directory, "corrupt").unwrap(), None);
+        assert!(read::<u8>(directory, "unreadable").is_err());
+        assert_eq!(salvage::<u8>(directory, "unreadable").unwrap(), None);
     }
 }

@@ -5,7 +5,7 @@
 //! exit code.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,15 @@ impl RuntimeError {
             path: path.as_ref().display().to_string(),
             errno: 0,
             reason: Some(reason.into()),
+        }
+    }
+
+    fn of_io(action: &str, path: &Path, error: &io::Error) -> Self {
+        Self {
+            step: FailedStep::Setup(action.to_owned()),
+            path: path.display().to_string(),
+            errno: error.raw_os_error().unwrap_or(0),
+            reason: error.raw_os_error().is_none().then(|| error.to_string()),
         }
     }
 
@@ -96,6 +105,37 @@ impl RuntimeError {
     }
 }
 
+/// A record or a file under `/proc` that exists but cannot be read. Both the agent and the shim read such files.
+#[derive(Debug)]
+pub(super) struct ReadError {
+    pub(super) path: PathBuf,
+    pub(super) source: io::Error,
+}
+
+impl ReadError {
+    pub(super) fn new(path: impl Into<PathBuf>, source: io::Error) -> Self {
+        let path = path.into();
+        Self { path, source }
+    }
+}
+
+impl From<ReadError> for ContainerError {
+    fn from(ReadError { path, source }: ReadError) -> Self {
+        let action = "read";
+        Self::Io {
+            action,
+            path,
+            source,
+        }
+    }
+}
+
+impl From<ReadError> for RuntimeError {
+    fn from(ReadError { path, source }: ReadError) -> Self {
+        Self::of_io("read", &path, &source)
+    }
+}
+
 impl From<tokio::task::JoinError> for ContainerError {
     fn from(error: tokio::task::JoinError) -> Self {
         RuntimeError::new("finish the task", "", error.to_string()).into()
@@ -134,11 +174,6 @@ impl<T> ErrorContext<T> for nix::Result<T> {
 
 impl<T> ErrorContext<T> for io::Result<T> {
     fn context(self, action: &str, path: impl AsRef<Path>) -> Result<T, RuntimeError> {
-        self.map_err(|error| RuntimeError {
-            step: FailedStep::Setup(action.to_owned()),
-            path: path.as_ref().display().to_string(),
-            errno: error.raw_os_error().unwrap_or(0),
-            reason: error.raw_os_error().is_none().then(|| error.to_string()),
-        })
+        self.map_err(|error| RuntimeError::of_io(action, path.as_ref(), &error))
     }
 }

@@ -127,10 +127,10 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
     let directory = &request.directory;
     let missing = |what| RuntimeError::new("read", directory.join(what), "missing or damaged");
     let mut spec: Spec =
-        record::read(directory, record::CONFIG).ok_or_else(|| missing(record::CONFIG))?;
+        record::read(directory, record::CONFIG)?.ok_or_else(|| missing(record::CONFIG))?;
     spec.process.env.extend_from_slice(&request.secret_env.0);
     let bundle: BundleRecord =
-        record::read(directory, record::BUNDLE).ok_or_else(|| missing(record::BUNDLE))?;
+        record::read(directory, record::BUNDLE)?.ok_or_else(|| missing(record::BUNDLE))?;
     let process = &spec.process;
     let confinement = Confinement::read(process, &spec.linux)?;
     let program = runtime::program_from(&spec);
@@ -173,8 +173,8 @@ fn create(request: &CreateRequest) -> Result<Container, RuntimeError> {
         }
     };
     let exited = || RuntimeError::new("create container", "", "its process has exited");
-    let process = ProcessId::of(spawned.pid).ok_or_else(exited)?;
-    let shim = ProcessId::of(nix::unistd::getpid()).ok_or_else(exited)?;
+    let process = ProcessId::of(spawned.pid)?.ok_or_else(exited)?;
+    let shim = ProcessId::of(nix::unistd::getpid())?.ok_or_else(exited)?;
     let state = StateRecord {
         task: request.task.clone(),
         shim,

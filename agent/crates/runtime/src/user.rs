@@ -14,6 +14,8 @@ pub mod layers;
 
 use std::path::{Path, PathBuf};
 
+use crate::ContainerError;
+
 /// The image's account files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserFiles {
@@ -61,12 +63,16 @@ pub enum UserError {
 
 impl UserFiles {
     /// Reads both files from a container's overlay of `layers`, uppermost first.
-    pub fn from_layers(layers: &[PathBuf]) -> Self {
-        let read = |path| layers::read(layers, Path::new(path)).unwrap_or_default();
-        Self {
-            passwd: read("/etc/passwd"),
-            group: read("/etc/group"),
-        }
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::Io`] if a file exists but cannot be read. A missing file is empty.
+    pub fn from_layers(layers: &[PathBuf]) -> Result<Self, ContainerError> {
+        let read = |path| layers::read(layers, Path::new(path));
+        Ok(Self {
+            passwd: read("/etc/passwd")?.unwrap_or_default(),
+            group: read("/etc/group")?.unwrap_or_default(),
+        })
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn commit(context: &Context, mut request: ApiRequest) -> ApiRes
         .ok_or_else(|| bad_request("the request does not specify a container"))?;
     let (container, inspected) = containers::inspect_one(context, id).await?;
     let id = container.id.clone();
-    let Some(observed) = context.containers.observe(&id).await else {
+    let Some(observed) = context.containers.observe(&id).await? else {
         return Err(EngineError::Conflict(format!(
             "container {} is on another node: commit it there",
             id.short()
@@ -77,7 +77,7 @@ pub(crate) async fn commit(context: &Context, mut request: ApiRequest) -> ApiRes
         .transpose()
         .map_err(ImageError::from)?;
     let pauses = !matches!(params.get("pause"), Some("0" | "false"));
-    let pauses = pauses && !context.containers.is_paused(&id).unwrap_or(true);
+    let pauses = pauses && !context.containers.is_paused(&id)?;
     let publish = |action| {
         context
             .events

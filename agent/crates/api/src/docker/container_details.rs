@@ -220,7 +220,12 @@ async fn without_size(
 ) -> ContainerDetails {
     let id = &container.id;
     let is_running = container.task.status.state == TaskState::Running;
-    let is_paused = is_running && context.containers.is_paused(id).unwrap_or(false);
+    // One container must not break `ps`. Operations that depend on the freezer ask the driver, and fail.
+    let is_paused = is_running
+        && context.containers.is_paused(id).unwrap_or_else(|error| {
+            tracing::warn!(container = %id, %error, "showing a container as not paused");
+            false
+        });
     let mounts = &container.definition.mounts;
     let volume_paths = mounts
         .iter()

@@ -56,7 +56,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest, id: &str)
     if container.task.status.state != TaskState::Running {
         return Err(EngineError::NotRunning(container.id.to_string()));
     }
-    if context.containers.is_paused(&container.id).unwrap_or(false) {
+    if context.containers.is_paused(&container.id)? {
         return Err(EngineError::Conflict(format!(
             "Container {} is paused, unpause the container before exec",
             container.id

@@ -11,11 +11,12 @@ use wharfie_api_types::docker::stats::{
     StatsResponse, ThrottlingData,
 };
 use wharfie_model::id::ContainerId;
-use wharfie_runtime::Stats;
+use wharfie_runtime::{ContainerError, Stats};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::proc::cpu::CpuTime;
 use wharfie_sys::proc::interface_counters::{self, InterfaceCounters};
 use wharfie_sys::proc::memory::HostMemory;
+use wharfie_sys::proc::process::if_running;
 use wharfie_sys::tasks;
 use wharfie_sys::time_format;
 
@@ -118,9 +119,8 @@ pub(crate) async fn stats(context: Arc<Context>, request: &ApiRequest, id: &str)
     let (body_tx, response) = response::stream("application/json");
     let is_stream = request.params.flag_or_true("stream");
     let is_one_shot = request.params.flag("one-shot");
+    let mut before = sample(&context, &container.id).await?;
     tasks::spawn(async move {
-        // Docker returns zeros for a container that is not running.
-        let mut before = sample(&context, &container.id).await.unwrap_or_default();
         if is_stream || is_one_shot {
             let first = Sorted(describe(&container, &before, &Sample::default()));
             if body_tx.send(response::json_line(&first)).await.is_err() || !is_stream {
@@ -136,7 +136,13 @@ pub(crate) async fn stats(context: Arc<Context>, request: &ApiRequest, id: &str)
             else {
                 return;
             };
-            let now = sample(&context, &container.id).await.unwrap_or_default();
+            let now = match sample(&context, &container.id).await {
+                Ok(now) => now,
+                Err(error) => {
+                    tracing::warn!(container = %container.id, %error, "ending a stream of statistics");
+                    return;
+                }
+            };
             let body = Sorted(describe(&container, &now, &before));
             if body_tx.send(response::json_line(&body)).await.is_err() || !is_stream {
                 return;
@@ -147,8 +153,16 @@ pub(crate) async fn stats(context: Arc<Context>, request: &ApiRequest, id: &str)
     Ok(response)
 }
 
-async fn sample(context: &Context, id: &ContainerId) -> Option<Sample> {
-    let stats = context.containers.stats(id).await.ok()?;
+async fn sample(context: &Context, id: &ContainerId) -> Result<Sample, EngineError> {
+    let stats = match context.containers.stats(id).await {
+        // Docker returns zeros for a container that is not running.
+        Err(ContainerError::NotRunning { .. } | ContainerError::Unknown { .. }) => {
+            return Ok(Sample::default());
+        }
+        stats => stats?,
+    };
+    let unreadable =
+        |path: &str, error| EngineError::Internal(format!("cannot read {path}: {error}"));
     let pid = context
         .state()
         .container(id)
@@ -156,16 +170,18 @@ async fn sample(context: &Context, id: &ContainerId) -> Option<Sample> {
     let networks = match pid {
         Some(pid) => {
             let path = format!("/proc/{pid}/net/dev");
-            // The file is gone if the process has just exited.
-            interfaces(&tokio::fs::read_to_string(path).await.unwrap_or_default())
+            let table = if_running(tokio::fs::read(&path).await);
+            let table = table.map_err(|error| unreadable(&path, error))?;
+            interfaces(&String::from_utf8_lossy(&table.unwrap_or_default()))
         }
         None => BTreeMap::new(),
     };
     let cpu = tasks::blocking(CpuTime::read).await;
-    Some(Sample {
+    let cpu = cpu.map_err(|error| unreadable("/proc/stat", error))?;
+    Ok(Sample {
         at: time_format::rfc3339(wall_time()),
         stats,
-        system_nanos: cpu.map_or(0, |time| time.total_nanos),
+        system_nanos: cpu.total_nanos,
         networks: Some(networks),
     })
 }

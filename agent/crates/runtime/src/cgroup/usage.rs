@@ -7,7 +7,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-use super::{Cgroup, CgroupLayout, flat_keyed_value, v1, v2};
+use super::{Cgroup, CgroupLayout, flat_keyed_value, if_present, v1, v2};
+use crate::runtime_error::ReadError;
 
 /// Read buffer size. The longest file, `memory.stat`, is two to four kilobytes. Anything beyond the
 /// buffer is truncated.
@@ -75,35 +76,41 @@ impl UsageBuffer {
 
 impl UsageReader {
     /// Opens the cgroup's files. Returns `None` if the cgroup does not exist.
-    pub(crate) fn open(cgroup: &Cgroup) -> Option<Self> {
-        let open = |path: PathBuf| File::open(path).ok();
+    pub(crate) fn open(cgroup: &Cgroup) -> Result<Option<Self>, ReadError> {
+        let open = |path: PathBuf| if_present(&path, File::open(&path));
         match &*cgroup.layout {
             CgroupLayout::V1(hierarchies) => {
                 let file = |controller, name| {
-                    let directory = v1::directory(hierarchies, controller, &cgroup.path)?;
-                    open(directory.join(name))
+                    let directory = v1::directory(hierarchies, controller, &cgroup.path);
+                    directory.map_or(Ok(None), |directory| open(directory.join(name)))
                 };
-                Some(Self {
+                let Some(cpu) = file("cpuacct", "cpuacct.usage")? else {
+                    return Ok(None);
+                };
+                Ok(Some(Self {
                     version: Version::V1,
-                    cpu: file("cpuacct", "cpuacct.usage")?,
-                    throttling: file("cpu", "cpu.stat"),
-                    memory: file("memory", "memory.usage_in_bytes"),
-                    memory_details: file("memory", "memory.stat"),
-                    io: file("blkio", "blkio.throttle.io_service_bytes"),
-                    processes: file("pids", "pids.current"),
-                })
+                    cpu,
+                    throttling: file("cpu", "cpu.stat")?,
+                    memory: file("memory", "memory.usage_in_bytes")?,
+                    memory_details: file("memory", "memory.stat")?,
+                    io: file("blkio", "blkio.throttle.io_service_bytes")?,
+                    processes: file("pids", "pids.current")?,
+                }))
             }
             CgroupLayout::V2(mount) => {
                 let file = |name| open(mount.join(&cgroup.path).join(name));
-                Some(Self {
+                let Some(cpu) = file("cpu.stat")? else {
+                    return Ok(None);
+                };
+                Ok(Some(Self {
                     version: Version::V2,
-                    cpu: file("cpu.stat")?,
+                    cpu,
                     throttling: None,
-                    memory: file("memory.current"),
-                    memory_details: file("memory.stat"),
-                    io: file("io.stat"),
-                    processes: file("pids.current"),
-                })
+                    memory: file("memory.current")?,
+                    memory_details: file("memory.stat")?,
+                    io: file("io.stat")?,
+                    processes: file("pids.current")?,
+                }))
             }
         }
     }
@@ -161,7 +168,7 @@ mod tests {
             layout: Arc::new(layout(mount.path().to_owned())),
             path: "w/a".into(),
         };
-        let reader = UsageReader::open(&cgroup).unwrap();
+        let reader = UsageReader::open(&cgroup).unwrap().unwrap();
         let mut buffer = UsageBuffer::default();
         // Shorter contents must not pick up the leftovers of longer contents.
         for _ in 0..2 {

@@ -5,12 +5,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{CgroupEntry, FreezerState, Hierarchy, flat_keyed, flat_keyed_value, number};
+use super::{
+    CgroupEntry, FreezerState, Hierarchy, flat_keyed, flat_keyed_value, number, read_text,
+};
 use crate::device::{DeviceAccess, DeviceRule};
 use crate::oci::{
     LinuxBlockIo, LinuxCpu, LinuxDeviceCgroup, LinuxMemory, LinuxPids, LinuxResources,
 };
-use crate::runtime_error::{ErrorContext, RuntimeError};
+use crate::runtime_error::{ErrorContext, ReadError, RuntimeError};
 use crate::{Stats, Throttling};
 
 pub(super) fn create(
@@ -70,7 +72,7 @@ impl Limits<'_> {
         if let Some(limit) = memory.limit {
             // The memory limit must not exceed the combined memory and swap limit, so raise the
             // combined limit first.
-            let both = number(&self.directory.join("memory.memsw.limit_in_bytes"));
+            let both = number(&self.directory.join("memory.memsw.limit_in_bytes"))?;
             if both.is_some_and(|both| both < limit.cast_unsigned())
                 && let Some(swap) = memory.swap
             {
@@ -129,7 +131,8 @@ impl Limits<'_> {
     /// Source: `Documentation/scheduler/sched-rt-group.rst`.
     fn real_time(&mut self, cpu: &LinuxCpu, root: &Path) -> Result<(), RuntimeError> {
         const RUNTIME: &str = "cpu.rt_runtime_us";
-        let read = |directory: &Path| number(&directory.join(RUNTIME)).unwrap_or(0);
+        let read =
+            |directory: &Path| number(&directory.join(RUNTIME)).map(Option::unwrap_or_default);
         let runtime = cpu.realtime_runtime.unwrap_or(0);
         let ancestors: Vec<PathBuf> = self
             .directory
@@ -139,11 +142,11 @@ impl Limits<'_> {
             .map(Path::to_owned)
             .collect();
         for directory in ancestors.iter().rev() {
-            let current = read(directory);
+            let current = read(directory)?;
             let needed = current.saturating_add(u64::try_from(runtime).unwrap_or(0));
             // This fails if sibling cgroups have taken a share. In that case, take only as much as
             // is needed.
-            if fs::write(directory.join(RUNTIME), read(root).to_string()).is_err() {
+            if fs::write(directory.join(RUNTIME), read(root)?.to_string()).is_err() {
                 let _ = fs::write(directory.join(RUNTIME), needed.to_string());
             }
         }
@@ -280,13 +283,18 @@ pub(super) fn request_freeze(
     fs::write(&file, text).context("write", file)
 }
 
-pub(super) fn freeze_state(hierarchies: &[Hierarchy], path: &Path) -> Option<FreezerState> {
-    let file = directory(hierarchies, "freezer", path)?.join("freezer.state");
-    match fs::read_to_string(file).ok()?.trim() {
+pub(super) fn freeze_state(
+    hierarchies: &[Hierarchy],
+    path: &Path,
+) -> Result<Option<FreezerState>, ReadError> {
+    let Some(directory) = directory(hierarchies, "freezer", path) else {
+        return Ok(None);
+    };
+    Ok(match read_text(&directory.join("freezer.state"))?.trim() {
         "FROZEN" => Some(FreezerState::Frozen),
         "THAWED" => Some(FreezerState::Thawed),
         _ => None,
-    }
+    })
 }
 
 pub(super) fn oom_kills(hierarchies: &[Hierarchy], path: &Path) -> u64 {
@@ -295,23 +303,21 @@ pub(super) fn oom_kills(hierarchies: &[Hierarchy], path: &Path) -> u64 {
         .map_or(0, |text| flat_keyed_value(&text, "oom_kill"))
 }
 
-pub(super) fn stats(hierarchies: &[Hierarchy], path: &Path) -> Stats {
+pub(super) fn stats(hierarchies: &[Hierarchy], path: &Path) -> Result<Stats, ReadError> {
     let file = |controller: &str, name: &str| {
         directory(hierarchies, controller, path)
             .map(|directory| directory.join(name))
             .unwrap_or_default()
     };
     let read = |controller, name| number(&file(controller, name));
-    let memory = fs::read_to_string(file("memory", "memory.stat")).unwrap_or_default();
-    let cpu = fs::read_to_string(file("cpu", "cpu.stat")).unwrap_or_default();
-    let io =
-        fs::read_to_string(file("blkio", "blkio.throttle.io_service_bytes")).unwrap_or_default();
-    Stats {
-        cpu_nanos: read("cpuacct", "cpuacct.usage").unwrap_or(0),
-        cpu_user_nanos: read("cpuacct", "cpuacct.usage_user").unwrap_or(0),
-        cpu_system_nanos: read("cpuacct", "cpuacct.usage_sys").unwrap_or(0),
-        cpu_nanos_each: fs::read_to_string(file("cpuacct", "cpuacct.usage_percpu"))
-            .unwrap_or_default()
+    let memory = read_text(&file("memory", "memory.stat"))?;
+    let cpu = read_text(&file("cpu", "cpu.stat"))?;
+    let io = read_text(&file("blkio", "blkio.throttle.io_service_bytes"))?;
+    Ok(Stats {
+        cpu_nanos: read("cpuacct", "cpuacct.usage")?.unwrap_or(0),
+        cpu_user_nanos: read("cpuacct", "cpuacct.usage_user")?.unwrap_or(0),
+        cpu_system_nanos: read("cpuacct", "cpuacct.usage_sys")?.unwrap_or(0),
+        cpu_nanos_each: read_text(&file("cpuacct", "cpuacct.usage_percpu"))?
             .split_ascii_whitespace()
             .filter_map(|nanos| nanos.parse().ok())
             .collect(),
@@ -320,16 +326,16 @@ pub(super) fn stats(hierarchies: &[Hierarchy], path: &Path) -> Stats {
             throttled_periods: flat_keyed_value(&cpu, "nr_throttled"),
             throttled_nanos: flat_keyed_value(&cpu, "throttled_time"),
         },
-        memory: read("memory", "memory.usage_in_bytes").unwrap_or(0),
+        memory: read("memory", "memory.usage_in_bytes")?.unwrap_or(0),
         memory_inactive_file: flat_keyed_value(&memory, "total_inactive_file"),
-        memory_max: read("memory", "memory.max_usage_in_bytes"),
+        memory_max: read("memory", "memory.max_usage_in_bytes")?,
         memory_details: flat_keyed(&memory),
-        memory_limit: read("memory", "memory.limit_in_bytes"),
-        pids: read("pids", "pids.current").unwrap_or(0),
-        pids_limit: read("pids", "pids.max"),
+        memory_limit: read("memory", "memory.limit_in_bytes")?,
+        pids: read("pids", "pids.current")?.unwrap_or(0),
+        pids_limit: read("pids", "pids.max")?,
         io_read: device_sum(&io, "Read"),
         io_written: device_sum(&io, "Write"),
-    }
+    })
 }
 
 /// Sums the `MAJOR:MINOR Operation N` lines.

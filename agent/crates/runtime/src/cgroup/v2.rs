@@ -6,13 +6,15 @@ use std::fs;
 use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};
 
-use super::{CgroupEntry, FreezerState, flat_keyed, flat_keyed_value, number};
+use super::{
+    CgroupEntry, FreezerState, flat_keyed, flat_keyed_value, if_present, number, read_text,
+};
 use crate::device;
 use crate::device::DeviceRule;
 use crate::oci::{
     LinuxBlockIo, LinuxCpu, LinuxDeviceCgroup, LinuxMemory, LinuxPids, LinuxResources,
 };
-use crate::runtime_error::{ErrorContext, RuntimeError};
+use crate::runtime_error::{ErrorContext, ReadError, RuntimeError};
 use crate::{Stats, Throttling};
 
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuset", "io", "memory", "pids", "hugetlb"];
@@ -278,12 +280,15 @@ pub(super) fn request_freeze(directory: &Path, target: FreezerState) -> Result<(
     fs::write(&file, text).context("write", file)
 }
 
-pub(super) fn freeze_state(directory: &Path) -> Option<FreezerState> {
-    let events = fs::read_to_string(directory.join("cgroup.events")).ok()?;
-    Some(match flat_keyed_value(&events, "frozen") {
-        1 => FreezerState::Frozen,
-        _ => FreezerState::Thawed,
-    })
+pub(super) fn freeze_state(directory: &Path) -> Result<Option<FreezerState>, ReadError> {
+    let file = directory.join("cgroup.events");
+    let events = if_present(&file, fs::read_to_string(&file))?;
+    Ok(
+        events.map(|events| match flat_keyed_value(&events, "frozen") {
+            1 => FreezerState::Frozen,
+            _ => FreezerState::Thawed,
+        }),
+    )
 }
 
 pub(super) fn oom_kills(directory: &Path) -> u64 {
@@ -291,11 +296,11 @@ pub(super) fn oom_kills(directory: &Path) -> u64 {
         .map_or(0, |text| flat_keyed_value(&text, "oom_kill"))
 }
 
-pub(super) fn stats(directory: &Path) -> Stats {
-    let text = |name: &str| fs::read_to_string(directory.join(name)).unwrap_or_default();
-    let (cpu, memory, io) = (text("cpu.stat"), text("memory.stat"), text("io.stat"));
+pub(super) fn stats(directory: &Path) -> Result<Stats, ReadError> {
+    let text = |name: &str| read_text(&directory.join(name));
+    let (cpu, memory, io) = (text("cpu.stat")?, text("memory.stat")?, text("io.stat")?);
     let nanos = |key| flat_keyed_value(&cpu, key).saturating_mul(1000);
-    Stats {
+    Ok(Stats {
         cpu_nanos: nanos("usage_usec"),
         cpu_user_nanos: nanos("user_usec"),
         cpu_system_nanos: nanos("system_usec"),
@@ -305,16 +310,16 @@ pub(super) fn stats(directory: &Path) -> Stats {
             throttled_periods: flat_keyed_value(&cpu, "nr_throttled"),
             throttled_nanos: nanos("throttled_usec"),
         },
-        memory: number(&directory.join("memory.current")).unwrap_or(0),
+        memory: number(&directory.join("memory.current"))?.unwrap_or(0),
         memory_inactive_file: flat_keyed_value(&memory, "inactive_file"),
         memory_max: None,
         memory_details: flat_keyed(&memory),
-        memory_limit: number(&directory.join("memory.max")),
-        pids: number(&directory.join("pids.current")).unwrap_or(0),
-        pids_limit: number(&directory.join("pids.max")),
+        memory_limit: number(&directory.join("memory.max"))?,
+        pids: number(&directory.join("pids.current"))?.unwrap_or(0),
+        pids_limit: number(&directory.join("pids.max"))?,
         io_read: device_sum(&io, "rbytes="),
         io_written: device_sum(&io, "wbytes="),
-    }
+    })
 }
 
 /// Sums one field across the `MAJOR:MINOR rbytes=N wbytes=N …` lines.

@@ -101,7 +101,7 @@ impl Containers {
         let directory = self.directory(id);
         let exec_directory = self.exec_directory(id);
         self.require_exists(id)?;
-        let spec: Spec = record::read(&directory, record::CONFIG)
+        let spec: Spec = record::read(&directory, record::CONFIG)?
             .ok_or_else(|| damaged_record(id, directory.join(record::CONFIG)))?;
         self.wait_for_previous_run(id)?;
         make_overlay_directories(&directory)?;
@@ -113,7 +113,7 @@ impl Containers {
         let run = RunRecord {
             task: task.clone(),
             cgroup,
-            boot: boot_id().to_owned(),
+            boot: boot_id()?.to_owned(),
         };
         record::write(&directory, record::RUN, &run, Durability::Atomic)
             .map_err(io_error("write", &directory.join(record::RUN)))?;
@@ -139,7 +139,7 @@ impl Containers {
         const ATTEMPTS: u32 = 100;
         const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
         for _ in 0..ATTEMPTS {
-            if self.live_state(id).is_none() {
+            if self.live_state(id)?.is_none() {
                 return Ok(());
             }
             std::thread::sleep(PAUSE);
@@ -158,7 +158,8 @@ impl Containers {
 
     fn delete_run(&self, id: &ContainerId) {
         let directory = self.directory(id);
-        if let Some(run) = record::read::<RunRecord>(&directory, record::RUN)
+        // If the record is unreadable, the next `create` or `remove` removes the cgroup.
+        if let Ok(Some(run)) = record::read::<RunRecord>(&directory, record::RUN)
             && let Ok(cgroup) = Cgroup::at(&run.cgroup)
         {
             let _ = cgroup.remove();

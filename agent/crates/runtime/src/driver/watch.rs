@@ -11,15 +11,16 @@ use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::run::Exit;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::durable::Durability;
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::{self, blocking};
 
-use super::{Containers, io_error};
+use super::{Containers, RETRY_DELAY, io_error, remove_all};
 use crate::cgroup;
 use crate::cgroup::Cgroup;
 use crate::process::boot_id;
 use crate::protocol::{Reply, Request};
 use crate::record;
-use crate::record::{ExitRecord, RunRecord, StateRecord};
+use crate::record::{ExitRecord, RunRecord};
 use crate::shim_connection::ShimConnection;
 use crate::{ContainerError, ExitEvent, Phase, kernel};
 
@@ -37,11 +38,21 @@ impl Containers {
                     Ok(Reply::Done) => Some(connection),
                     _ => None,
                 },
-                Err(_) => None,
+                // Without a connection, a running shim would be killed as lost.
+                Err(error) if record::is_exhaustion(&error) => {
+                    return Err(io_error(
+                        "connect to the shim in",
+                        &self.exec_directory(&id),
+                    )(error));
+                }
+                Err(_) => {
+                    self.discard_unreadable_state(&id)?;
+                    None
+                }
             };
-            if let Some(state) = self.live_state(&id) {
-                self.clone()
-                    .watch(id, state.task, connection, state.shim.open());
+            if let Some(state) = self.live_state(&id)? {
+                let shim = state.shim.open()?;
+                self.clone().watch(id, state.task, connection, shim);
                 continue;
             }
             let (this, owned_id) = (self.clone(), id.clone());
@@ -51,6 +62,18 @@ impl Containers {
             }
         }
         Ok(())
+    }
+
+    /// Deletes an unreadable state record that no shim will rewrite. It would keep the node from starting.
+    fn discard_unreadable_state(&self, id: &ContainerId) -> Result<(), ContainerError> {
+        let directory = self.exec_directory(id);
+        match self.state(id) {
+            Err(error) if !record::is_exhaustion(&error.source) => {
+                tracing::warn!(container = %id, error = %error.source, "deleting the unreadable state of a lost shim");
+                remove_all(&directory)
+            }
+            state => Ok(state.map(drop)?),
+        }
     }
 
     /// Waits until the run has ended, and sends its exit event. Without a connection the shim is about to exit.
@@ -86,40 +109,61 @@ impl Containers {
     }
 
     /// Stops a shim that closed its connection without reporting an exit, and determines how its run ended.
+    /// Retries after a failure, because nothing else reports the exit.
     async fn exit_after_lost_shim(self: &Arc<Self>, id: &ContainerId) -> Option<Exit> {
-        if let Some(pidfd) = self.live_state(id).and_then(|state| state.shim.open()) {
+        loop {
+            match self.stop_lost_shim(id).await {
+                Ok(exit) => return exit,
+                Err(error) => {
+                    tracing::warn!(container = %id, error = %ErrorChain(&error), "cannot determine how a container exited");
+                }
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn stop_lost_shim(
+        self: &Arc<Self>,
+        id: &ContainerId,
+    ) -> Result<Option<Exit>, ContainerError> {
+        if let Some(pidfd) = self.open_shim(id)? {
             stop_shim(&pidfd).await;
         }
         let (this, owned_id) = (self.clone(), id.clone());
         if let Err(error) = blocking(move || this.finish_lost_run(&owned_id)).await {
             tracing::warn!(container = %id, %error, "cannot clean up after a lost shim");
         }
-        match self.observe_blocking(id)?.phase {
-            Phase::Ended(exit) => Some(exit),
-            Phase::Prepared | Phase::Created { .. } | Phase::Running { .. } => None,
-        }
+        Ok(
+            match self.observe_blocking(id)?.map(|observed| observed.phase) {
+                Some(Phase::Ended(exit)) => Some(exit),
+                Some(Phase::Prepared | Phase::Created { .. } | Phase::Running { .. }) | None => {
+                    None
+                }
+            },
+        )
     }
 
     /// Removes the cgroup of a run whose shim is gone, and writes its exit record.
     fn finish_lost_run(&self, id: &ContainerId) -> Result<(), ContainerError> {
         let directory = self.directory(id);
-        let Some(run) = record::read::<RunRecord>(&directory, record::RUN) else {
+        let Some(run) = record::salvage::<RunRecord>(&directory, record::RUN)? else {
             // The container has never run, or its run record is damaged.
             return match self.cgroup(id)? {
                 Some(cgroup) => Ok(cgroup.remove()?),
                 None => Ok(()),
             };
         };
-        if self.exit(&directory, &run.task).is_some() {
+        // An exit record that is unreadable now may be intact, so it must not be overwritten.
+        let exit = record::read::<ExitRecord>(&directory, record::EXIT)?;
+        if exit.is_some_and(|exit| exit.task == run.task) {
             return Ok(());
         }
         // Without a cgroup, this is the only way to kill the container.
-        let state = record::read::<StateRecord>(&self.exec_directory(id), record::STATE);
-        if let Some(pidfd) = state.and_then(|state| state.process.open()) {
-            let _ = kernel::pidfd_signal(&pidfd, libc::SIGKILL);
+        if let Some(state) = self.state(id)? {
+            state.process.signal(libc::SIGKILL)?;
         }
         Cgroup::at(&run.cgroup)?.remove()?;
-        if self.never_started(id, &run) {
+        if self.never_started(id, &run)? {
             // The user's program has not run, so the same task may be created again.
             return record::delete(&directory, record::RUN)
                 .map_err(io_error("delete", &directory.join(record::RUN)));
@@ -134,12 +178,11 @@ impl Containers {
 
     /// Returns whether the run ended before its program was started. After a reboot this is
     /// unknown, so the result is `false`.
-    fn never_started(&self, id: &ContainerId, run: &RunRecord) -> bool {
-        let state = record::read::<StateRecord>(&self.exec_directory(id), record::STATE);
-        let started = state
+    fn never_started(&self, id: &ContainerId, run: &RunRecord) -> Result<bool, ContainerError> {
+        let started = (self.state(id)?)
             .filter(|state| state.task == run.task)
             .is_some_and(|state| state.started_at.is_some());
-        run.boot == boot_id() && !started
+        Ok(run.boot == boot_id()? && !started)
     }
 }
 

@@ -45,7 +45,7 @@ impl Containers {
     pub async fn changes(&self, id: &ContainerId) -> Result<Vec<FileChange>, ContainerError> {
         self.require_exists(id)?;
         let directory = self.directory(id);
-        let bundle: BundleRecord = record::read(&directory, record::BUNDLE)
+        let bundle: BundleRecord = record::read(&directory, record::BUNDLE)?
             .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
         let upper = self.writable_layer(id);
         let init_layer = self.root_path().join(INIT_LAYER);

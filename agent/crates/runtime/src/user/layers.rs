@@ -18,6 +18,8 @@ use std::path::{Component, Path, PathBuf};
 
 use wharfie_sys::xattrs::overlay_opaque;
 
+use crate::runtime_error::ReadError;
+
 /// The kernel's limit for symlinks in one path. Source: path_resolution(7).
 const MAX_LINKS: u32 = 40;
 
@@ -27,19 +29,16 @@ const MAX_BYTES: u64 = 16 << 20;
 
 /// Reads the regular file at `path` in an overlay of `layers` (uppermost first).
 ///
-/// Returns `None` if it does not exist, is larger than 16 MiB, or cannot be read.
-pub fn read(layers: &[PathBuf], path: &Path) -> Option<Vec<u8>> {
-    let (file, metadata) = find(layers, path)?;
-    if metadata.len() > MAX_BYTES {
-        return None;
-    }
+/// Returns `None` if it does not exist or is larger than 16 MiB.
+pub(super) fn read(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<u8>>, ReadError> {
+    let found = find(layers, path).filter(|(_, metadata)| metadata.len() <= MAX_BYTES);
+    let Some((file, _)) = found else {
+        return Ok(None);
+    };
     let mut bytes = Vec::new();
     let read = fs::File::open(&file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
-    if let Err(error) = read {
-        tracing::warn!(path = %file.display(), %error, "cannot read a file of an image");
-        return None;
-    }
-    Some(bytes)
+    read.map_err(|error| ReadError::new(file, error))?;
+    Ok(Some(bytes))
 }
 
 /// Returns the directories that an overlay of `layers` (uppermost first) merges at `path`, or the

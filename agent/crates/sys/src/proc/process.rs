@@ -5,6 +5,8 @@
 use std::io;
 use std::ops::Range;
 
+use nix::errno::Errno;
+
 /// The fields of `/proc/PID/stat` that the node uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessStat {
@@ -40,6 +42,24 @@ impl ProcessStat {
     }
 }
 
+/// Returns `None` if access to a file under `/proc/PID` failed because the process has exited.
+///
+/// The error code depends on the file and on how far the exit has progressed. Access is denied to the links of a
+/// process that is exiting, and to another user's process that has reused the PID.
+///
+/// # Errors
+///
+/// Returns any other error unchanged. `EMFILE`, for example, says nothing about the process.
+pub fn if_running<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    let errno = result.as_ref().err().and_then(io::Error::raw_os_error);
+    match errno.map(Errno::from_raw) {
+        Some(Errno::ENOENT | Errno::ESRCH | Errno::ENXIO | Errno::EACCES | Errno::EPERM) => {
+            Ok(None)
+        }
+        _ => result.map(Some),
+    }
+}
+
 /// Returns the PIDs of all processes.
 pub fn process_ids() -> impl Iterator<Item = u32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -66,5 +86,11 @@ mod tests {
     fn this_process_is_alive_and_has_arguments() {
         let stat = ProcessStat::of_self().unwrap();
         assert!(!stat.is_zombie && !stat.arguments.is_empty());
+    }
+
+    #[test]
+    fn a_lack_of_descriptors_is_not_an_exit() {
+        assert_eq!(if_running(ProcessStat::of(u32::MAX)).unwrap(), None);
+        assert!(if_running::<()>(Err(Errno::EMFILE.into())).is_err());
     }
 }

@@ -214,11 +214,11 @@ fn freezes_thaws_and_kills_the_whole_container() {
         let text = format!("populated 1\nfrozen {state}\n");
         fs::write(directory.join("cgroup.events"), text).unwrap();
     };
-    assert_eq!(cgroup.freeze_state(), None);
+    assert_eq!(cgroup.freeze_state().unwrap(), None);
     frozen(1);
     cgroup.freeze(FreezerState::Frozen).unwrap();
     assert_eq!(content("cgroup.freeze"), "1");
-    assert_eq!(cgroup.freeze_state(), Some(FreezerState::Frozen));
+    assert_eq!(cgroup.freeze_state().unwrap(), Some(FreezerState::Frozen));
     frozen(0);
     cgroup.freeze(FreezerState::Thawed).unwrap();
     assert_eq!(content("cgroup.freeze"), "0");
@@ -279,7 +279,7 @@ fn reads_statistics() {
         fs::write(mount.path().join(GROUP).join(file), text).unwrap();
     }
     assert_eq!(cgroup.oom_kills(), 3);
-    let stats = cgroup.stats();
+    let stats = cgroup.stats().unwrap();
     assert_eq!(
         (
             stats.cpu_nanos,
@@ -294,4 +294,16 @@ fn reads_statistics() {
     );
     assert_eq!((stats.pids, stats.pids_limit), (4, Some(64)));
     assert_eq!((stats.io_read, stats.io_written), (11, 22));
+}
+
+#[test]
+fn a_removed_cgroup_has_no_usage_but_an_unreadable_one_is_an_error() {
+    let mount = mounted("");
+    let cgroup = cgroup(&mount);
+    assert_eq!(cgroup.stats().unwrap().memory, 0);
+    for file in ["memory.current", "cgroup.events"] {
+        fs::create_dir_all(mount.path().join(GROUP).join(file)).unwrap();
+    }
+    assert!(cgroup.stats().is_err());
+    assert!(cgroup.freeze_state().is_err());
 }

@@ -14,7 +14,9 @@ fn check(shorthand: &[&str], path: &str, expected: Option<&str>) {
         create(root.path(), line);
     }
     let layers = [root.path().join("a"), root.path().join("b")];
-    let content = read(&layers, Path::new(path)).map(|bytes| String::from_utf8(bytes).unwrap());
+    let content = read(&layers, Path::new(path))
+        .unwrap()
+        .map(|bytes| String::from_utf8(bytes).unwrap());
     assert_eq!(content.as_deref(), expected);
 }
 
