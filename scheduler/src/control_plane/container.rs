@@ -200,7 +200,7 @@ fn attach_networks(draft: &mut Draft<'_>, task: &Task) -> Result<(), CommandErro
     let is_prepared = task.desired == DesiredState::Ready && slot::is_live(task);
     if is_prepared && !is_attached {
         let connected = allocate::connect(draft, &service, task);
-        connected.map_err(|reason| cannot_connect(task, reason))?;
+        connected.map_err(|error| cannot_connect(task, &error))?;
     }
     Ok(())
 }
@@ -503,7 +503,7 @@ pub(super) fn redefine(
     };
     if is_connected {
         let connected = allocate::reconnect(draft, &service, &task);
-        connected.map_err(|reason| cannot_connect(&task, reason))?;
+        connected.map_err(|error| cannot_connect(&task, &error))?;
     } else {
         // The next start attaches it to its networks.
         draft.set_task(Task {
@@ -514,10 +514,10 @@ pub(super) fn redefine(
     Ok(Reply::Done)
 }
 
-fn cannot_connect(task: &Task, reason: String) -> CommandError {
+fn cannot_connect(task: &Task, error: &allocate::AllocationError) -> CommandError {
     CommandError::CannotConnect {
         container: task.name.clone(),
-        reason,
+        reason: error.to_string(),
     }
 }
 

@@ -11,6 +11,7 @@
 //! On a dual-stack network the IPv6 address has the same offset in its subnet as the IPv4 address,
 //! if it is free: `172.18.0.5` pairs with `fd…::5`.
 
+mod error;
 pub mod lease;
 mod overlay;
 mod pool;
@@ -27,6 +28,7 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task};
 
 use crate::state::{Change, Draft, State};
+pub use error::AllocationError;
 use pool::Pool;
 
 /// Allocates addresses for all tasks. Returns the tasks that have all their addresses; the others
@@ -53,7 +55,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) -> Vec<Arc<Task>
             Err(_) if service.is_standalone() && task.desired == DesiredState::Ready => {
                 ready.push(task);
             }
-            Err(reason) => draft.set_pending_reason(&task, reason),
+            Err(error) => draft.set_pending_reason(&task, error.to_string()),
         }
     }
     for (network, address) in pool.into_cursors() {
@@ -67,7 +69,7 @@ fn attach(
     pool: &mut Pool,
     service: &Arc<Service>,
     task: Arc<Task>,
-) -> Result<Arc<Task>, String> {
+) -> Result<Arc<Task>, AllocationError> {
     let requested = requested_attachments(service);
     if requested.is_empty() {
         return Ok(task);
@@ -111,8 +113,12 @@ fn is_placed(networks: &[Arc<Network>], task: &Task) -> bool {
 ///
 /// # Errors
 ///
-/// Returns the reason if an address is not available.
-pub fn connect(draft: &mut Draft<'_>, service: &Arc<Service>, task: &Task) -> Result<(), String> {
+/// Returns [`AllocationError`] if an address is not available.
+pub fn connect(
+    draft: &mut Draft<'_>,
+    service: &Arc<Service>,
+    task: &Task,
+) -> Result<(), AllocationError> {
     let task = Task {
         desired: DesiredState::Running,
         ..task.clone()
@@ -130,8 +136,12 @@ pub fn connect(draft: &mut Draft<'_>, service: &Arc<Service>, task: &Task) -> Re
 ///
 /// # Errors
 ///
-/// Returns the reason if a network or an address is not available.
-pub fn reconnect(draft: &mut Draft<'_>, service: &Service, task: &Task) -> Result<(), String> {
+/// Returns [`AllocationError`] if a network or an address is not available.
+pub fn reconnect(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    task: &Task,
+) -> Result<(), AllocationError> {
     let requested = requested_attachments(service);
     let mut pool = Pool::default();
     let mut attachments = Vec::new();
@@ -160,7 +170,7 @@ fn new_attachment(
     network: &Network,
     request: &NetworkAttachment,
     task: &Task,
-) -> Result<Attachment, String> {
+) -> Result<Attachment, AllocationError> {
     // A container that is only prepared gets the former addresses right before it starts.
     let former = (task.desired == DesiredState::Running)
         .then(|| reuse::former_addresses(state, network, task))
@@ -188,17 +198,26 @@ fn requested_attachments(service: &Service) -> &[NetworkAttachment] {
     service.spec.container.requested_networks()
 }
 
-fn networks(state: &State, requested: &[NetworkAttachment]) -> Result<Vec<Arc<Network>>, String> {
+fn networks(
+    state: &State,
+    requested: &[NetworkAttachment],
+) -> Result<Vec<Arc<Network>>, AllocationError> {
     let find = |request: &NetworkAttachment| {
         let name = &request.network;
         let network = state
             .network_named(name)
-            .ok_or_else(|| format!("network {name} does not exist"))?;
+            .ok_or_else(|| AllocationError::NoSuchNetwork {
+                network: name.clone(),
+            })?;
         if network.successor.is_some() {
-            return Err(format!("waiting for network {name} to be replaced"));
+            return Err(AllocationError::NetworkReplacing {
+                network: name.clone(),
+            });
         }
         if network.removing {
-            return Err(format!("network {name} is being removed"));
+            return Err(AllocationError::NetworkRemoving {
+                network: name.clone(),
+            });
         }
         Ok(network.clone())
     };

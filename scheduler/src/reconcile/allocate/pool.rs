@@ -9,7 +9,7 @@ use wharfie_model::id::{NetworkId, ServiceId};
 use wharfie_model::network::Network;
 use wharfie_model::task::{Task, TaskState};
 
-use super::{lease, requested_attachments};
+use super::{AllocationError, lease, requested_attachments};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -79,7 +79,7 @@ impl Pool {
         network: &Network,
         request: &NetworkAttachment,
         task: &Task,
-    ) -> Result<Addresses, String> {
+    ) -> Result<Addresses, AllocationError> {
         // Static addresses first: a failed request then allocates nothing.
         for address in request.fixed_addresses() {
             self.reserve_fixed(state, network, address, task)?;
@@ -103,7 +103,7 @@ impl Pool {
         &mut self,
         state: &State,
         network: &Network,
-    ) -> Result<Addresses, String> {
+    ) -> Result<Addresses, AllocationError> {
         let main = self.allocate_after_cursor(state, network)?;
         Ok((main, self.allocate_ipv6(state, network, main)?))
     }
@@ -114,7 +114,7 @@ impl Pool {
         &mut self,
         state: &State,
         network: &Network,
-    ) -> Result<Addresses, String> {
+    ) -> Result<Addresses, AllocationError> {
         let range = network.range_for(network.gateway);
         let (first, last) = (bits(range.network()), bits(range.broadcast()));
         let cursor = self.virtual_cursors.get(&network.id).copied();
@@ -163,16 +163,22 @@ impl Pool {
         network: &Network,
         address: IpAddr,
         task: &Task,
-    ) -> Result<(), String> {
+    ) -> Result<(), AllocationError> {
         let name = &network.spec.name;
         if !network.subnets().any(|subnet| subnet.contains(&address)) {
             let subnet = network.subnet_for(address);
-            return Err(format!("address {address} is not in {subnet} ({name})"));
+            return Err(AllocationError::OutsideSubnet {
+                address,
+                subnet,
+                network: name.clone(),
+            });
         }
-        if let Some(other) = network.reserved_use(address) {
-            return Err(format!(
-                "address {address} of {name} is reserved for {other}"
-            ));
+        if let Some(purpose) = network.reserved_use(address) {
+            return Err(AllocationError::Reserved {
+                address,
+                purpose,
+                network: name.clone(),
+            });
         }
         let me = (task.service.clone(), task.slot);
         let used = self.used(state);
@@ -186,9 +192,11 @@ impl Pool {
         let holder = state
             .service(&holder.0)
             .map_or_else(String::new, |service| service.full_name());
-        Err(format!(
-            "address {address} of network {name} is used by {holder}"
-        ))
+        Err(AllocationError::InUse {
+            address,
+            holder,
+            network: name.clone(),
+        })
     }
 
     /// Allocates the next free address of the IPv4 subnet, or of the only subnet.
@@ -196,7 +204,7 @@ impl Pool {
         &mut self,
         state: &State,
         network: &Network,
-    ) -> Result<IpAddr, String> {
+    ) -> Result<IpAddr, AllocationError> {
         let cursor = self
             .cursors
             .get(&network.id)
@@ -214,7 +222,7 @@ impl Pool {
         state: &State,
         network: &Network,
         main: IpAddr,
-    ) -> Result<Option<Ipv6Addr>, String> {
+    ) -> Result<Option<Ipv6Addr>, AllocationError> {
         let Some(ipv6) = network.ipv6 else {
             return Ok(None);
         };
@@ -235,7 +243,7 @@ impl Pool {
         subnet: IpNet,
         start: Option<u128>,
         direction: Direction,
-    ) -> Result<IpAddr, String> {
+    ) -> Result<IpAddr, AllocationError> {
         let used = self.used(state);
         let range = network.range_for(subnet.addr());
         let name = &network.spec.name;
@@ -248,9 +256,15 @@ impl Pool {
             |address: &IpAddr| is_free(address) && !used.leased.contains(&(name.clone(), *address));
         let Some(address) = find(&is_unleased).or_else(|| find(&is_free)) else {
             return Err(if range == subnet {
-                format!("no address is left in {subnet} of network {name}")
+                AllocationError::SubnetFull {
+                    subnet,
+                    network: name.clone(),
+                }
             } else {
-                format!("no address is left in the `ip_range` {range} of network {name}")
+                AllocationError::RangeFull {
+                    range,
+                    network: name.clone(),
+                }
             });
         };
         let virtual_holder = (ServiceId::new(""), VIRTUAL);

@@ -19,7 +19,7 @@ use wharfie_model::service::{EndpointMode, Service, ServiceMode};
 use wharfie_model::task::{Task, TaskState};
 
 use super::pool::{Addresses, Pool, VIRTUAL};
-use super::{lease, networks, requested_attachments};
+use super::{AllocationError, lease, networks, requested_attachments};
 use crate::state::{Change, Draft, State};
 
 /// Allocates the virtual IPs of new services, including services whose containers are waiting for
@@ -49,7 +49,7 @@ pub(super) fn allocate(
     pool: &mut Pool,
     service: &Service,
     networks: &[Arc<Network>],
-) -> Result<(), String> {
+) -> Result<(), AllocationError> {
     let state = draft.state();
     // The current row: another task of the service may have changed it in this pass.
     let service = state.service(&service.id).map_or(service, AsRef::as_ref);
