@@ -10,7 +10,6 @@ use wharfie_api_types::docker::network::{IpamConfig, IpamRequest, NetworkCreate,
 use wharfie_output as output;
 
 use crate::commands::CommandResult;
-use crate::error::CliError;
 use crate::project::Context;
 
 /// Create a network that stacks can refer to as external
@@ -57,8 +56,7 @@ impl Args {
             &self.gateways,
             &self.ip_ranges,
             &self.aux_addresses,
-        )
-        .map_err(CliError::new)?;
+        )?;
         let body = NetworkCreate {
             name: self.name,
             driver: self.driver,
@@ -78,14 +76,38 @@ impl Args {
     }
 }
 
+/// Why a `KEY=VALUE` option is invalid.
+#[derive(Debug, thiserror::Error)]
+enum PairError<E> {
+    #[error("the name before `=` is missing")]
+    MissingName,
+    #[error(transparent)]
+    Value(E),
+}
+
+/// Why an option cannot be assigned to a subnet.
+#[derive(Debug, thiserror::Error)]
+enum PoolError {
+    #[error("no --subnet contains {option} {address}")]
+    NoSubnet {
+        option: &'static str,
+        address: IpAddr,
+    },
+    #[error("a subnet can have only one {option}: {first} or {second}")]
+    Repeated {
+        option: &'static str,
+        first: String,
+        second: String,
+    },
+}
+
 /// Parses `KEY=VALUE`. A bare key has an empty value, if that is valid for `T`.
-fn parse_pair<T: FromStr<Err: ToString>>(text: &str) -> Result<(String, T), String> {
+fn parse_pair<T: FromStr>(text: &str) -> Result<(String, T), PairError<T::Err>> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     if key.is_empty() {
-        return Err("the name before `=` is missing".to_owned());
+        return Err(PairError::MissingName);
     }
-    let value = value.parse().map_err(|error: T::Err| error.to_string())?;
-    Ok((key.to_owned(), value))
+    Ok((key.to_owned(), value.parse().map_err(PairError::Value)?))
 }
 
 /// Returns the address pools for the Engine API. Each option is assigned to the subnet that
@@ -95,7 +117,7 @@ fn pools(
     gateways: &[IpAddr],
     ranges: &[IpNet],
     reserved: &[(String, IpAddr)],
-) -> Result<Vec<IpamConfig>, String> {
+) -> Result<Vec<IpamConfig>, PoolError> {
     let mut pools: Vec<IpamConfig> = subnets
         .iter()
         .map(|subnet| IpamConfig {
@@ -103,16 +125,18 @@ fn pools(
             ..IpamConfig::default()
         })
         .collect();
-    let number_of = |option: &str, address: IpAddr| {
+    let number_of = |option: &'static str, address: IpAddr| {
         let mut subnets = subnets.iter();
         let found = subnets.position(|subnet| subnet.contains(&address));
-        found.ok_or_else(|| format!("no --subnet contains {option} {address}"))
+        found.ok_or(PoolError::NoSubnet { option, address })
     };
-    let set_once = |option: &str, field: &mut String, value: String| {
+    let set_once = |option: &'static str, field: &mut String, value: String| {
         if !field.is_empty() {
-            return Err(format!(
-                "a subnet can have only one {option}: {field} or {value}"
-            ));
+            return Err(PoolError::Repeated {
+                option,
+                first: field.clone(),
+                second: value,
+            });
         }
         *field = value;
         Ok(())
@@ -146,7 +170,7 @@ mod tests {
         }
         let pools = pools(&all(subnets), &all(gateways), &all(ranges), &[]);
         let shown = pools.map_or_else(
-            |error| error,
+            |error| error.to_string(),
             |pools| {
                 let line = |pool: &IpamConfig| {
                     let fields = [&pool.subnet, &pool.gateway, &pool.ip_range];
@@ -184,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_pair_needs_a_name_and_a_valid_value() {
-        let label = |text| parse_pair::<String>(text);
+        let label = |text| parse_pair::<String>(text).map_err(|error| error.to_string());
         assert_eq!(label("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
         assert_eq!(label("a"), Ok(("a".to_owned(), String::new())));
         assert!(label("=b").is_err());
