@@ -113,7 +113,7 @@ pub(super) async fn get_json<T: DeserializeOwned>(
     path: &str,
 ) -> Result<T, EngineError> {
     let bytes = send(context, target, "GET", path, Body::empty()).await?;
-    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(&error).into())
+    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(error).into())
 }
 
 /// Sends a `GET` request to a node and returns an open-ended response stream, which is aborted if
@@ -137,7 +137,7 @@ pub(super) async fn get_stream(
         error = stream::node_lost(context, &target) => return Err(error),
     };
     if !response.status().is_success() {
-        return Err(target.invalid_response(&response.status()));
+        return Err(target.invalid_response(response.status().to_string()));
     }
     let body = stream::body(context.clone(), target, response.into_body());
     Ok(StreamReader::new(body.into_data_stream()))
@@ -170,7 +170,7 @@ pub(super) async fn post_json<T: DeserializeOwned>(
 ) -> Result<T, EngineError> {
     let body = serde_json::to_vec(body).map_err(|error| EngineError::internal(&error))?;
     let bytes = send(context, target, "POST", path, Body::from(body)).await?;
-    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(&error).into())
+    serde_json::from_slice(&bytes).map_err(|error| target.invalid_response(error).into())
 }
 
 async fn send(
@@ -195,7 +195,7 @@ async fn send(
         let status = response.status();
         let bytes = body::collect(response.into_body(), MAX_RESPONSE_BYTES)
             .await
-            .map_err(|error| target.invalid_response(&error))?;
+            .map_err(|error| target.invalid_response(error))?;
         Ok::<_, ProxyError>((status, bytes))
     };
     let (status, bytes) = tokio::select! {
@@ -250,7 +250,7 @@ pub(super) async fn post_stream(
     }
     let bytes = body::collect(response.into_body(), MAX_RESPONSE_BYTES)
         .await
-        .map_err(|error| target.invalid_response(&error))?;
+        .map_err(|error| target.invalid_response(error))?;
     Err(refused(status, &bytes))
 }
 

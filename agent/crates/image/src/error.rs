@@ -91,6 +91,9 @@ pub enum ImageError {
     Unportable { reason: String },
     #[error("the operation was interrupted: {reason}")]
     Interrupted { reason: String },
+    /// A blocking task panicked, or the node is shutting down.
+    #[error("the operation was interrupted: {0}")]
+    Task(tokio::task::JoinError),
     /// An error from a pull that several callers shared.
     #[error(transparent)]
     Shared(Arc<ImageError>),
@@ -140,7 +143,7 @@ impl ImageError {
             Self::Registry(RegistryError::Store(_)) => ErrorKind::Host,
             Self::Registry(_) | Self::Manifest(_) => ErrorKind::Registry,
             Self::Archive(_) => ErrorKind::Invalid,
-            Self::Store(_) | Self::Interrupted { .. } => ErrorKind::Host,
+            Self::Store(_) | Self::Interrupted { .. } | Self::Task(_) => ErrorKind::Host,
             Self::Shared(error) => error.kind(),
         }
     }
@@ -148,9 +151,7 @@ impl ImageError {
 
 impl From<tokio::task::JoinError> for ImageError {
     fn from(error: tokio::task::JoinError) -> Self {
-        Self::Interrupted {
-            reason: error.to_string(),
-        }
+        Self::Task(error)
     }
 }
 

@@ -84,8 +84,11 @@ pub enum RegistryError {
         "the certificate of registry {registry} is not trusted: {reason}; to trust it, put the certificate of its CA into /etc/wharfie/certs.d/{registry}/ca.crt"
     )]
     Untrusted { registry: String, reason: String },
-    #[error("cannot use certificate {path}: {reason}")]
-    Certificate { path: PathBuf, reason: String },
+    #[error("cannot use certificate {path}: {cause}")]
+    Certificate {
+        path: PathBuf,
+        cause: Box<dyn std::error::Error + Send + Sync>,
+    },
     #[error("registry {registry} answered {status}: {text}")]
     Status {
         registry: String,

@@ -47,7 +47,12 @@ pub enum AssignmentStoreError {
         source: io::Error,
     },
     #[error("{path} is damaged: {reason}")]
-    Damaged { path: PathBuf, reason: String },
+    Damaged { path: PathBuf, reason: &'static str },
+    #[error("{path} is damaged: {cause}")]
+    Json {
+        path: PathBuf,
+        cause: serde_json::Error,
+    },
     #[error("cannot {action} {path}")]
     Encryption {
         action: &'static str,
@@ -171,7 +176,10 @@ impl AssignmentStore {
     }
 
     fn decrypt(&self, bytes: &[u8]) -> Result<Vec<u8>, AssignmentStoreError> {
-        let damaged = |reason: &str| self.damaged(ASSIGNMENT_FILE, reason);
+        let damaged = |reason| AssignmentStoreError::Damaged {
+            path: self.directory.join(ASSIGNMENT_FILE),
+            reason,
+        };
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (header, encrypted) = bytes.split_at(end.ok_or_else(|| damaged("it is truncated"))?);
         let encrypted = encrypted.get(1..).unwrap_or_default();
@@ -204,7 +212,7 @@ impl AssignmentStore {
         name: &str,
         json: &[u8],
     ) -> Result<T, AssignmentStoreError> {
-        serde_json::from_slice(json).map_err(|error| self.damaged(name, &error.to_string()))
+        serde_json::from_slice(json).map_err(|error| self.json_error(name, error))
     }
 
     fn to_json<T: Serialize>(
@@ -212,14 +220,12 @@ impl AssignmentStore {
         name: &str,
         value: &T,
     ) -> Result<Vec<u8>, AssignmentStoreError> {
-        serde_json::to_vec(value).map_err(|error| self.damaged(name, &error.to_string()))
+        serde_json::to_vec(value).map_err(|error| self.json_error(name, error))
     }
 
-    fn damaged(&self, name: &str, reason: &str) -> AssignmentStoreError {
-        AssignmentStoreError::Damaged {
-            path: self.directory.join(name),
-            reason: reason.to_owned(),
-        }
+    fn json_error(&self, name: &str, cause: serde_json::Error) -> AssignmentStoreError {
+        let path = self.directory.join(name);
+        AssignmentStoreError::Json { path, cause }
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), AssignmentStoreError> {

@@ -102,8 +102,15 @@ pub enum CdiError {
     NotFound { name: String },
     #[error("device `{name}` needs the hook {hook}, but only createContainer hooks are supported")]
     UnsupportedHook { name: String, hook: String },
-    #[error("cannot read the CDI specification {path}: {reason}")]
-    Spec { path: PathBuf, reason: String },
+    #[error("cannot read the CDI specification {path}: {cause}")]
+    ReadSpec { path: PathBuf, cause: io::Error },
+    #[error("cannot read the CDI specification {path}: it is larger than {MAX_SPEC_BYTES} bytes")]
+    SpecTooLarge { path: PathBuf },
+    #[error("cannot read the CDI specification {path}: {cause}")]
+    InvalidSpec {
+        path: PathBuf,
+        cause: Box<serde_yaml::Error>,
+    },
 }
 
 /// The CDI devices of this host.
@@ -206,17 +213,21 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<SpecFile, CdiError> {
-    let failed = |reason: String| CdiError::Spec {
+    let io_failed = |cause| CdiError::ReadSpec {
         path: path.to_owned(),
-        reason,
+        cause,
     };
-    let io_failed = |error: io::Error| failed(error.to_string());
     if fs::metadata(path).map_err(io_failed)?.len() > MAX_SPEC_BYTES {
-        return Err(failed(format!("it is larger than {MAX_SPEC_BYTES} bytes")));
+        return Err(CdiError::SpecTooLarge {
+            path: path.to_owned(),
+        });
     }
     let text = fs::read_to_string(path).map_err(io_failed)?;
     // This also parses JSON files, since YAML is a superset.
-    serde_yaml::from_str(&text).map_err(|error| failed(error.to_string()))
+    serde_yaml::from_str(&text).map_err(|error| CdiError::InvalidSpec {
+        path: path.to_owned(),
+        cause: Box::new(error),
+    })
 }
 
 #[cfg(test)]

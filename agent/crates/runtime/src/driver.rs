@@ -216,7 +216,7 @@ impl Containers {
             Ok(Reply::Failed(error)) => Err(error.into()),
             Ok(reply) => Err(ContainerError::Shim {
                 id: id.clone(),
-                reason: format!("unexpected reply {reply:?}"),
+                cause: io::Error::other(format!("unexpected reply {reply:?}")),
             }),
             Err(error) => Err(self.start_error(id, error).await),
         }
@@ -245,7 +245,7 @@ impl Containers {
                 ..
             }) => ContainerError::Shim {
                 id: id.clone(),
-                reason: error.to_string(),
+                cause: error,
             },
             Some(_) => ContainerError::NotRunning { id: id.clone() },
             None => ContainerError::Unknown { id: id.clone() },
@@ -657,11 +657,11 @@ impl Containers {
             Ok(Reply::Failed(error)) => Err(error.into()),
             Ok(reply) => Err(ContainerError::Shim {
                 id: id.clone(),
-                reason: format!("unexpected reply {reply:?}"),
+                cause: io::Error::other(format!("unexpected reply {reply:?}")),
             }),
             Err(error) => Err(ContainerError::Shim {
                 id: id.clone(),
-                reason: error.to_string(),
+                cause: error,
             }),
         }
     }

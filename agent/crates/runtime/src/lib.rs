@@ -272,6 +272,6 @@ pub enum ContainerError {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("the shim of container {id} is not responding: {reason}")]
-    Shim { id: ContainerId, reason: String },
+    #[error("the shim of container {id} is not responding: {cause}")]
+    Shim { id: ContainerId, cause: io::Error },
 }

@@ -55,7 +55,7 @@ impl ExecSession {
     ) -> Result<Self, ContainerError> {
         let lost = |error: io::Error| ContainerError::Shim {
             id: container.clone(),
-            reason: error.to_string(),
+            cause: error,
         };
         let tty = request.tty;
         let request = Request::Exec(Box::new(request));
@@ -162,7 +162,7 @@ fn watch_exit(connection: Arc<ShimConnection>) -> watch::Receiver<Option<i32>> {
 fn unexpected_reply(container: &ContainerId, reply: &Reply) -> ContainerError {
     ContainerError::Shim {
         id: container.clone(),
-        reason: format!("unexpected reply {reply:?}"),
+        cause: io::Error::other(format!("unexpected reply {reply:?}")),
     }
 }
 
@@ -174,7 +174,7 @@ impl ExecControl {
         let code = code.ok().and_then(|code| *code);
         code.ok_or_else(|| ContainerError::Shim {
             id: self.container.clone(),
-            reason: "the connection was lost before the process exited".to_owned(),
+            cause: io::Error::other("the connection was lost before the process exited"),
         })
     }
 
@@ -210,7 +210,7 @@ impl ExecControl {
     fn lost(&self, error: io::Error) -> ContainerError {
         ContainerError::Shim {
             id: self.container.clone(),
-            reason: error.to_string(),
+            cause: error,
         }
     }
 }
@@ -328,7 +328,7 @@ impl AttachInput {
             .await
             .map_err(|error| ContainerError::Shim {
                 id: self.container.clone(),
-                reason: error.to_string(),
+                cause: error,
             })
     }
 }

@@ -25,8 +25,11 @@ pub(crate) enum ProxyError {
         container: String,
         source: Box<PeerError>,
     },
-    #[error("node {node} sent an invalid response: {reason}")]
-    InvalidResponse { node: String, reason: String },
+    #[error("node {node} sent an invalid response: {cause}")]
+    InvalidResponse {
+        node: String,
+        cause: Box<dyn std::error::Error + Send + Sync>,
+    },
 }
 
 impl From<ProxyError> for EngineError {

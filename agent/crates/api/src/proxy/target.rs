@@ -36,10 +36,13 @@ impl Target {
         }
     }
 
-    pub(super) fn invalid_response(&self, reason: &impl ToString) -> ProxyError {
+    pub(super) fn invalid_response(
+        &self,
+        cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> ProxyError {
         ProxyError::InvalidResponse {
             node: self.node.description.hostname.clone(),
-            reason: reason.to_string(),
+            cause: cause.into(),
         }
     }
 }

@@ -27,8 +27,11 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
 /// An error that leaves the registry without a certificate.
 #[derive(Debug, Error)]
 pub enum CertificateError {
-    #[error("cannot read {path}: {reason}")]
-    Read { path: PathBuf, reason: String },
+    #[error("cannot read {path}: {cause}")]
+    Read {
+        path: PathBuf,
+        cause: rustls::pki_types::pem::Error,
+    },
     #[error("the certificate and its key cannot be used")]
     Unusable(#[from] rustls::Error),
     #[error("the cluster cannot sign a certificate")]
@@ -123,9 +126,9 @@ pub(super) fn check(certificate: &Path, key: &Path) -> Result<(), CertificateErr
 }
 
 fn from_files(certificate: &Path, key: &Path) -> Result<Usable, CertificateError> {
-    let unreadable = |path: &Path, error: rustls::pki_types::pem::Error| CertificateError::Read {
+    let unreadable = |path: &Path, cause| CertificateError::Read {
         path: path.to_owned(),
-        reason: error.to_string(),
+        cause,
     };
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain = chain.map_err(|error| unreadable(certificate, error))?;

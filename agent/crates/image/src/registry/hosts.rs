@@ -104,7 +104,7 @@ impl Certificates {
     /// certificate without its key. None is skipped: the administrator put it there to be used.
     pub(super) fn read(directory: &Path) -> Result<Self, RegistryError> {
         let mut certificates = Self::default();
-        let unreadable = |source: io::Error| refused(directory, source.to_string());
+        let unreadable = |source: io::Error| refused(directory, source);
         for entry in fs::read_dir(directory).map_err(unreadable)? {
             let path = entry.map_err(unreadable)?.path();
             match path.extension().and_then(|extension| extension.to_str()) {
@@ -118,10 +118,10 @@ impl Certificates {
 }
 
 fn authorities(path: &Path) -> Result<Vec<Certificate>, RegistryError> {
-    let authorities = Certificate::from_pem_bundle(&read(path)?)
-        .map_err(|error| refused(path, error.to_string()))?;
+    let authorities =
+        Certificate::from_pem_bundle(&read(path)?).map_err(|error| refused(path, error))?;
     if authorities.is_empty() {
-        return Err(refused(path, "it contains no certificate".to_owned()));
+        return Err(refused(path, "it contains no certificate"));
     }
     Ok(authorities)
 }
@@ -130,17 +130,20 @@ fn identity(path: &Path) -> Result<Identity, RegistryError> {
     let mut pem = read(path)?;
     pem.push(b'\n');
     pem.extend(read(&path.with_extension("key"))?);
-    Identity::from_pem(&pem).map_err(|error| refused(path, error.to_string()))
+    Identity::from_pem(&pem).map_err(|error| refused(path, error))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, RegistryError> {
-    fs::read(path).map_err(|error| refused(path, error.to_string()))
+    fs::read(path).map_err(|error| refused(path, error))
 }
 
-fn refused(path: &Path, reason: String) -> RegistryError {
+fn refused(
+    path: &Path,
+    cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+) -> RegistryError {
     RegistryError::Certificate {
         path: path.to_owned(),
-        reason,
+        cause: cause.into(),
     }
 }
 

@@ -82,9 +82,9 @@ impl Containers {
                 self.delete_run(id);
                 Err(ContainerError::Shim {
                     id: id.clone(),
-                    reason: match other {
-                        Ok(reply) => format!("unexpected reply {reply:?}"),
-                        Err(error) => error.to_string(),
+                    cause: match other {
+                        Ok(reply) => io::Error::other(format!("unexpected reply {reply:?}")),
+                        Err(error) => error,
                     },
                 })
             }
@@ -128,7 +128,7 @@ impl Containers {
         };
         let (connection, shim) = self.spawn(id).map_err(|error| ContainerError::Shim {
             id: id.clone(),
-            reason: error.to_string(),
+            cause: error,
         })?;
         Ok((connection, shim, request))
     }
