@@ -43,14 +43,20 @@ pub struct RemoteAddress {
 /// An error that makes the TLS files unusable.
 #[derive(Debug, Error)]
 pub enum TlsFilesError {
-    #[error("cannot read {path}: {reason}")]
-    Read { path: PathBuf, reason: String },
+    #[error("cannot read {path}: {cause}")]
+    Read {
+        path: PathBuf,
+        cause: rustls::pki_types::pem::Error,
+    },
     #[error("{path} contains no certificate")]
     Empty { path: PathBuf },
     #[error("the certificate and its key cannot be used")]
     Unusable(#[source] rustls::Error),
     #[error("the certificates in {path} cannot be used to verify clients")]
-    Verifier { path: PathBuf, reason: String },
+    Verifier {
+        path: PathBuf,
+        source: rustls::server::VerifierBuilderError,
+    },
 }
 
 impl TlsFiles {
@@ -73,9 +79,9 @@ impl TlsFiles {
         let roots = Arc::new(self.roots()?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .build()
-            .map_err(|error| TlsFilesError::Verifier {
+            .map_err(|source| TlsFilesError::Verifier {
                 path: self.ca.clone(),
-                reason: error.to_string(),
+                source,
             })?;
         let (chain, key) = (certificates(&self.certificate)?, private_key(&self.key)?);
         ServerConfig::builder_with_provider(provider)
@@ -138,7 +144,7 @@ impl From<TlsFilesError> for io::Error {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFilesError> {
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let certificates: Vec<_> = read.map_err(|error| unreadable(path, &error))?;
+    let certificates: Vec<_> = read.map_err(|error| unreadable(path, error))?;
     if certificates.is_empty() {
         return Err(TlsFilesError::Empty {
             path: path.to_owned(),
@@ -148,12 +154,12 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFilesErr
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFilesError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| unreadable(path, &error))
+    PrivateKeyDer::from_pem_file(path).map_err(|error| unreadable(path, error))
 }
 
-fn unreadable(path: &Path, error: &rustls::pki_types::pem::Error) -> TlsFilesError {
+fn unreadable(path: &Path, cause: rustls::pki_types::pem::Error) -> TlsFilesError {
     TlsFilesError::Read {
         path: path.to_owned(),
-        reason: error.to_string(),
+        cause,
     }
 }
