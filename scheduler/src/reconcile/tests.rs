@@ -297,7 +297,7 @@ fn drains_a_node_without_another_eligible_one() {
     fleet.settle();
     assert_eq!(
         fleet.shown(),
-        "n1: web.1! | ?: db.1 (0/1 nodes available: 1 drained) web.1 (0/1 nodes available: 1 drained)"
+        "n1: web.1! | ?: db.1 (its node cannot run it: drained) web.1 (0/1 nodes available: 1 drained)"
     );
     fleet.node("n1", |node| node.availability = Availability::Active);
     fleet.settle();
