@@ -1,5 +1,7 @@
 //! A service: its spec, its number of containers, and the settings that replace and restart them.
 
+mod update;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
