@@ -43,6 +43,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::container::{
     ContainerSpec, NamespaceMode, NetworkAttachment, NetworkMode, Sibling,
 };
+use wharfie_model::content::StoredContent;
 use wharfie_model::dependency;
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
 use wharfie_model::image::registry_of;
@@ -50,7 +51,6 @@ use wharfie_model::network::{Attachment, Network};
 use wharfie_model::network_options::NetworkOptions;
 use wharfie_model::node_health::Handover;
 use wharfie_model::service::{Service, ServiceSpec};
-use wharfie_model::stack::StoredContent;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use self::ingress::SharedInputs;

@@ -16,13 +16,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::MountSource;
+use wharfie_model::content::FORMER_MARK;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
 use wharfie_model::quantity::plural;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
 use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::{FORMER_MARK, Stack};
+use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, Task, WaitsFor};
 use wharfie_model::time::Timestamp;
 

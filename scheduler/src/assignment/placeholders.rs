@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wharfie_model::container::{ContainerSpec, FileGrant, Mount, MountSource, RenderedContent};
+use wharfie_model::content::{SecretBytes, StoredContent};
 use wharfie_model::content_template::{
     self, ContainerData, NodeData, PlatformData, ServiceData, TaskData, TemplateInputs, is_template,
 };
 use wharfie_model::service::ServiceSpec;
-use wharfie_model::stack::{SecretBytes, StoredContent};
 use wharfie_model::task::Task;
 
 use crate::state::{State, Table};

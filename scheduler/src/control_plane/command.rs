@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::cluster::{CertificateAuthority, Cluster, Secret};
+use wharfie_model::content::ContentSpec;
 use wharfie_model::data::Data;
 use wharfie_model::http_route::{AcmeAccount, HostCertificate};
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
@@ -17,7 +18,7 @@ use wharfie_model::node::{
     AddressPool, Availability, NodeConflict, NodeDescription, NodeLabel, Role,
 };
 use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
-use wharfie_model::stack::{ContentSpec, Stack};
+use wharfie_model::stack::Stack;
 use wharfie_model::task::StopRequest;
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;

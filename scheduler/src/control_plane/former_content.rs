@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::container::{BindCopy, ContainerSpec};
+use wharfie_model::content::{ContentSpec, FORMER_MARK, StoredContent, current_name};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::{ContentSpec, FORMER_MARK, Stack, StoredContent, current_name};
+use wharfie_model::stack::Stack;
 
 use super::resource::ContentKind;
 use crate::state::{Change, Draft, State};

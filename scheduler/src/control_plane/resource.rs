@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use wharfie_model::content::{ContentSpec, StoredContent};
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::id::NetworkId;
 use wharfie_model::lease::Leases;
 use wharfie_model::network::{Ipv6Subnet, Network, NetworkSpec};
 use wharfie_model::service::{PROJECT_LABEL, STACK_LABEL, Service};
-use wharfie_model::stack::{ContentSpec, StoredContent};
 use wharfie_model::task::DesiredState;
 use wharfie_model::volume::{Volume, VolumeSpec};
 

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::content::StoredContent;
 use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::id::ContainerId;
 use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use wharfie_model::schedule::{Overlap, RunCause, WaitingRun};
 use wharfie_model::service::{RollingRestart, Service};
-use wharfie_model::stack::{StackRemoval, StoredContent};
+use wharfie_model::stack::StackRemoval;
 use wharfie_model::task::{DesiredState, HealthStatus, StopRequest, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::cluster::Cluster;
+use wharfie_model::content::StoredContent;
 use wharfie_model::data::DataRecord;
 use wharfie_model::deployment::Deployment;
 use wharfie_model::http_route::{AcmeAccount, HostCertificate};
@@ -15,7 +16,7 @@ use wharfie_model::id::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
 use wharfie_model::network::Network;
 use wharfie_model::node::Node;
 use wharfie_model::service::Service;
-use wharfie_model::stack::{StackRecord, StoredContent};
+use wharfie_model::stack::StackRecord;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_model::ui_access::UiAccess;

@@ -12,7 +12,7 @@ use wharfie_dockerfile::subrequest::{Answer, Subrequest, base_images, source_url
 use wharfie_image::annotations::Annotations;
 use wharfie_image::{Credentials, Image, Platform};
 use wharfie_model::container::{HostAddress, Resources, Ulimit};
-use wharfie_model::stack::SecretBytes;
+use wharfie_model::content::SecretBytes;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::source_url::SourceUrl;
 

@@ -18,8 +18,8 @@ use wharfie_builder::large_context::Notice;
 use wharfie_dockerfile::Dockerfile;
 use wharfie_dockerfile::ignore::Patterns;
 use wharfie_dockerfile::subrequest::{Answer, Subrequest};
+use wharfie_model::content::SecretBytes;
 use wharfie_model::notation::option::{parse_extra_host, parse_ulimit};
-use wharfie_model::stack::SecretBytes;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::value::parse_bytes;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use bollard_buildkit_proto::moby::buildkit::secrets::v1::{GetSecretRequest, GetSecretResponse};
 use tokio::task::JoinSet;
 use wharfie_build_input::fetch::SourceCredentials;
-use wharfie_model::stack::SecretBytes;
+use wharfie_model::content::SecretBytes;
 use wharfie_syntax::source_url::SourceUrl;
 
 use crate::grpc::Status;

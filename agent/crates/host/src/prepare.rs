@@ -9,8 +9,8 @@ use wharfie_model::container::{
     BlockLimit, ContainerSpec, Device, FileGrant, Mount, MountSource, NamespaceMode, NetworkMode,
     RenderedContent,
 };
+use wharfie_model::content::current_name;
 use wharfie_model::id::ContainerId;
-use wharfie_model::stack::current_name;
 use wharfie_node::host::{Done, OpError, Run};
 use wharfie_runtime::capability::CapabilitySet;
 use wharfie_runtime::cdi::{CdiMount, CdiRegistry, ContainerEdits, DeviceNode};

@@ -23,7 +23,8 @@ mod swarm_template;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wharfie_model::stack::{ContentSpec, Stack};
+use wharfie_model::content::ContentSpec;
+use wharfie_model::stack::Stack;
 use wharfie_syntax::value;
 
 use super::diagnostic::Problems;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::content::{FORMER_MARK, SecretBytes, current_name};
 use super::image::ImagePin;
-use super::stack::{FORMER_MARK, SecretBytes, current_name};
 
 /// The configuration of one container.
 ///

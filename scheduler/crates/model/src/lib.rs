@@ -21,6 +21,7 @@
 pub mod assignment;
 pub mod cluster;
 pub mod container;
+pub mod content;
 pub mod content_template;
 pub mod data;
 pub mod dependency;

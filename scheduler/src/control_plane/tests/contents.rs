@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use wharfie_model::container::{ContainerSpec, FileGrant};
-use wharfie_model::stack::{ContentSpec, Stack};
+use wharfie_model::content::ContentSpec;
+use wharfie_model::stack::Stack;
 
 use super::world::{World, stack};
 use crate::control_plane::command::{Command, DeployOptions};

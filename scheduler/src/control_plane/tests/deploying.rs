@@ -540,13 +540,13 @@ fn a_service_with_an_inactive_profile_is_not_an_orphan() {
 fn run_creates_the_resources_of_its_service_and_down_removes_them() {
     let mut world = World::new();
     let mut stack = stack("shop", "job v1 volume data");
-    let config = wharfie_model::stack::ContentSpec {
+    let config = wharfie_model::content::ContentSpec {
         name: "shop_c".into(),
         content: Some(b"hello".to_vec()),
         ..Default::default()
     };
     stack.configs.insert("c".into(), config.clone());
-    let unused = wharfie_model::stack::ContentSpec {
+    let unused = wharfie_model::content::ContentSpec {
         name: "shop_unused".into(),
         ..config
     };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use wharfie_model::content::ContentSpec;
 use wharfie_model::network::NetworkSpec;
 use wharfie_model::service::STACK_LABEL;
-use wharfie_model::stack::ContentSpec;
 
 use super::world::stack;
 use super::*;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use scheduler::state::State;
+use wharfie_model::content::{FORMER_MARK, StoredContent};
 use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::{FORMER_MARK, StoredContent};
 
 use crate::error::EngineError;
 

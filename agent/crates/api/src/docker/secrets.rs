@@ -9,9 +9,9 @@ use http::StatusCode;
 use scheduler::control_plane::Command;
 use wharfie_api_types::docker::secret::{SecretCreated, SecretInspect, SecretSpec, TemplateDriver};
 use wharfie_api_types::docker::swarm::ObjectVersion;
+use wharfie_model::content::{ContentSpec, StoredContent};
 use wharfie_model::content_template;
 use wharfie_model::service::Service;
-use wharfie_model::stack::{ContentSpec, StoredContent};
 use wharfie_sys::time_format;
 
 use super::content_kind::ContentKind;

@@ -17,12 +17,13 @@ use scheduler::reconcile::data::unmet_constraints;
 use scheduler::state::State;
 use tokio::time::timeout;
 use wharfie_model::container::BindCopy;
+use wharfie_model::content::{BIND_LABEL, ContentSpec};
 use wharfie_model::content_template::is_template;
 use wharfie_model::data::Location;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeState;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
-use wharfie_model::stack::{BIND_LABEL, ContentSpec, Stack};
+use wharfie_model::stack::Stack;
 use wharfie_sys::host_paths::contents;
 use wharfie_sys::tasks;
 

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use url::{Position, Url};
-use wharfie_model::stack::SecretBytes;
+use wharfie_model::content::SecretBytes;
 use wharfie_syntax::source_url::SourceUrl;
 
 /// The secrets and the SSH agent with which a build fetches its sources.

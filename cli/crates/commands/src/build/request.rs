@@ -12,8 +12,8 @@ use wharfie_build_input::TemporaryContext;
 use wharfie_build_input::cache_option::{CacheStore, CacheTarget};
 use wharfie_compose::{Dockerfile, ServiceBuild};
 use wharfie_dockerfile::ignore::Patterns;
+use wharfie_model::content::SecretBytes;
 use wharfie_model::notation::variable::{self, VariableError};
-use wharfie_model::stack::SecretBytes;
 
 use super::add_ssh;
 use crate::error::CliError;

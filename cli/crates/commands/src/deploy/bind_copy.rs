@@ -13,8 +13,9 @@ use std::sync::Arc;
 
 use tar::{Builder, EntryType, Header};
 use wharfie_model::container::{BindCopy, MountSource};
+use wharfie_model::content::{BIND_LABEL, ContentSpec};
 use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::{BIND_LABEL, ContentSpec, Stack};
+use wharfie_model::stack::Stack;
 
 /// Size limit for one copy, because Raft replicates the copies.
 const MAX_BYTES: u64 = 1 << 20;

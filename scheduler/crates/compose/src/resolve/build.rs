@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use wharfie_model::container::{HostAddress, Ulimit};
+use wharfie_model::content::SecretBytes;
 use wharfie_model::stack::COMPOSE_VERSION;
-use wharfie_model::stack::SecretBytes;
 
 use super::limits::ulimits;
 use super::{Contents, Resolver, flag, size, text, text_map, texts};

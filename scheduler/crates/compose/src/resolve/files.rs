@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use wharfie_model::container::FileGrant;
+use wharfie_model::content::ContentSpec;
 use wharfie_model::content_template;
 use wharfie_model::sha256::Sha256;
-use wharfie_model::stack::ContentSpec;
 use wharfie_syntax::value;
 
 use super::{Contents, Resolver, flag, text, text_map};

@@ -15,9 +15,10 @@ use wharfie_api_types::docker::service_spec::SwarmService;
 use wharfie_image::{Credentials, ImageError};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::FileGrant;
+use wharfie_model::content::ContentSpec;
 use wharfie_model::image::registry_of;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
-use wharfie_model::stack::{ContentSpec, Stack};
+use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
 
 use super::{services, spec, translate};

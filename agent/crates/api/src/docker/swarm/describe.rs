@@ -18,11 +18,11 @@ use wharfie_model::container::{
     ContainerSpec, FileGrant, HostAddress, Logging, Mount, MountSource, NetworkAttachment,
     NetworkMode, PublishMode, PublishedPort, Resources,
 };
+use wharfie_model::content::current_name;
 use wharfie_model::service::{
     EndpointMode, FailureAction, RestartCondition, RestartPolicy, STACK_LABEL, ServiceMode,
     ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use wharfie_model::stack::current_name;
 
 use crate::docker::content_kind::ContentKind;
 use crate::docker::create::DEFAULT_NETWORK;

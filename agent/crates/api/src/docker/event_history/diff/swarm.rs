@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use scheduler::state::State;
 use serde::Serialize;
+use wharfie_model::content::FORMER_MARK;
 use wharfie_model::node::Node;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{Service, ServiceMode};
-use wharfie_model::stack::FORMER_MARK;
 use wharfie_model::time::Timestamp;
 
 use crate::docker::content_kind::ContentKind;
