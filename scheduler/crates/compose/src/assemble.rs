@@ -14,15 +14,18 @@ use std::rc::Rc;
 
 use wharfie_syntax::diagnostic::Span;
 
-use super::check::{Checker, PathSegment, Paths};
+use super::checker::{Checker, PathSegment, Paths};
+use super::context::IncludedEnvironment;
+use super::discover;
 use super::document::{self, Documents, Map, Node, Value};
+use super::files::Files;
 use super::interpolate::{Interpolation, interpolate};
 use super::merge::merge;
-use super::normalize::SECTIONS;
-use super::schema::{FILE, Schema};
-use super::{Files, LoadOptions, Source, Steps, discover};
+use super::options::{LoadOptions, Source, Steps};
+use super::schema::Schema;
+use super::schema::file::FILE;
+use super::section::SECTIONS;
 use crate::diagnostic::{Owner, Problems};
-pub(super) use include::IncludedEnvironment;
 
 /// Limit on the total size of all files. Files that each recursively include two others would
 /// otherwise grow without bound.

@@ -12,11 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_model::dependency::Dependencies;
 
+use super::consistency;
+use super::context::LoadContext;
 use super::diagnostic::Problems;
 use super::document::Node;
-use super::normalize::{self, LoadContext};
+use super::normalize;
+use super::options::LoadOptions;
 use super::resolve::{self, ServiceBuild};
-use super::{LoadOptions, consistency};
 
 type Builds = BTreeMap<String, ServiceBuild>;
 

@@ -14,12 +14,13 @@ use std::borrow::Cow;
 
 use wharfie_syntax::value;
 
-use super::Steps;
 use super::document::{Node, Value};
+use super::options::Steps;
 use super::schema::deploy::DEPLOY;
+use super::schema::file::FILE;
 use super::schema::resource::NETWORK;
 use super::schema::service::SERVICE;
-use super::schema::{Attribute, FILE, Schema, ShortSyntax};
+use super::schema::{Attribute, Schema, ShortSyntax};
 pub(super) use hash::config_hash;
 use order::natural;
 pub use tree::{Mapping, Tree};

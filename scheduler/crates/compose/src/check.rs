@@ -4,53 +4,21 @@
 //! The tables are in [`schema`](super::schema). An invalid value is reported and becomes null, so that the
 //! rest can still be checked.
 
-mod describe;
 mod extension;
 mod hint;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use wharfie_syntax::diagnostic::Span;
-use wharfie_syntax::path::clean;
 use wharfie_syntax::suggest::nearest;
 use wharfie_syntax::value;
 
+use super::checker::{Checker, PathSegment};
 use super::document::{Entry, Map, Node, Tag, Text, Value};
 use super::lint::{Allowances, Rule};
 use super::merge::deduplicate;
 use super::schema::{Attribute, ListMerge, MissingValue, Schema, ShortSyntax, Support};
-use crate::diagnostic::{Owner, Problems};
-
-pub(super) struct Checker<'a> {
-    pub(super) problems: &'a mut Problems,
-    pub(super) paths: Paths<'a>,
-    pub(super) home: Option<&'a str>,
-    /// True if strings still contain variables (`config --no-interpolate`).
-    pub(super) has_templates: bool,
-    /// The path from the top of the file to the current node.
-    pub(super) path: Vec<PathSegment>,
-    /// The number of ports in port ranges so far, in all files.
-    pub(super) ports: &'a mut usize,
-}
-
-pub(super) enum PathSegment {
-    Key(Text),
-    Index(usize),
-}
-
-/// How relative paths are handled.
-#[derive(Clone, Copy)]
-pub(super) enum Paths<'a> {
-    /// Paths are made absolute by resolving them against this directory.
-    Absolute(&'a Path),
-    /// Paths stay relative (`config --no-path-resolution`). Paths from files in another directory
-    /// are made relative to the project directory.
-    Relative {
-        directory: &'a Path,
-        project: &'a Path,
-    },
-}
+use crate::diagnostic::Owner;
 
 impl Checker<'_> {
     pub(super) fn check(&mut self, schema: &Schema, node: Node) -> Node {
@@ -113,27 +81,6 @@ impl Checker<'_> {
             tag,
             ..checked
         }
-    }
-
-    /// Reports a value of the wrong type, and returns null for it.
-    pub(super) fn type_error(&mut self, span: Span, expected: &str, actual: &str) -> Node {
-        self.type_error_with(span, expected, actual, None)
-    }
-
-    /// Like [`type_error`](Self::type_error), with help.
-    pub(super) fn type_error_with(
-        &mut self,
-        span: Span,
-        expected: &str,
-        actual: &str,
-        help: Option<String>,
-    ) -> Node {
-        let title = format!("{} must be {expected}, not {actual}", self.describe());
-        let diagnostic = self.problems.error(span, title);
-        if let Some(help) = help {
-            diagnostic.set_help(help);
-        }
-        Node::new(Value::Null, span)
     }
 
     fn int(&mut self, node: Node, min: Option<i64>) -> Node {
@@ -234,31 +181,6 @@ impl Checker<'_> {
             value: Value::Text(text.into()),
             ..node
         }
-    }
-
-    /// Resolves a path against the directory of its file, including `~` and `..`.
-    pub(super) fn absolute(&self, text: &str) -> String {
-        if text.starts_with('/') || self.is_template(text) || is_remote(text) {
-            return text.to_owned();
-        }
-        let directory = match self.paths {
-            Paths::Absolute(directory) => directory,
-            Paths::Relative { directory, project } if directory == project => {
-                return text.to_owned();
-            }
-            Paths::Relative { directory, project } => {
-                let path = clean(&directory.join(text));
-                let relative = path.strip_prefix(clean(project)).unwrap_or(&path);
-                return relative.to_string_lossy().into_owned();
-            }
-        };
-        let path = match (text.strip_prefix('~'), self.home) {
-            (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
-                format!("{home}{rest}")
-            }
-            _ => text.to_owned(),
-        };
-        clean(&directory.join(path)).to_string_lossy().into_owned()
     }
 
     /// Checks that the value is one of `values`. Values for which `is_unsupported` is true are valid, but
@@ -534,15 +456,4 @@ impl Checker<'_> {
             diagnostic.set_help("services belong under `services:`; custom keys begin with `x-`");
         }
     }
-
-    /// Returns whether the string contains variables that have not been substituted.
-    pub(super) fn is_template(&self, text: &str) -> bool {
-        text.contains('$') && (self.has_templates || self.problems.is_unresolved(text))
-    }
-}
-
-/// Returns whether the string is the URL of a remote source (a repository or a file) rather than a
-/// local path.
-pub fn is_remote(text: &str) -> bool {
-    text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
 }

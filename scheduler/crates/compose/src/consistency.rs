@@ -16,8 +16,9 @@ use wharfie_syntax::suggest::nearest;
 
 use super::document::{Entry, Node};
 use super::lint::Rule;
-use super::normalize::{SECTIONS, Selection, references, used_entries};
+use super::normalize::{Selection, references, used_entries};
 use super::reach::{self, Unreachable};
+use super::section::SECTIONS;
 use crate::diagnostic::Problems;
 use cycle::check_cycles;
 use resource::check_resource;

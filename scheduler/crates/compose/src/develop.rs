@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use wharfie_model::container::Hook;
 
+use super::ServiceBuild;
 use super::document::{Entry, Node};
-use super::{Project, ServiceBuild};
+use super::project::Project;
 
 /// One entry of `develop.watch`.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use wharfie_syntax::diagnostic::Span;
 
-use super::Files;
+use super::context::LoadContext;
 use super::document::{Entry, Map, Node, Tag, Value};
 use super::dotenv::{self, Format};
-use super::normalize::LoadContext;
+use super::files::Files;
 use crate::diagnostic::Problems;
 
 /// Merges `env_file` into `environment`, and fills names without a value from the project's

@@ -31,8 +31,8 @@ use std::collections::BTreeMap;
 use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::diagnostic::Span;
 
-use super::Files;
 use super::document::{Entry, Node};
+use super::files::Files;
 use crate::diagnostic::Problems;
 pub(super) use allow::Allowances;
 pub use rule::{Group, Lints, Rule, UnknownRule};

@@ -2,40 +2,17 @@
 //! final names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use wharfie_model::dependency::Dependencies;
 use wharfie_syntax::diagnostic::Span;
 
-use super::assemble::IncludedEnvironment;
+use super::context::LoadContext;
 use super::document::{Entry, Map, Node, Value};
 use super::environment;
 use super::lint::Allowances;
-use super::{Files, LoadOptions, Resources, Steps};
+use super::options::{LoadOptions, Resources};
+use super::section::SECTIONS;
 use crate::diagnostic::Problems;
-
-/// The sections whose entries services refer to by name, besides `services`.
-pub(super) const SECTIONS: [&str; 5] = ["networks", "volumes", "secrets", "configs", "models"];
-
-/// The inputs to [`normalize`] and [`resolve`](super::resolve) other than the tree.
-pub(super) struct LoadContext<'a> {
-    pub(super) name: &'a str,
-    pub(super) directory: &'a Path,
-    pub(super) environment: &'a BTreeMap<String, String>,
-    pub(super) included_environments: &'a [IncludedEnvironment],
-    pub(super) files: &'a dyn Files,
-    pub(super) steps: Steps,
-}
-
-impl LoadContext<'_> {
-    /// Returns the variables of the (possibly included) project whose file contains the span.
-    pub(super) fn variables_at(&self, span: Span) -> &BTreeMap<String, String> {
-        let mut included = self.included_environments.iter();
-        included
-            .find(|project| project.files.contains(&span.file))
-            .map_or(self.environment, |project| &project.variables)
-    }
-}
 
 /// The services excluded by profiles or by the names on the command line.
 #[derive(Debug, Default)]

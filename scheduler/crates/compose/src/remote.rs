@@ -110,6 +110,12 @@ impl Remote {
     }
 }
 
+/// Returns whether the string is the URL of a remote source (a repository or a file) rather than a
+/// local path.
+pub fn is_remote(text: &str) -> bool {
+    text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
+}
+
 fn is_git_url(scheme: &str, rest: &str) -> bool {
     match scheme {
         "git" | "ssh" => true,

@@ -27,9 +27,10 @@ use wharfie_model::content::ContentSpec;
 use wharfie_model::stack::Stack;
 use wharfie_syntax::value;
 
+use super::context::LoadContext;
 use super::diagnostic::Problems;
 use super::document::{Entry, Node};
-use super::normalize::{LoadContext, Selection};
+use super::normalize::Selection;
 pub use build::{Dockerfile, ServiceBuild};
 pub(super) use network::link_aliases;
 pub(super) use policy::SERVICE_SETTINGS;

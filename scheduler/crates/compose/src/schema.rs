@@ -3,6 +3,9 @@
 //! One table drives everything that depends on the attributes: checking, expanding short syntax,
 //! merging, and the key order in the output of `config`, which matches Docker Compose.
 //!
+//! This file defines the notation of the tables and the schemas that several tables share.
+//! [`file`](mod@file) has the top-level table.
+//!
 //! Source: `compose-spec.json` of the Compose specification.
 
 mod attach;
@@ -10,11 +13,12 @@ mod build;
 pub(super) mod deploy;
 mod develop;
 mod device;
+pub(super) mod file;
 mod mount;
 pub(super) mod resource;
 pub(super) mod service;
 
-use super::check::Checker;
+use super::checker::Checker;
 use super::document::{Node, Text, Value};
 use super::lint::Rule;
 use super::short;
@@ -150,14 +154,6 @@ pub(super) const fn windows_only(name: &'static str, schema: &'static Schema) ->
     }
 }
 
-const fn obsolete(name: &'static str) -> Attribute {
-    Attribute {
-        name,
-        schema: &Schema::Text,
-        support: Support::Ignored(Rule::ObsoleteVersion, "the attribute is obsolete"),
-    }
-}
-
 pub(super) static ANY_INT: Schema = Schema::Int { min: None };
 pub(super) static COUNT: Schema = Schema::Int { min: Some(0) };
 pub(super) static TEXTS: Schema = Schema::List {
@@ -197,45 +193,15 @@ pub(super) static HOSTS: Schema = Schema::ShortSyntax(ShortSyntax {
     long: &TEXT_SET,
 });
 
-/// A Compose file.
-pub(super) static FILE: Schema = Schema::Object(&[
-    obsolete("version"),
-    supported("name", &NAME),
-    supported("include", &INCLUDES),
-    supported("services", &Schema::Map(&service::SERVICE)),
-    supported("networks", &Schema::Map(&resource::NETWORK)),
-    supported("volumes", &Schema::Map(&resource::VOLUME)),
-    supported("secrets", &Schema::Map(&resource::SECRET)),
-    supported("configs", &Schema::Map(&resource::CONFIG)),
-    // A model is an error only if a service uses it.
-    supported("models", &Schema::Map(&resource::MODEL)),
-]);
+/// A list of words, or a command line.
+static COMMAND: Schema = Schema::ShortSyntax(ShortSyntax {
+    expand: short::command,
+    long: &Schema::List {
+        item: &Schema::Text,
+        merge: ListMerge::Replace,
+    },
+});
 
-static INCLUDES: Schema = Schema::List {
-    item: &Schema::ShortSyntax(ShortSyntax {
-        expand: short::include,
-        long: &Schema::Object(&[
-            supported(
-                "path",
-                &Schema::ShortSyntax(ShortSyntax {
-                    expand: short::one_or_more,
-                    long: &PATHS,
-                }),
-            ),
-            supported("project_directory", &Schema::Path),
-            supported(
-                "env_file",
-                &Schema::ShortSyntax(ShortSyntax {
-                    expand: short::one_or_more,
-                    long: &PATHS,
-                }),
-            ),
-        ]),
-    }),
-    merge: ListMerge::Append,
-};
+static ULIMITS: Schema = Schema::Map(&Schema::Either(&ANY_INT, &Schema::Object(ULIMIT)));
 
-static PATHS: Schema = Schema::List {
-    item: &Schema::Path,
-    merge: ListMerge::Append,
-};
+static ULIMIT: &[Attribute] = &[supported("soft", &ANY_INT), supported("hard", &ANY_INT)];

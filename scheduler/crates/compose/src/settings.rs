@@ -22,7 +22,7 @@ use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::diagnostic::Severity;
 use wharfie_syntax::value;
 
-use super::check::{Checker, Paths};
+use super::checker::{Checker, Paths};
 use super::document::{Entry, Node, Value, parse};
 use super::lint::Lints;
 use super::schema::{

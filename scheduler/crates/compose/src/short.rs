@@ -14,7 +14,7 @@ use wharfie_model::notation::port::unbracket;
 use wharfie_syntax::diagnostic::Span;
 use wharfie_syntax::value;
 
-use super::check::Checker;
+use super::checker::Checker;
 use super::document::{Entry, Map, Node, Value};
 use super::lint::Rule;
 

@@ -10,7 +10,7 @@ use wharfie_syntax::diagnostic::Span;
 use wharfie_syntax::suggest::nearest;
 
 use super::{Assembler, MAX_CHAIN_LEN, Scope};
-use crate::check::PathSegment;
+use crate::checker::PathSegment;
 use crate::diagnostic::Owner;
 use crate::document::{Entry, Map, Node, Text, Value};
 use crate::merge::merge;

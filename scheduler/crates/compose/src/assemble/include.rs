@@ -1,21 +1,15 @@
 //! `include`: loads another project with its own directory and variables, and adds it to this one.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::Path;
 
 use super::{Assembler, MAX_CHAIN_LEN, Scope};
+use crate::context::IncludedEnvironment;
 use crate::document::{Map, Node};
 use crate::dotenv::{self, Format};
+use crate::environment;
+use crate::options::Source;
 use crate::schema::Schema;
-use crate::{Source, environment};
-
-/// The variables of an included project, for the values that are resolved after all files are merged.
-pub(crate) struct IncludedEnvironment {
-    /// The indexes of the project's files, as used in their spans.
-    pub(crate) files: Range<u32>,
-    pub(crate) variables: BTreeMap<String, String>,
-}
 
 impl Assembler<'_> {
     /// Loads the project that an entry of `include` refers to.

@@ -2,7 +2,7 @@
 
 use wharfie_syntax::suggest::nearest;
 
-use crate::check::{Checker, PathSegment};
+use crate::checker::{Checker, PathSegment};
 use crate::document::Node;
 use crate::lint::Allowances;
 use crate::resolve::SERVICE_SETTINGS;

@@ -1,6 +1,6 @@
 //! Hints for misplaced keys, and for scalars where a mapping is expected.
 
-use super::{Checker, PathSegment};
+use crate::checker::{Checker, PathSegment};
 use crate::document::Node;
 use crate::schema::{self, Attribute, Schema, ShortSyntax};
 

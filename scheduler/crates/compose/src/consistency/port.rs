@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use wharfie_syntax::diagnostic::Span;
 
 use super::at;
-use crate::Purpose;
 use crate::diagnostic::Problems;
 use crate::document::{Entry, Node};
 use crate::lint::Rule;
+use crate::options::Purpose;
 use crate::reach;
 
 struct HostPort<'a> {

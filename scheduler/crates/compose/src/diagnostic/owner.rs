@@ -6,7 +6,7 @@
 //! reported.
 
 use crate::document::{Node, Text};
-use crate::normalize::SECTIONS;
+use crate::section::SECTIONS;
 
 /// An entry of a top-level section, such as the service `web`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use wharfie_syntax::diagnostic::{Diagnostic, Location, Severity, SourceText, Spa
 
 use super::origin::Origins;
 use super::owner::Owner;
-use crate::Purpose;
 use crate::document::Node;
 use crate::lint::{Allowances, Lints, Rule};
+use crate::options::Purpose;
 
 /// The diagnostics of a run, and the source files that they refer to.
 #[derive(Debug, Default)]

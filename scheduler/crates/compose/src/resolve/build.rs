@@ -9,8 +9,8 @@ use wharfie_model::stack::COMPOSE_VERSION;
 
 use super::limits::ulimits;
 use super::{Contents, Resolver, flag, size, text, text_map, texts};
-use crate::check::is_remote;
 use crate::document::Node;
+use crate::remote::is_remote;
 
 /// The `build` section of a service. Paths are absolute.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -9,8 +9,8 @@ use wharfie_model::sha256::Sha256;
 use wharfie_syntax::value;
 
 use super::{Contents, Resolver, flag, text, text_map};
-use crate::Purpose;
 use crate::document::Node;
+use crate::options::Purpose;
 
 /// Size limit for contents, which raft replicates. Swarm limits a config to 1000 KiB.
 const MAX_CONTENT_BYTES: usize = 1024 * 1024;

@@ -1,9 +1,8 @@
 //! The schema of `build`.
 
-use super::service::{BUILD_SECRETS, ULIMITS};
 use super::{
-    Attribute, HOSTS, LABELS, Schema, ShortSyntax, TEXT_SET, VARIABLES, ignored, supported,
-    windows_only,
+    Attribute, HOSTS, LABELS, ListMerge, Schema, ShortSyntax, TEXT_SET, ULIMITS, VARIABLES,
+    ignored, supported, windows_only,
 };
 use crate::short;
 use crate::short::build as short_build;
@@ -56,7 +55,7 @@ static ATTRIBUTES: &[Attribute] = &[
 ];
 
 /// Like a service's secret grant, but without a default target: the Dockerfile chooses it.
-pub(super) static BUILD_SECRET_GRANT: Schema = Schema::ShortSyntax(ShortSyntax {
+static BUILD_SECRET_GRANT: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::config_grant,
     long: &Schema::Object(&[
         supported("source", &Schema::Text),
@@ -66,3 +65,8 @@ pub(super) static BUILD_SECRET_GRANT: Schema = Schema::ShortSyntax(ShortSyntax {
         ignored("mode", &Schema::Mode, SECRET_FILE),
     ]),
 });
+
+static BUILD_SECRETS: Schema = Schema::List {
+    item: &BUILD_SECRET_GRANT,
+    merge: ListMerge::UniqueBy(short::grant_target),
+};

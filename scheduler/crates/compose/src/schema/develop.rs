@@ -1,8 +1,7 @@
 //! The schemas of `develop` and of the container lifecycle hooks: `pre_start`, `post_start` and
 //! `pre_stop`.
 
-use super::service::COMMAND;
-use super::{Attribute, ListMerge, Schema, ShortSyntax, VARIABLES, supported};
+use super::{Attribute, COMMAND, ListMerge, Schema, ShortSyntax, VARIABLES, supported};
 use crate::short;
 
 pub(super) static DEVELOP: Schema = Schema::Object(&[supported(

@@ -1,14 +1,14 @@
 //! The attributes of a service.
 
 use super::attach::{NETWORKS, PORTS};
-use super::build::{BUILD, BUILD_SECRET_GRANT};
+use super::build::BUILD;
 use super::deploy::DEPLOY;
 use super::develop::{DEVELOP, HOOKS, INIT_CONTAINERS};
 use super::device::{BLKIO, DEVICES, REQUESTS};
 use super::mount::VOLUMES;
 use super::{
-    ANY_INT, Attribute, COUNT, HOSTS, LABELS, ListMerge, ONE_OR_MORE, Schema, ShortSyntax,
-    TEXT_MAP, TEXT_SET, TEXTS, VARIABLES, supported, unsupported, windows_only,
+    ANY_INT, Attribute, COMMAND, COUNT, HOSTS, LABELS, ListMerge, ONE_OR_MORE, Schema, ShortSyntax,
+    TEXT_MAP, TEXT_SET, TEXTS, ULIMITS, VARIABLES, supported, unsupported, windows_only,
 };
 use crate::merge::merge_logging;
 use crate::short;
@@ -241,14 +241,6 @@ pub(crate) static ATTRIBUTES: &[Attribute] = &[
     supported("pre_stop", &HOOKS),
 ];
 
-pub(super) static COMMAND: Schema = Schema::ShortSyntax(ShortSyntax {
-    expand: short::command,
-    long: &Schema::List {
-        item: &Schema::Text,
-        merge: ListMerge::Replace,
-    },
-});
-
 static LABEL_FILES: Schema = Schema::List {
     item: &Schema::Path,
     merge: ListMerge::Unique,
@@ -322,15 +314,6 @@ static CONFIG_GRANT: Schema = Schema::ShortSyntax(ShortSyntax {
     expand: short::config_grant,
     long: &Schema::Object(GRANT),
 });
-
-pub(super) static BUILD_SECRETS: Schema = Schema::List {
-    item: &BUILD_SECRET_GRANT,
-    merge: ListMerge::UniqueBy(short::grant_target),
-};
-
-pub(super) static ULIMITS: Schema = Schema::Map(&Schema::Either(&ANY_INT, &Schema::Object(ULIMIT)));
-
-static ULIMIT: &[Attribute] = &[supported("soft", &ANY_INT), supported("hard", &ANY_INT)];
 
 /// A number of microseconds, or a duration.
 static MICROSECONDS: Schema = Schema::ShortSyntax(ShortSyntax {

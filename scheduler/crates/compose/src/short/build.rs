@@ -1,7 +1,8 @@
 //! Short syntaxes within `build`.
 
-use crate::check::{Checker, is_remote};
+use crate::checker::Checker;
 use crate::document::{Entry, Map, Node, Tag, Text, Value};
+use crate::remote::is_remote;
 
 /// Turns a string into the `context`, and makes a local context absolute.
 pub(crate) fn build(checker: &mut Checker<'_>, node: Node) -> Node {

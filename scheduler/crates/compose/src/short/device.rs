@@ -2,7 +2,7 @@
 
 use wharfie_model::notation::device::{self, ALL_PERMISSIONS, DeviceError};
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::document::{Node, Value};
 
 /// The help for invalid permissions.

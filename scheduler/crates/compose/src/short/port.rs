@@ -8,7 +8,7 @@ use wharfie_model::notation::port::{
     format_range, parse_address, parse_container_ports, parse_mapping,
 };
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::document::{Node, Value};
 
 /// Limit on the total number of ports in all files; a host has 65,535.

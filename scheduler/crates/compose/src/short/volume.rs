@@ -2,7 +2,7 @@
 
 use wharfie_model::notation::volume::{VolumeMapping, VolumeOption, parse_target};
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::document::{Node, Value};
 use crate::lint::Rule;
 

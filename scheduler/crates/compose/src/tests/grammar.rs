@@ -4,11 +4,12 @@
 use std::path::Path;
 
 use super::Case;
-use crate::check::{Checker, Paths};
+use crate::checker::{Checker, Paths};
 use crate::diagnostic::Problems;
 use crate::document::{self, Node};
 use crate::merge::merge;
-use crate::schema::{Attribute, FILE, Schema, ShortSyntax};
+use crate::schema::file::FILE;
+use crate::schema::{Attribute, Schema, ShortSyntax};
 use crate::{Lints, Purpose, check as check_files};
 
 /// Scalars that are valid for one attribute or another.

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use proptest::prelude::*;
 
-use crate::check::{Checker, Paths};
+use crate::checker::{Checker, Paths};
 use crate::diagnostic::Problems;
 use crate::document::{self, Node};
 use crate::merge::{merge, remove_merge_tags};
-use crate::schema::FILE;
+use crate::schema::file::FILE;
 
 /// Attributes whose values are a set, a mapping, or replaced as a whole. Excluded are cases in which
 /// merging is not associative: `logging` with two drivers (the options merge only under one), and a

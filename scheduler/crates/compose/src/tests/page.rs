@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::schema::{Attribute, FILE, Schema, ShortSyntax, Support};
+use crate::schema::file::FILE;
+use crate::schema::{Attribute, Schema, ShortSyntax, Support};
 
 const PAGE: &str = include_str!("../../../../../docs/reference/compose.md");
 
