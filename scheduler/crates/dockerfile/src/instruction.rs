@@ -25,6 +25,16 @@ pub struct Instruction {
     pub kind: Kind,
 }
 
+impl Instruction {
+    /// Returns the description of a name from the comment above the instruction:
+    /// `# NAME its description`.
+    pub(crate) fn description_of(&self, name: &str) -> String {
+        let mut lines = self.comment.lines().filter(|_| !name.is_empty());
+        let description = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        description.unwrap_or_default().trim().to_owned()
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum Kind {
     From(From),

@@ -11,120 +11,40 @@
 //! must wait.
 
 mod base;
+mod base_image;
 mod change;
 mod checks;
 mod copy;
+mod history;
 mod mount;
+mod options;
 mod parameter;
+mod platform;
+mod record_parameters;
 mod remote;
 mod stage;
+mod state;
 mod step;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ignore::Patterns;
-use super::image::{HistoryEntry, ImageDocument, RootFs};
+use super::image::{ImageDocument, RootFs};
 use super::problem::{Check, Problem};
 use super::{Dockerfile, Stage};
+pub use base_image::{BaseImage, ImageRequest};
 pub use change::{ChangeError, change_settings};
+pub use history::PlannedHistory;
+pub use options::{BuildOptions, NamedContext};
 pub use parameter::{Parameter, ParameterKind};
+pub use platform::BuildPlatform;
 pub use remote::{InvalidGitQuery, RemoteSource, parse_remote};
-use stage::{StageState, Stages};
+use stage::Stages;
+use state::StageState;
 pub use step::{
     BuildGraph, CopyItem, CopyStep, GitSource, Mount, MountKind, NetworkKind, Operation, RunStep,
     Sharing, Step, StepId, Use, entitlements,
 };
-
-/// `os/architecture/variant`; the variant may be empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BuildPlatform {
-    pub os: String,
-    pub architecture: String,
-    pub variant: String,
-}
-
-impl BuildPlatform {
-    /// Parses `linux/arm64/v8`, `arm64`, or `linux`, which means the architecture of `own`. `None` for anything else.
-    pub fn parse(text: &str, own: &Self) -> Option<Self> {
-        let parts: Vec<&str> = text.split('/').collect();
-        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-        let is_name = |part: &&str| !part.is_empty() && part.chars().all(is_allowed);
-        if !parts.iter().all(is_name) {
-            return None;
-        }
-        let (os, architecture, variant) = match *parts.as_slice() {
-            [os @ ("linux" | "windows" | "darwin" | "freebsd")] => {
-                (os, own.architecture.as_str(), own.variant.as_str())
-            }
-            [architecture] => ("linux", architecture, ""),
-            [os, architecture] => (os, architecture, ""),
-            [os, architecture, variant] => (os, architecture, variant),
-            _ => return None,
-        };
-        let architecture = match architecture {
-            "x86_64" => "amd64",
-            "aarch64" => "arm64",
-            other => other,
-        };
-        Some(Self {
-            os: os.to_owned(),
-            architecture: architecture.to_owned(),
-            variant: variant.to_owned(),
-        })
-    }
-}
-
-impl std::fmt::Display for BuildPlatform {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.os, self.architecture)?;
-        match self.variant.as_str() {
-            "" => Ok(()),
-            variant => write!(f, "/{variant}"),
-        }
-    }
-}
-
-/// The user's build options.
-#[derive(Clone, Debug, Default)]
-pub struct BuildOptions {
-    /// The name or number of the last stage to build; defaults to the last stage in the file.
-    pub target: Option<String>,
-    pub args: BTreeMap<String, String>,
-    /// The platforms of the image and of the host.
-    pub platform: BuildPlatform,
-    pub build_platform: BuildPlatform,
-    /// Labels that override `LABEL`.
-    pub labels: BTreeMap<String, String>,
-    /// Named contexts: each replaces the stage or image with the same name.
-    pub contexts: BTreeMap<String, NamedContext>,
-    /// The network for every `RUN` without `--network`.
-    pub network: NetworkKind,
-    /// The files excluded from the main context.
-    pub ignored: Patterns,
-}
-
-/// The value of `--build-context NAME=…`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NamedContext {
-    Directory,
-    Image(String),
-}
-
-/// An image that a plan needs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ImageRequest {
-    pub reference: String,
-    pub platform: BuildPlatform,
-}
-
-/// An image that the caller has found.
-#[derive(Clone, Debug)]
-pub struct BaseImage {
-    /// The digest of the image's config.
-    pub id: String,
-    pub document: ImageDocument,
-}
 
 #[derive(Debug)]
 pub enum Planned {
@@ -150,26 +70,6 @@ pub struct Plan {
     pub target: usize,
     /// The parameters of the stages, in the order in which they were planned.
     pub parameters: Vec<Parameter>,
-}
-
-#[derive(Clone, Debug)]
-pub struct PlannedHistory {
-    pub created_by: String,
-    /// The step that produces the entry's layer; `None` for entries that only change settings.
-    pub step: Option<StepId>,
-}
-
-impl PlannedHistory {
-    /// Returns the history entry for the image config.
-    pub fn entry(&self, created: Option<String>) -> HistoryEntry {
-        HistoryEntry {
-            created,
-            created_by: self.created_by.clone(),
-            comment: "buildkit.dockerfile.v0".into(),
-            empty_layer: self.step.is_none(),
-            ..HistoryEntry::default()
-        }
-    }
 }
 
 /// Plans a build.

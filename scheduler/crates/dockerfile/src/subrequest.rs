@@ -124,9 +124,8 @@ fn outline(file: &Dockerfile, options: &BuildOptions) -> Result<(Value, String, 
     let stage = file.stages.get(plan.target);
     let name = stage.and_then(|stage| stage.from.name.as_ref());
     let name = name.map_or("", |name| name.text.as_str());
-    let description = stage.map_or_else(String::new, |stage| {
-        described(&stage.instruction.comment, name)
-    });
+    let description =
+        stage.map_or_else(String::new, |stage| stage.instruction.description_of(name));
     let parameters = distinct(&plan.parameters);
     let of = |kind| {
         let all = parameters.iter().filter(move |found| found.kind == kind);
@@ -214,7 +213,7 @@ fn targets(file: &Dockerfile) -> Result<(Value, String, u8), Vec<Problem>> {
             .name
             .as_ref()
             .map_or("", |name| name.text.as_str());
-        let description = described(&stage.instruction.comment, name);
+        let description = stage.instruction.description_of(name);
         let platform = stage.from.platform.as_ref();
         all.push(object([
             ("name", json!(name)),
@@ -311,13 +310,6 @@ fn object<const N: usize>(members: [(&str, Value); N]) -> Value {
 fn location(file: &Dockerfile, range: &Range<usize>) -> Value {
     let (first, last) = file.lines(range);
     json!({ "ranges": [{ "start": { "line": first }, "end": { "line": last } }] })
-}
-
-/// Returns the description of a name from the comment above it: `# NAME its description`.
-pub(super) fn described(comment: &str, name: &str) -> String {
-    let mut lines = comment.lines().filter(|_| !name.is_empty());
-    let description = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    description.unwrap_or_default().trim().to_owned()
 }
 
 fn with_header<const N: usize>(

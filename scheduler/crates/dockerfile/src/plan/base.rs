@@ -3,20 +3,16 @@
 
 use std::ops::Range;
 
-use super::stage::{Environment, StageState, Stages};
+use super::base_image::ImageRequest;
+use super::options::NamedContext;
+use super::platform::BuildPlatform;
+use super::stage::Stages;
+use super::state::{Base, Environment, StageState, environment};
 use super::step::{Operation, StepId};
-use super::{BuildPlatform, ImageRequest, NamedContext};
-use crate::image::{DEFAULT_PATH, ImageDocument};
+use crate::image::DEFAULT_PATH;
 use crate::instruction::{Instruction, Word};
 use crate::problem::{Check, Problem};
 use crate::{parser, reader};
-
-/// The base of a stage.
-pub(super) struct Base {
-    pub(super) state: StageState,
-    /// True for an image, false for an earlier stage and `scratch`.
-    pub(super) is_own: bool,
-}
 
 impl Stages<'_> {
     /// Returns the state at the start of a stage.
@@ -217,10 +213,4 @@ impl Stages<'_> {
         }
         triggers
     }
-}
-
-/// Returns the variables that an image sets.
-pub(super) fn environment(image: &ImageDocument) -> Environment {
-    let all = image.config.env().into_iter();
-    all.map(|(name, value)| (name, Some(value))).collect()
 }

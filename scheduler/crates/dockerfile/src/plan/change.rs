@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::BuildOptions;
+use super::options::BuildOptions;
 use super::stage::Stages;
 use crate::Dockerfile;
 use crate::image::ImageSettings;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::base_image::ImageRequest;
+use super::options::BuildOptions;
+use super::platform::BuildPlatform;
 use super::stage::{Current, Stages};
-use super::{BuildOptions, BuildPlatform, ImageRequest};
 use crate::Dockerfile;
 use crate::image::ImageDocument;
 use crate::instruction::{CommandLine, From, Instruction, Kind, Word};

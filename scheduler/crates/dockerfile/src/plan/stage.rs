@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use indexmap::IndexMap;
 use wharfie_model::notation::port;
 use wharfie_model::notation::signal;
 use wharfie_syntax::source_url::redact_urls;
 
-use super::base::{Base, environment};
+use super::base_image::{BaseImage, ImageRequest};
+use super::history::PlannedHistory;
+use super::options::BuildOptions;
 use super::parameter::Parameter;
+use super::platform::BuildPlatform;
+use super::state::{Base, Environment, StageState, environment};
 use super::step::{BuildGraph, NetworkKind, Operation, RunStep, Step, StepId, Use};
-use super::{BaseImage, BuildOptions, BuildPlatform, ImageRequest, PlannedHistory, variables};
+use super::variables;
 use crate::expand::{Quotes, Variables};
 use crate::image::{Empty, HealthcheckSettings, ImageDocument, ImageSettings};
 use crate::instruction::{CommandLine, Healthcheck, Instruction, Kind, Run, Word};
@@ -20,30 +23,8 @@ use crate::problem::{Check, Problem};
 use crate::reader::Heredoc;
 use crate::{Dockerfile, Stage};
 
-/// The variables visible to an instruction. Arguments without a value are `None`: using them is not
-/// an error.
-pub(super) type Environment = IndexMap<String, Option<String>>;
-
 /// Limit on the stage nesting depth, since each level uses stack space.
 const MAX_DEPTH: usize = 100;
-
-/// The state of a stage after its instructions so far.
-#[derive(Clone, Debug, Default)]
-pub(super) struct StageState {
-    pub(super) root: Option<StepId>,
-    pub(super) image: ImageDocument,
-    pub(super) history: Vec<PlannedHistory>,
-    pub(super) base: Option<BaseImage>,
-    /// The `ENV` and `ARG` variables, for `RUN` and for expansion. The last definition of a name
-    /// wins.
-    pub(super) env: Environment,
-    /// The arguments in declaration order, for the history entry of `RUN`.
-    pub(super) args: Vec<String>,
-    /// `CMD` was set in this stage, not by its base.
-    pub(super) has_own_command: bool,
-    /// `WORKDIR` was set in this file.
-    pub(super) has_own_workdir: bool,
-}
 
 /// Plans stages, each at most once.
 pub(super) struct Stages<'a> {
@@ -670,35 +651,6 @@ impl Current<'_> {
             created_by,
             step: None,
         });
-    }
-}
-
-impl StageState {
-    /// Sets a variable and moves it to the end: as in BuildKit, the order is part of the cache key.
-    fn set(&mut self, name: &str, value: &str) {
-        self.env.shift_remove(name);
-        self.env.insert(name.to_owned(), Some(value.to_owned()));
-    }
-
-    fn shell(&self) -> Vec<String> {
-        match self.image.config.shell.as_slice() {
-            [] => vec!["/bin/sh".to_owned(), "-c".to_owned()],
-            shell => shell.to_vec(),
-        }
-    }
-
-    fn shell_line(&self, line: &str) -> (Vec<String>, String) {
-        let mut words = self.shell();
-        words.push(line.to_owned());
-        let shown = words.join(" ");
-        (words, shown)
-    }
-
-    fn command(&self, command: &CommandLine) -> Vec<String> {
-        match command {
-            CommandLine::Exec(words) => words.clone(),
-            CommandLine::Shell(line) => self.shell_line(line).0,
-        }
     }
 }
 

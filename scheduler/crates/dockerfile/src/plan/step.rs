@@ -6,7 +6,7 @@ use petgraph::graph::{DiGraph, NodeIndex};
 use serde::Serialize;
 use wharfie_syntax::source_url::SourceUrl;
 
-use super::BuildPlatform;
+use super::platform::BuildPlatform;
 
 pub type StepId = NodeIndex;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::BuildOptions;
+use super::options::BuildOptions;
 
 /// Arguments that need no `ARG`: part of the environment of `RUN`, but neither of the cache key nor of the history.
 const PROXIES: [&str; 10] = [
