@@ -8,24 +8,24 @@
 //! File names of an archive are keys of a map, never paths of this host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::json;
-use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 use wharfie_archive::decompress::{as_layer, decompress};
-use wharfie_archive::tarball::{TarEntry, TarError, TarKind, Tarball};
+use wharfie_archive::tarball::{TarEntry, TarKind, Tarball};
 use wharfie_dockerfile::image::ImageSettings;
-use wharfie_dockerfile::plan::{ChangeError, change_settings};
+use wharfie_dockerfile::plan::change_settings;
 use wharfie_sys::tasks::blocking;
 
 use super::config::{ConfigError, ImageConfig};
+use super::error::archive::ArchiveError;
 use super::layer::LayerLimits;
 use super::manifest::{
-    self, Descriptor, Document, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, Manifest, OCI_CONFIG,
+    self, Descriptor, Document, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, Manifest, oci_manifest,
 };
 use super::progress::ProgressEvent;
 use super::store::ContentStore;
@@ -45,40 +45,6 @@ use platforms::ArchivedIndex;
 use spool::{SpooledFile, Use};
 
 const MAX_FILES: usize = 20_000;
-
-/// An error while loading, importing or writing an archive.
-#[derive(Debug, Error)]
-pub enum ArchiveError {
-    #[error("cannot read the archive")]
-    Read(#[source] io::Error),
-    #[error("cannot write the archive")]
-    Write(#[source] io::Error),
-    #[error("{0}")]
-    Tar(String),
-    #[error(
-        "the archive has neither manifest.json nor index.json, so it is not an image (to create one from a root file system, use `wharfie image import`)"
-    )]
-    NotAnImage,
-    #[error("the file `{name}` is missing from the archive")]
-    Missing { name: String },
-    #[error("the archive's file `{name}` is invalid JSON")]
-    Json {
-        name: String,
-        source: serde_json::Error,
-    },
-    #[error("the archive's file `{name}` is larger than {limit} bytes")]
-    TooLong { name: String, limit: u64 },
-    #[error("the archive has more than {MAX_FILES} files")]
-    TooManyFiles,
-    #[error("digest mismatch: the archive's file `{name}` has {actual}, expected {expected}")]
-    Digest {
-        name: String,
-        expected: Digest,
-        actual: Digest,
-    },
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-}
 
 /// The files of an archive, by name.
 #[derive(Default)]
@@ -275,16 +241,6 @@ impl Images {
     }
 }
 
-/// Creates the manifest of an image from its config and its layers.
-pub(super) fn oci_manifest(config: &[u8], layers: Vec<Descriptor>) -> Manifest {
-    let config = Descriptor {
-        media_type: OCI_CONFIG.to_owned(),
-        digest: Digest::of(config),
-        size: config.len() as u64,
-    };
-    Manifest { config, layers }
-}
-
 impl ArchiveFiles {
     fn spool(
         reader: impl Read + Send,
@@ -324,7 +280,7 @@ impl ArchiveFiles {
                 | TarKind::BlockDevice { .. } => {}
             }
             if files.files.len() + files.links.len() > MAX_FILES {
-                return Err(ArchiveError::TooManyFiles.into());
+                return Err(ArchiveError::TooManyFiles { limit: MAX_FILES }.into());
             }
         }
         Ok(files)
@@ -563,15 +519,6 @@ fn normalize(name: &str) -> String {
         }
     }
     parts.join("/")
-}
-
-impl From<TarError> for ArchiveError {
-    fn from(error: TarError) -> Self {
-        match error {
-            TarError::Read(error) => Self::Read(error),
-            other => Self::Tar(other.to_string()),
-        }
-    }
 }
 
 /// Builds an `index.json` entry for a manifest, with the image name in its annotations.

@@ -10,25 +10,20 @@ use wharfie_dockerfile::image::ImageDocument;
 use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
-use super::archive::oci_manifest;
 use super::config::check_layer_count;
 use super::digest::{BackgroundHash, Hashing};
+use super::error::store::StoreError;
 use super::layer::pack::{pack, pack_new};
-use super::manifest::Descriptor;
-use super::metadata::{LayerRecord, MetadataStore, StepRecord};
+use super::manifest::{Descriptor, PLAIN_LAYER, manifest_type, oci_manifest};
+use super::metadata::{LayerRecord, LayerRecords, MetadataStore, StepRecord};
 use super::pull::now;
-use super::push::manifest_type;
-use super::store::{StoreError, failed};
+use super::store::failed;
 use super::{DeferredContents, Digest, Durability, Image, ImageError, Images, Reference};
 
-/// The media type of a layer that is not compressed.
-pub(super) const PLAIN_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 /// Maximum number of cached steps. The oldest are evicted first.
 const MAX_CACHED_STEPS: usize = 2000;
 /// Size limit for layers that only the cache has.
 const MAX_CACHED_BYTES: u64 = 20 << 30;
-
-pub type LayerRecords = BTreeMap<Digest, LayerRecord>;
 
 /// Results of build steps, by their keys.
 pub type CachedSteps = BTreeMap<String, CachedStep>;

@@ -1,18 +1,23 @@
 //! Errors from image operations, using Docker's wording where its clients match on it.
 
+pub(crate) mod archive;
+pub(crate) mod peer;
+pub(crate) mod registry;
+pub(crate) mod store;
+
 use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::archive::ArchiveError;
 use super::config::ConfigError;
 use super::credentials::CredentialsError;
 use super::manifest::ManifestError;
-use super::peer::PeerPullError;
 use super::platform::Platform;
 use super::reference::ReferenceError;
-use super::registry::RegistryError;
-use super::store::StoreError;
+use archive::ArchiveError;
+use peer::PeerPullError;
+use registry::RegistryError;
+use store::StoreError;
 
 /// An error from an image operation.
 #[derive(Debug, Error)]

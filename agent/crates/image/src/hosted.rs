@@ -22,9 +22,9 @@ use serde_json::Value;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks::blocking;
 
-use super::manifest::{Descriptor, Document, MAX_MANIFEST_BYTES, ManifestError};
-use super::push::manifest_type;
-use super::store::{ContentStore, StoreError, failed};
+use super::error::store::StoreError;
+use super::manifest::{Descriptor, Document, MAX_MANIFEST_BYTES, ManifestError, manifest_type};
+use super::store::{ContentStore, failed};
 use super::{
     ContainerUse, Digest, ErrorKind, ImageError, ImageId, Images, MetadataView, Reference, Removal,
 };

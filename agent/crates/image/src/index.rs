@@ -19,9 +19,10 @@ use serde_json::{Value, json};
 use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
-use super::archive::oci_manifest;
-use super::built::PLAIN_LAYER;
-use super::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST};
+use super::manifest::{
+    Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, PLAIN_LAYER,
+    manifest_type, oci_manifest,
+};
 use super::metadata::IndexRecord;
 use super::registry::Registry;
 use super::{Digest, Image, ImageError, ImageId, Images, Platform, Reference};
@@ -152,7 +153,7 @@ impl Images {
         let (body, has_changed) = self.registry_manifest(image, None).await?;
         let store = self.store.clone();
         let size = body.len() as u64;
-        let media_type = super::push::manifest_type(&body);
+        let media_type = manifest_type(&body);
         let digest = blocking::<_, ImageError>(move || Ok(store.put(&body)?)).await?;
         if has_changed {
             let id = image.id;

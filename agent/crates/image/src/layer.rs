@@ -69,6 +69,17 @@ pub(crate) struct LayerContent {
     pub(crate) implied: Vec<Vec<u8>>,
 }
 
+/// A layer that was just unpacked into the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UnpackedLayer {
+    /// Digest of the uncompressed archive.
+    pub(crate) diff_id: Digest,
+    /// Total size of all files, in bytes.
+    pub(crate) size: u64,
+    /// Directories without an entry of their own: see [`inherit_ownership`].
+    pub(crate) implied: Vec<Vec<u8>>,
+}
+
 /// An error while unpacking a layer.
 #[derive(Debug, Error)]
 pub enum LayerError {

@@ -67,6 +67,7 @@ pub mod credentials;
 pub mod digest;
 pub mod error;
 pub mod hosted;
+mod image;
 mod index;
 mod layer;
 mod login;
@@ -81,57 +82,42 @@ mod push;
 mod recovery;
 pub mod reference;
 mod registry;
+mod removal;
 mod store;
 mod upgrade;
 mod usage;
 
-pub use archive::{ArchiveError, SaveOptions};
+pub use archive::SaveOptions;
 pub use build_cache::{CacheForm, CachePlace, ImportedCache, Link, Records};
-pub use built::{CachedStep, CachedSteps, LayerRecords};
+pub use built::{CachedStep, CachedSteps};
 pub use config::{ExecutionParameters, ImageConfig};
 pub use credentials::Credentials;
 pub use digest::Digest;
+pub use error::archive::ArchiveError;
+pub use error::peer::PeerPullError;
+pub use error::registry::RegistryError;
+pub use error::store::StoreError;
 pub use error::{ErrorKind, ImageError};
+pub use image::{Image, ImageId, UsedImage, UsedImages};
 pub use index::Attestation;
 pub use layer::LayerError;
 pub use layer::deferred::DeferredContents;
+pub use manifest::Descriptor;
 pub use manifest::ManifestError;
-pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerPullError, PeerSources};
+pub use metadata::LayerRecords;
+pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerSources};
 pub use platform::Platform;
 pub use progress::{LayerState, Progress, ProgressEvent, ProgressReader};
 pub use proof::DigestProof;
 pub use push::Pushed;
 pub use reference::{Reference, ReferenceError};
-pub use registry::{RegistryError, RegistryHosts};
+pub use registry::RegistryHosts;
 pub use registry::{ThroughputGuard, client as http_client};
-pub use store::StoreError;
+pub use removal::{ContainerUse, Prune, Pruned, Removal, Removed};
 
 use layer::LayerLimits;
-pub use manifest::Descriptor;
 use metadata::{LayerRecord, MetadataStore};
 use store::ContentStore;
-
-/// The digest of an image's config blob; it covers, through the config, all layers.
-pub type ImageId = Digest;
-
-/// An image that is complete in the store.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Image {
-    pub id: ImageId,
-    /// Names with a tag, in order.
-    pub tags: Vec<Reference>,
-    /// Names with the digest that the image has in a registry (Docker's `RepoDigests`).
-    pub digests: Vec<Reference>,
-    pub config: Arc<ImageConfig>,
-    /// The unparsed config blob, with the fields that [`ImageConfig`] leaves out.
-    pub config_json: Arc<[u8]>,
-    /// The manifest that the image came with, or the one that was generated for it.
-    pub manifest: Digest,
-    /// Total unpacked size of all layers, in bytes.
-    pub size: u64,
-    /// The time of the last pull, load, import or tag: seconds since the Unix epoch.
-    pub updated: u64,
-}
 
 /// Maximum number of concurrent layer downloads across all pulls, like dockerd's
 /// `max-concurrent-downloads`.
@@ -230,68 +216,6 @@ pub struct LoadedImage {
     pub image: Arc<Image>,
     /// The names that it had in the archive.
     pub tags: Vec<Reference>,
-}
-
-/// One effect of [`Images::remove`] or [`Images::prune`], as Docker reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Removed {
-    /// A name.
-    Untagged(String),
-    /// An image by its id, or a layer by its diff id.
-    Deleted(Digest),
-}
-
-/// The image of a container on this host, and all layers that the container needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UsedImage {
-    /// `sha256:…`
-    pub id: String,
-    /// The image name in the container's spec.
-    pub name: String,
-    /// Layer directories of this image and of other images that the container mounts.
-    pub layers: Vec<PathBuf>,
-}
-
-/// Lists the images of all containers on this host, or returns why it cannot.
-pub type UsedImages =
-    Box<dyn Fn() -> Result<Vec<UsedImage>, Box<dyn std::error::Error + Send + Sync>> + Send + Sync>;
-
-/// How containers use an image, as determined by the caller of [`Images::remove`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ContainerUse {
-    Unused,
-    /// Short id or name of a container that could be started again.
-    Stopped {
-        container: String,
-    },
-    Running {
-        container: String,
-    },
-}
-
-/// The `force` option of `docker image rm`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removal {
-    /// Fails if a container uses the image, or if names in several repositories refer to it.
-    Careful,
-    /// Removes all names. The content is also removed, unless a container uses it.
-    Forced,
-}
-
-/// The images that a prune removes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Prune {
-    /// Images without a tag that no container uses.
-    Dangling,
-    /// All images that no container uses.
-    Unused,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pruned {
-    pub removed: Vec<Removed>,
-    /// Bytes.
-    pub reclaimed: u64,
 }
 
 /// Bytes on disk.

@@ -9,6 +9,7 @@
 //! Schema 2".
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use thiserror::Error;
 use wharfie_archive::decompress::Format;
 
@@ -26,6 +27,9 @@ const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+
 const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar";
 pub(crate) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const OCI_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+
+/// The media type of a layer that is not compressed.
+pub(super) const PLAIN_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
 /// The `Accept` header of requests for a manifest or an index.
 pub(crate) const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
@@ -250,6 +254,38 @@ impl WireDescriptor {
             size: self.size,
         })
     }
+}
+
+/// Creates the manifest of an image from its config and its layers.
+pub(super) fn oci_manifest(config: &[u8], layers: Vec<Descriptor>) -> Manifest {
+    let config = Descriptor {
+        media_type: OCI_CONFIG.to_owned(),
+        digest: Digest::of(config),
+        size: config.len() as u64,
+    };
+    Manifest { config, layers }
+}
+
+/// Returns the media type that a manifest declares, or the type implied by its fields.
+pub(super) fn manifest_type(body: &[u8]) -> String {
+    let manifest: Option<Value> = serde_json::from_slice(body).ok();
+    let named = manifest
+        .as_ref()
+        .and_then(|manifest| manifest.get("mediaType")?.as_str());
+    let is_index = (manifest.as_ref()).is_some_and(|manifest| manifest.get("manifests").is_some());
+    let default = if is_index { OCI_INDEX } else { OCI_MANIFEST };
+    named.unwrap_or(default).to_owned()
+}
+
+/// Returns the blob digests in a manifest field, which holds either a list or a single blob.
+pub(super) fn digests(manifest: &[u8], field: &str) -> Vec<Digest> {
+    let manifest: Value = serde_json::from_slice(manifest).unwrap_or_default();
+    let found = match &manifest[field] {
+        Value::Array(blobs) => blobs.clone(),
+        blob => vec![blob.clone()],
+    };
+    let digest = |blob: &Value| blob["digest"].as_str()?.parse().ok();
+    found.iter().filter_map(digest).collect()
 }
 
 fn is_index(media_type: &str) -> bool {

@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
 use super::error::ImageError;
+use super::image::ImageId;
+use super::layer::UnpackedLayer;
 use super::manifest::Descriptor;
 use super::reference::Reference;
-use super::store::UnpackedLayer;
-use super::{ContainerUse, ImageId, Removal, Removed};
+use super::removal::{ContainerUse, Removal, Removed};
 pub use hosted::HostedRecord;
 pub(crate) use index::IndexRecord;
 
@@ -93,6 +94,9 @@ impl LayerRecord {
         }
     }
 }
+
+/// Layers by the digest of their uncompressed archive.
+pub type LayerRecords = BTreeMap<Digest, LayerRecord>;
 
 /// An image that was selected by name or by id.
 #[derive(Clone, Debug, PartialEq)]

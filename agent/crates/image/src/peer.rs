@@ -28,13 +28,15 @@ use thiserror::Error;
 use tokio::time::timeout;
 use wharfie_sys::tasks::blocking;
 
-use super::archive::oci_manifest;
 use super::config::ImageConfig;
 use super::digest::Hashing;
+use super::error::peer::PeerPullError;
+use super::error::store::StoreError;
 use super::manifest::{
     Descriptor, Document, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, Manifest, ManifestError,
+    oci_manifest,
 };
-use super::store::{StoreError, failed};
+use super::store::failed;
 use super::{
     Digest, DigestProof, Image, ImageError, ImageId, Images, LayerState, Platform, Progress,
     Reference,
@@ -95,19 +97,6 @@ struct Wire {
 pub struct PeerSources<'a> {
     pub manifests: &'a [PeerManifest],
     pub providers: &'a dyn ImageProviders,
-}
-
-/// An error while pulling an image from other nodes.
-#[derive(Debug, Error)]
-pub enum PeerPullError {
-    #[error("a node sent a manifest that cannot be read")]
-    Manifest(#[from] ManifestError),
-    #[error("a node sent the manifest of a different image")]
-    OtherImage,
-    #[error("all nodes that have it are busy with uploads to other nodes")]
-    Busy,
-    #[error("{part}: {reason}")]
-    Failed { part: String, reason: String },
 }
 
 impl PeerManifest {

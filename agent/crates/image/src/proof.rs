@@ -174,7 +174,7 @@ fn find_chain(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::oci_manifest;
+    use crate::manifest::oci_manifest;
 
     fn manifest(config: &str) -> String {
         String::from_utf8(oci_manifest(config.as_bytes(), Vec::new()).to_json()).unwrap()

@@ -16,7 +16,6 @@ use tempfile::TempPath;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks::blocking;
 
-use super::built::LayerRecords;
 use super::config::{ConfigError, ImageConfig};
 use super::manifest::{self, Descriptor, Document, IndexEntry, Manifest, ManifestError};
 use super::registry::{DownloadEvent, FetchedManifest, Registry};
@@ -24,7 +23,7 @@ use super::{
     Digest, Image, ImageError, Images, LayerState, Platform, Progress, PullOptions, Reference,
     RemoteImage,
 };
-use crate::metadata::{ImageRecord, LayerRecord};
+use crate::metadata::{ImageRecord, LayerRecord, LayerRecords};
 
 /// The manifest and the config of an image, before its layers are pulled.
 struct ResolvedImage {

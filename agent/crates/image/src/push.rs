@@ -20,12 +20,13 @@ use tempfile::NamedTempFile;
 use wharfie_sys::tasks::blocking;
 
 use super::digest::Hashing;
+use super::error::store::StoreError;
 use super::index::image_manifest;
-use super::manifest::{Descriptor, MAX_MANIFEST_BYTES, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
+use super::manifest::{Descriptor, MAX_MANIFEST_BYTES, OCI_LAYER, manifest_type};
 use super::metadata::IndexRecord;
 use super::pull::CancelOnDrop;
 use super::registry::{Registry, Upload};
-use super::store::{ContentStore, StoreError, failed};
+use super::store::{ContentStore, failed};
 use super::{
     Credentials, Digest, Image, ImageError, Images, LayerState, Platform, Progress, ProgressEvent,
     Reference,
@@ -328,17 +329,6 @@ fn gzip(
         Err(_) => store.pack_layer(plain, encoder)?,
     };
     Ok(encoder.finish().map_err(failed)?.target)
-}
-
-/// Returns the media type that a manifest declares, or the type implied by its fields.
-pub(super) fn manifest_type(body: &[u8]) -> String {
-    let manifest: Option<serde_json::Value> = serde_json::from_slice(body).ok();
-    let named = manifest
-        .as_ref()
-        .and_then(|manifest| manifest.get("mediaType")?.as_str());
-    let is_index = (manifest.as_ref()).is_some_and(|manifest| manifest.get("manifests").is_some());
-    let default = if is_index { OCI_INDEX } else { OCI_MANIFEST };
-    named.unwrap_or(default).to_owned()
 }
 
 /// Returns whether the body is a manifest. Statements are also JSON.

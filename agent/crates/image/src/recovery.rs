@@ -19,9 +19,11 @@ use wharfie_sys::error_chain::ErrorChain;
 
 use super::config::ImageConfig;
 use super::digest::Hashing;
+use super::error::store::StoreError;
+use super::image::UsedImage;
 use super::manifest::{Descriptor, Document, MAX_MANIFEST_BYTES, Manifest};
-use super::store::{ContentStore, StoreError};
-use super::{Digest, Reference, UsedImage};
+use super::store::ContentStore;
+use super::{Digest, Reference};
 use crate::metadata::{ImageRecord, LayerRecord, MetadataStore};
 
 /// Finds the images whose manifests, configs and layers are complete.

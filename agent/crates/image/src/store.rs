@@ -22,52 +22,17 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
 use tempfile::{NamedTempFile, TempDir, TempPath};
-use thiserror::Error;
 use wharfie_sys::{durable, if_exists};
 
 use super::digest::{Digest, Hashing};
+use super::error::store::StoreError;
 use super::layer::pack::pack;
-use super::layer::{self, LayerContent, LayerError, LayerLimits};
+use super::layer::{self, LayerContent, LayerError, LayerLimits, UnpackedLayer};
 use super::manifest::Descriptor;
 use super::reference::Reference;
 use crate::metadata::MetadataStore;
 
 const UPGRADE_MARKER: &str = "layers.v2";
-
-/// An error while reading or writing the store.
-#[derive(Debug, Error)]
-pub enum StoreError {
-    #[error("no space left on device while {action}")]
-    NoSpace { action: String },
-    #[error("cannot {action} {path}")]
-    Io {
-        action: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
-    #[error("digest mismatch: {what} has {actual}, expected {expected}")]
-    Digest {
-        what: String,
-        expected: Digest,
-        actual: Digest,
-    },
-    /// An error in a new layer. The cause names the file within the layer.
-    #[error("cannot complete the layer")]
-    NewLayer(#[source] io::Error),
-    #[error("cannot unpack layer {layer}")]
-    Layer { layer: Digest, source: LayerError },
-}
-
-/// A layer that was just unpacked into the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnpackedLayer {
-    /// Digest of the uncompressed archive.
-    pub(crate) diff_id: Digest,
-    /// Total size of all files, in bytes.
-    pub(crate) size: u64,
-    /// Directories without an entry of their own: see [`ContentStore::inherit_ownership`].
-    pub(crate) implied: Vec<Vec<u8>>,
-}
 
 /// The files of a layer, not yet in the store: deleted when dropped.
 pub(crate) struct LayerFiles {

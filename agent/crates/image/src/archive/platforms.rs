@@ -13,10 +13,9 @@ use std::sync::Arc;
 
 use wharfie_sys::tasks::blocking;
 
-use super::save::digests;
-use super::{ArchiveError, ArchiveFiles, ArchivedImage, SpooledFile, blob_name};
-use crate::built::PLAIN_LAYER;
-use crate::manifest::{Document, IndexEntry, MAX_MANIFEST_BYTES};
+use super::{ArchiveFiles, ArchivedImage, SpooledFile, blob_name};
+use crate::error::archive::ArchiveError;
+use crate::manifest::{Document, IndexEntry, MAX_MANIFEST_BYTES, PLAIN_LAYER, digests};
 use crate::metadata::{IndexRecord, LayerRecord};
 use crate::store::ContentStore;
 use crate::{Digest, Image, ImageError, Images, Progress, Reference};

@@ -16,10 +16,13 @@ use tar::{Builder, EntryType, Header};
 use wharfie_archive::decompress::{Format, decompress};
 use wharfie_sys::tasks::blocking;
 
-use super::super::manifest::{Descriptor, OCI_INDEX, OCI_MANIFEST, layer_type};
+use super::super::manifest::{
+    Descriptor, OCI_INDEX, OCI_MANIFEST, digests, layer_type, oci_manifest,
+};
 use super::super::store::{ContentStore, failed};
 use super::super::{Digest, Image, ImageError, Images, MetadataView, Platform, Reference};
-use super::{ArchiveError, index_entry, oci_manifest};
+use super::index_entry;
+use crate::error::archive::ArchiveError;
 
 /// The parts of images that an archive leaves out; none by default.
 #[derive(Debug, Default)]
@@ -346,17 +349,6 @@ impl Contents {
         )?;
         archive.into_inner()?.flush()
     }
-}
-
-/// Returns the blob digests in a manifest field, which holds either a list or a single blob.
-pub(super) fn digests(manifest: &[u8], field: &str) -> Vec<Digest> {
-    let manifest: Value = serde_json::from_slice(manifest).unwrap_or_default();
-    let found = match &manifest[field] {
-        Value::Array(blobs) => blobs.clone(),
-        blob => vec![blob.clone()],
-    };
-    let digest = |blob: &Value| blob["digest"].as_str()?.parse().ok();
-    found.iter().filter_map(digest).collect()
 }
 
 fn append(archive: &mut Builder<impl Write>, name: &str, content: &[u8]) -> io::Result<()> {

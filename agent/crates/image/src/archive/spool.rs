@@ -16,12 +16,12 @@ use tempfile::{NamedTempFile, TempPath};
 use wharfie_archive::decompress::Format;
 use wharfie_sys::durable;
 
-use super::ArchiveError;
 use crate::ImageError;
 use crate::digest::{Digest, Hashing};
-use crate::layer::LayerLimits;
+use crate::error::archive::ArchiveError;
+use crate::layer::{LayerLimits, UnpackedLayer};
 use crate::manifest::{Descriptor, layer_type};
-use crate::store::{ContentStore, UnpackedLayer, failed};
+use crate::store::{ContentStore, failed};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Offset of `ustar` in the header of a tar archive.

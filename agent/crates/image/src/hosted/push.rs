@@ -21,13 +21,14 @@ use wharfie_sys::tasks::blocking;
 use super::{HostedRecord, Links, describe, read_links};
 use crate::config::{ConfigError, ImageConfig};
 use crate::digest::Hashing;
+use crate::error::store::StoreError;
 use crate::manifest::{
     Descriptor, Document, IndexEntry, MAX_CONFIG_BYTES, Manifest, ManifestError,
 };
 use crate::metadata::{IndexRecord, LayerRecord};
 use crate::pull::now;
 use crate::recovery::uncompressed_digest;
-use crate::store::{StoreError, failed};
+use crate::store::failed;
 use crate::{Digest, Image, ImageError, Images, Progress, Reference};
 
 /// Maximum number of artifacts. The metadata is rewritten on each push and must stay small.

@@ -12,8 +12,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::{ContainerUse, Digest, ImageId, Reference, Removed};
+use super::super::{Digest, Reference};
 use super::MetadataStore;
+use crate::image::ImageId;
+use crate::removal::{ContainerUse, Removed};
 
 /// The images that one name refers to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

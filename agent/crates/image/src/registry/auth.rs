@@ -11,7 +11,8 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use serde::Deserialize;
 
 use super::super::credentials::Credentials;
-use super::{FailedAttempt, Registry, RegistryError, forbidden};
+use super::{FailedAttempt, Registry, forbidden};
+use crate::error::registry::RegistryError;
 
 /// Maximum number of bytes read from a token server's response.
 const MAX_TOKEN_BYTES: u64 = 1 << 20;

@@ -8,9 +8,9 @@ use super::super::digest::Hashing;
 use super::super::manifest::Descriptor;
 use super::super::store::{ContentStore, failed};
 use super::{
-    CONTENT_RANGE, FailedAttempt, Registry, RegistryError, RequestedContent, Response, StatusCode,
-    ThroughputGuard,
+    CONTENT_RANGE, FailedAttempt, Registry, RequestedContent, Response, StatusCode, ThroughputGuard,
 };
+use crate::error::registry::RegistryError;
 
 /// An attempt that delivered this many bytes counts as progress and resets the attempt counter to
 /// 1.

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use reqwest::{Certificate, Identity, Url};
 
 use super::super::reference::Reference;
-use super::RegistryError;
+use crate::error::registry::RegistryError;
 
 /// The configuration of registry hosts on this machine.
 #[derive(Clone, Debug)]

@@ -16,8 +16,9 @@ use reqwest::header::{
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 
-use super::{FailedAttempt, Registry, RegistryError, RequestedContent, forbidden};
+use super::{FailedAttempt, Registry, RequestedContent, forbidden};
 use crate::digest::Digest;
+use crate::error::registry::RegistryError;
 use crate::manifest::Descriptor;
 use crate::store::failed;
 

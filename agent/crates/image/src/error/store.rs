@@ -1,0 +1,33 @@
+//! Errors of the content store.
+
+use std::io;
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use crate::digest::Digest;
+use crate::layer::LayerError;
+
+/// An error while reading or writing the store.
+#[derive(Debug, Error)]
+pub enum StoreError {
+    #[error("no space left on device while {action}")]
+    NoSpace { action: String },
+    #[error("cannot {action} {path}")]
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("digest mismatch: {what} has {actual}, expected {expected}")]
+    Digest {
+        what: String,
+        expected: Digest,
+        actual: Digest,
+    },
+    /// An error in a new layer. The cause names the file within the layer.
+    #[error("cannot complete the layer")]
+    NewLayer(#[source] io::Error),
+    #[error("cannot unpack layer {layer}")]
+    Layer { layer: Digest, source: LayerError },
+}
