@@ -8,7 +8,16 @@ use super::interface_removal::InterfaceDeleter;
 use super::netlink::{Link, Netlink};
 use super::record::NetworkRecord;
 use super::sysctl::{self, Ipv6};
-use super::{NetworkError, ObservedNetwork, kernel};
+use super::{NetworkError, kernel};
+
+/// A network that has a bridge on this host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObservedNetwork {
+    pub id: NetworkId,
+    pub bridge: String,
+    /// The gateway's address and prefix; `None` while the bridge has none.
+    pub address: Option<IpNet>,
+}
 
 /// Lists our bridges, which are found by their aliases.
 pub(super) async fn observe(

@@ -16,9 +16,10 @@ use std::os::fd::{AsFd, AsRawFd};
 use wharfie_model::network::ParentInterface;
 use wharfie_sys::namespace::NetworkNamespace;
 
+use super::endpoint::Endpoint;
 use super::netlink::{ChildInterface, Netlink};
 use super::record::InterfaceRecord;
-use super::{Endpoint, NetworkError, address, kernel};
+use super::{NetworkError, address, kernel};
 
 /// Returns the index of the host's interface.
 ///

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use wharfie_model::container::Protocol;
 
-use super::{NftError, PortOwner};
+use super::nftables::NftError;
+use super::port_owner::PortOwner;
 
 /// An error from a network or from a container's connection to it.
 #[derive(Debug, thiserror::Error)]

@@ -40,10 +40,9 @@ use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_model::network::mac_of;
 
 use super::address::{Family, mac_text, parse_mac};
+use super::bound_port::host_addresses;
 use super::conntrack::Flow;
 use super::forwarding::ForwardingGuard;
-use super::host_balance::HostBackends;
-use super::ports;
 use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
 use element::ElementChange;
 use set::Set;
@@ -55,6 +54,9 @@ mod set;
 mod skeleton;
 mod source_address;
 mod tunnel;
+
+/// The container behind each virtual IP.
+pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;
 
 /// The elements of all sets, and the chains that balance ingress ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -226,7 +228,7 @@ impl Firewall {
     }
 
     fn add_ingress_port(&mut self, port: &IngressPort) {
-        for address in ports::host_addresses(port.host_ip) {
+        for address in host_addresses(port.host_ip) {
             self.close_to_internal(address, port.protocol, port.port);
             let family = Family::of(address);
             let backends: Vec<IpAddr> = (port.backends.iter().copied())

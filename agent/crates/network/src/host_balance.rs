@@ -9,16 +9,14 @@
 //! other nodes' containers on networks with published ports. Containers have their own rules: see
 //! [`balance`](super::balance).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use wharfie_model::assignment::AssignedNetwork;
 use wharfie_sys::tasks;
 
+use super::firewall::HostBackends;
 use super::{NetworkError, Networks, conntrack};
-
-/// The container behind each virtual IP.
-pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;
 
 impl Networks {
     /// Loads the virtual IPs of these networks into the host's firewall.

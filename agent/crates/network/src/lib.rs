@@ -25,11 +25,11 @@
 //! | [`forwarding`] | enables IP forwarding for containers only |
 //! | [`iptables`], [`firewall_conflict`] | other firewalls on this host: accepts our bridges, or warns |
 //! | [`repair`], [`networkd`] | reverts changes made by other programs; keeps systemd-networkd away from our interfaces |
-//! | [`ports`], [`port_owner`] | binds published ports, and identifies the process that holds a port |
+//! | [`ports`], [`bound_port`], [`port_owner`] | binds published ports, and identifies the process that holds a port |
 //! | [`loopback_proxy`] | userland proxy for what the kernel cannot redirect: `::1`, and IPv6 to IPv4 |
 //! | [`ingress`] | ports that every node serves for a service |
 //! | [`balance`], [`host_balance`] | virtual addresses of services, in containers (pure) and on the host |
-//! | [`uplink`] | MTU of the host's default route |
+//! | [`uplink`] | MTU of the host's default route, and of the interface that carries the tunnels |
 //! | [`probe`], [`sysctl`] | kernel features, and network settings under `/proc/sys` |
 //! | [`traffic`] | the bytes that containers have received and sent |
 //!
@@ -68,29 +68,32 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use wharfie_model::assignment::{AssignedInterface, AssignedNetwork, AssignedOverlay};
+use wharfie_model::assignment::{AssignedNetwork, AssignedOverlay};
 use wharfie_model::container::{Protocol, PublishedPort};
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_sys::namespace::NetworkNamespace;
 use wharfie_sys::{nfnetlink, nft_batch, tasks};
 
 pub use address::Instance;
+pub use bound_port::BoundPort;
+pub use bridge::ObservedNetwork;
+pub use endpoint::Endpoint;
 pub use error::NetworkError;
 pub use firewall::HttpListener;
 pub use nftables::{NftError, is_installed as has_nft};
+pub use port_owner::PortOwner;
 pub use probe::{InterfaceKind, preserves_client_ip, supports_interface};
 pub use progress::{NetworkChange, NetworkChangeError};
 pub use sysctl::has_ipv6;
 pub use traffic::ContainerTraffic;
 
 use balance::Balanced;
+use bound_port::host_addresses;
 use error::kernel;
-use firewall::{Firewall, SourceAddress};
+use firewall::{Firewall, HostBackends, SourceAddress};
 use forwarding::ForwardingGuard;
-use host_balance::HostBackends;
 use ingress::IngressPorts;
 use interface_removal::{InterfaceDeleter, InterfaceRemovals};
 use netlink::Netlink;
@@ -102,10 +105,12 @@ use record::{ContainerRecord, NetworkRecord, Records};
 
 mod address;
 mod balance;
+mod bound_port;
 mod bridge;
 mod child;
 mod connect;
 mod conntrack;
+mod endpoint;
 mod error;
 mod firewall;
 mod firewall_conflict;
@@ -148,48 +153,10 @@ pub struct NetworksConfig {
     pub mtu: Option<u32>,
 }
 
-/// A network that has a bridge on this host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ObservedNetwork {
-    pub id: NetworkId,
-    pub bridge: String,
-    /// The gateway's address and prefix; `None` while the bridge has none.
-    pub address: Option<IpNet>,
-}
-
-/// An interface to create, and its network.
-#[derive(Clone, Copy, Debug)]
-pub struct Endpoint<'a> {
-    pub interface: &'a AssignedInterface,
-    pub network: &'a AssignedNetwork,
-}
-
 /// The result of connecting a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Connected {
     pub ports: Vec<BoundPort>,
-}
-
-/// A published port that the host serves.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct BoundPort {
-    /// `0.0.0.0` for every IPv4 address of the host, `::` for every IPv6 one.
-    pub host_ip: IpAddr,
-    pub port: u16,
-    pub target: u16,
-    pub protocol: Protocol,
-}
-
-/// The container or process that has bound a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PortOwner {
-    Container(ContainerId),
-    Process {
-        pid: u32,
-        name: String,
-    },
-    /// The port is in use, but no process was found, for example because it is in another namespace.
-    Unknown,
 }
 
 /// The network driver.
@@ -648,7 +615,7 @@ impl Networks {
         unbound.try_for_each(|port| {
             // Only the first address is tried: whether the port will be bound on `::` too depends on the
             // networks.
-            let address = ports::host_addresses(port.host_ip).into_iter().take(1);
+            let address = host_addresses(port.host_ip).into_iter().take(1);
             match self.hold(port, &address.collect::<Vec<_>>()) {
                 // An update changes the address, and the node releases the old one first.
                 Err(NetworkError::PortInUse { .. })

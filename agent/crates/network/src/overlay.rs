@@ -30,6 +30,7 @@ use super::address::{Instance, parse_mac};
 use super::interface_removal::InterfaceDeleter;
 use super::netlink::{ForwardingEntry, Link, Netlink, Tunnel};
 use super::record::NetworkRecord;
+use super::uplink::outer_mtu;
 use super::{NetworkError, kernel, wireguard};
 
 /// The UDP port of the tunnels (IANA `vxlan`).
@@ -54,13 +55,6 @@ pub(super) async fn mtu(netlink: &Netlink, overlay: &AssignedOverlay) -> Result<
         outer = wireguard::mtu(outer, overlay.local);
     }
     Ok(outer.saturating_sub(overhead(tunnel_end(overlay, overlay.local))))
-}
-
-/// Returns the MTU of the interface that has this node's tunnel address.
-pub(super) async fn outer_mtu(netlink: &Netlink, address: IpAddr) -> Result<u32, NetworkError> {
-    (netlink.mtu_at(address).await)
-        .map_err(kernel("look up the interface of the tunnels"))?
-        .ok_or(NetworkError::NotOurAddress { address })
 }
 
 /// Returns the endpoint address of a network's tunnel on the node with this tunnel address.

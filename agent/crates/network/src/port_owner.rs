@@ -4,9 +4,22 @@ use std::fs;
 use std::net::IpAddr;
 
 use wharfie_model::container::Protocol;
+use wharfie_model::id::ContainerId;
 use wharfie_sys::host_network;
 use wharfie_sys::proc::process::process_ids;
 use wharfie_sys::proc::sockets;
+
+/// The container or process that has bound a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PortOwner {
+    Container(ContainerId),
+    Process {
+        pid: u32,
+        name: String,
+    },
+    /// The port is in use, but no process was found, for example because it is in another namespace.
+    Unknown,
+}
 
 /// Returns the PID and name of the process with a socket on this port.
 ///

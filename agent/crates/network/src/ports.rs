@@ -4,7 +4,7 @@
 //! still binds a socket, without listening on it. That way another program that wants the port gets
 //! the usual error, and so does the driver if the other program bound it first.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
@@ -15,7 +15,9 @@ use nix::sys::socket::{
 use wharfie_model::container::{Protocol, PublishedPort};
 use wharfie_sys::host_network;
 
-use super::{BoundPort, NetworkError, PortOwner, has_ipv6};
+use super::bound_port::{BoundPort, host_addresses};
+use super::port_owner::PortOwner;
+use super::{NetworkError, has_ipv6};
 use crate::loopback_proxy::LoopbackProxy;
 use crate::port_owner;
 
@@ -187,14 +189,6 @@ pub(super) fn hold_again(port: &BoundPort) -> Result<Vec<HeldPort>, NetworkError
         mode: Default::default(),
     };
     hold(&published, &[port.host_ip])
-}
-
-/// Returns the host addresses to bind. `0.0.0.0` and `::` are the wildcard addresses.
-pub(super) fn host_addresses(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
-    match host_ip {
-        None => vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()],
-        Some(address) => vec![address],
-    }
 }
 
 /// Returns the host addresses from which one of the targets is reachable. The

@@ -20,8 +20,8 @@ use wharfie_model::network::Ipv6Subnet;
 use wharfie_sys::durable::{self, Durability};
 use wharfie_sys::if_exists;
 
-use super::BoundPort;
 use super::address::link_local;
+use super::bound_port::BoundPort;
 use super::netlink::Isolation;
 
 /// The part of a network that becomes kernel objects.

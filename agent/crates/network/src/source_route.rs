@@ -21,7 +21,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::Endpoint;
+use super::endpoint::Endpoint;
 use super::netlink::{Netlink, SourceRoute};
 
 /// An interface's table number is this value plus the interface index. Numbers up to 255 are

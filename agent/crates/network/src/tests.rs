@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
-use wharfie_model::assignment::{AssignedIpv6, VirtualAddress};
+use wharfie_model::assignment::{AssignedInterface, AssignedIpv6, VirtualAddress};
 use wharfie_model::container::PublishMode;
 
 use super::*;

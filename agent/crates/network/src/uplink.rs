@@ -1,7 +1,10 @@
-//! The MTU of the host's default route. A network with a larger MTU would silently lose packets
-//! where a VPN or cloud network does not report that they are too large.
+//! The MTU of the host's default route, and of the interface that carries the tunnels. A network
+//! with a larger MTU would silently lose packets where a VPN or cloud network does not report that
+//! they are too large.
 //!
 //! Source: `fib_route_seq_show` in Linux (`/proc/net/route`).
+
+use std::net::IpAddr;
 
 use wharfie_sys::proc::routes;
 
@@ -17,4 +20,11 @@ pub(super) async fn mtu(netlink: &Netlink) -> Result<Option<u32>, NetworkError> 
     let link = (netlink.link(name).await).map_err(kernel(format!("look up interface `{name}`")))?;
     // The loopback interface's MTU is larger than a bridge accepts.
     Ok(link.map(|link| link.mtu.min(u16::MAX.into())))
+}
+
+/// Returns the MTU of the interface that has this node's tunnel address.
+pub(super) async fn outer_mtu(netlink: &Netlink, address: IpAddr) -> Result<u32, NetworkError> {
+    (netlink.mtu_at(address).await)
+        .map_err(kernel("look up the interface of the tunnels"))?
+        .ok_or(NetworkError::NotOurAddress { address })
 }

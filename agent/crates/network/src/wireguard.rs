@@ -28,7 +28,8 @@ use wharfie_model::sha256::Sha256;
 use wharfie_sys::tasks;
 
 use super::record::NetworkRecord;
-use super::{NetworkError, Networks, overlay, sysctl};
+use super::uplink::outer_mtu;
+use super::{NetworkError, Networks, sysctl};
 
 /// The UDP port between nodes. WireGuard's usual one, 51820, is left to the host's own VPN.
 const PORT: u16 = 51830;
@@ -157,10 +158,7 @@ impl Networks {
     }
 
     async fn configure_wireguard(&self, name: &str, config: Config) -> Result<(), NetworkError> {
-        let mtu = mtu(
-            overlay::outer_mtu(&self.netlink, config.local).await?,
-            config.local,
-        );
+        let mtu = mtu(outer_mtu(&self.netlink, config.local).await?, config.local);
         let address = Ipv6Net::new_assert(inner_address(config.local), 64).into();
         let configure = async {
             self.load_wireguard(name, config).await?;

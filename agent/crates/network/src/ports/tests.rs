@@ -1,6 +1,6 @@
 //! Binds ports on the loopback interface.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 
 use nix::sched::{CloneFlags, unshare};
 use wharfie_model::container::PublishMode;
