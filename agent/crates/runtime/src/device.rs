@@ -18,9 +18,7 @@ pub use host::{GrantedDevice, disk_number, host_devices, resolve};
 use std::path::PathBuf;
 use std::{fmt, io};
 
-use serde::{Deserialize, Serialize};
-
-use super::oci::LinuxDeviceCgroup;
+use super::oci::{DeviceKind, LinuxDeviceCgroup};
 
 /// One rule of a device filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,17 +35,6 @@ pub struct DeviceRule {
 pub enum DeviceAccess {
     Allow,
     Deny,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DeviceKind {
-    #[default]
-    #[serde(rename = "a")]
-    All,
-    #[serde(rename = "c")]
-    Char,
-    #[serde(rename = "b")]
-    Block,
 }
 
 /// A set of the permissions read, write and mknod.

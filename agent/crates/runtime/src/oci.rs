@@ -9,8 +9,6 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::device::DeviceKind;
-
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Spec {
@@ -196,6 +194,17 @@ impl std::fmt::Display for LinuxNamespaceType {
             Self::Time => "time",
         })
     }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeviceKind {
+    #[default]
+    #[serde(rename = "a")]
+    All,
+    #[serde(rename = "c")]
+    Char,
+    #[serde(rename = "b")]
+    Block,
 }
 
 /// A device node to create.

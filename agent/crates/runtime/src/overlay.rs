@@ -25,9 +25,9 @@ use wharfie_sys::metadata::copy_metadata;
 use wharfie_sys::xattrs::{self, overlay_options};
 
 use super::kernel;
-use super::rootfs::Remap;
 use super::runtime_error::{ErrorContext, RuntimeError};
 use super::user::layers::{OverlayEntry, look_up};
+use super::user_namespace::Remap;
 
 /// The purpose of a container. A build step must see its image unmodified, because whatever it
 /// copies up becomes a layer.

@@ -18,13 +18,12 @@ use wharfie_archive::root_dir::{RootDir, kind};
 use wharfie_sys::namespace::in_user_namespace;
 use wharfie_sys::xattrs::overlay_options;
 
-use super::device::DeviceKind;
 use super::kernel::{self, MountChange, MountScope};
-use super::oci::{LinuxDevice, Mount};
+use super::oci::{DeviceKind, LinuxDevice, Mount};
 use super::overlay::Layers;
 use super::runtime_error::{ErrorContext, RuntimeError};
-use super::spec::BINDABLE_PROC_FILES;
-use super::user_namespace::{IdMap, UserNamespace};
+use super::spec::{BINDABLE_PROC_FILES, LINK};
+use super::user_namespace::{IdMap, Remap};
 
 mod options;
 mod propagation;
@@ -33,20 +32,9 @@ use options::MountOptions;
 pub(super) use propagation::{SharedBinds, detach_from_host};
 use shared_shm::SharedShm;
 
-/// The type of an entry that is a symlink rather than a mount. See
-/// [`ResolvedSource::Link`](super::spec::ResolvedSource::Link).
-pub(super) const LINK: &str = "symlink";
-
 /// The cgroup directories that the container sees on v1, as names under the mount target and paths
 /// on the host.
 pub(super) type CgroupV1Mounts = Vec<(String, PathBuf)>;
-
-/// A container's user namespace, and a directory that may be temporarily mounted over.
-#[derive(Clone, Copy)]
-pub(super) struct Remap<'a> {
-    pub(super) users: &'a UserNamespace,
-    pub(super) scratch: &'a Path,
-}
 
 /// Performs one mount of the configuration.
 pub(super) fn mount_entry(

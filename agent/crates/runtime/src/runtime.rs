@@ -33,9 +33,9 @@ use super::oci::{LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec};
 use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
-use super::rootfs::{self, Remap, SharedBinds};
+use super::rootfs::{self, SharedBinds};
 use super::runtime_error::{ErrorContext, RuntimeError};
-use super::user_namespace::{IdMap, OpenNamespace, UserNamespace};
+use super::user_namespace::{IdMap, OpenNamespace, Remap, UserNamespace};
 use super::{hook, init, sysctl};
 
 /// The container's ends of its standard streams.

@@ -32,7 +32,7 @@ use super::user::ResolvedUser;
 
 pub use command::normalize_path;
 pub use defaults::{effective_healthcheck, effective_user, parse_signal, stop_grace, stop_signal};
-pub(super) use mounts::BINDABLE_PROC_FILES;
+pub(super) use mounts::{BINDABLE_PROC_FILES, LINK};
 pub use remap::remap_users;
 pub use resources::{changeable_limits, kernel_dependent_resources, own_open_files};
 

@@ -115,6 +115,13 @@ impl IdMap {
 /// An open namespace, with its kind.
 pub(super) type OpenNamespace = (OwnedFd, CloneFlags);
 
+/// A container's user namespace, and a directory that may be temporarily mounted over.
+#[derive(Clone, Copy)]
+pub(super) struct Remap<'a> {
+    pub(super) users: &'a UserNamespace,
+    pub(super) scratch: &'a Path,
+}
+
 pub(super) struct UserNamespace {
     namespace: OwnedFd,
     pub(super) ids: IdMap,

@@ -17,7 +17,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use super::{DeviceAccess, DeviceKind, DeviceRule};
+use super::{DeviceAccess, DeviceRule};
+use crate::oci::DeviceKind;
 
 const BLOCK: i32 = 1;
 const CHAR: i32 = 2;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use wharfie_model::container::Device;
 
-use super::{DeviceAccess, DeviceError, DeviceKind, DeviceRule, Permissions};
-use crate::oci::LinuxDevice;
+use super::{DeviceAccess, DeviceError, DeviceRule, Permissions};
+use crate::oci::{DeviceKind, LinuxDevice};
 
 /// Maximum number of devices, which is more than any host has. It guards against a directory other
 /// than `/dev`.

@@ -8,7 +8,9 @@ use wharfie_model::notation::tmpfs::setting_of;
 use super::command::{check_no_nul, normalize_path};
 use super::{Namespace, ResolvedMount, ResolvedSource, SpecError, SpecInput};
 use crate::oci::Mount;
-use crate::rootfs::LINK;
+
+/// The type of an entry that is a symlink rather than a mount. See [`ResolvedSource::Link`].
+pub(crate) const LINK: &str = "symlink";
 
 /// Docker's default for `--shm-size`.
 const DEFAULT_SHM_BYTES: u64 = 64 << 20;
