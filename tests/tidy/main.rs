@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod cycles;
+mod imports;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
