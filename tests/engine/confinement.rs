@@ -75,8 +75,9 @@ async fn an_exec_as_another_user_has_its_groups_and_no_capabilities() {
     host.leave_nothing().await;
 }
 
+/// Source: `docker exec --privileged` with dockerd 20.10.24.
 #[tokio::test]
-async fn a_privileged_exec_is_not_confined() {
+async fn a_privileged_exec_gains_only_capabilities() {
     let host = Host::new().await;
     let running = host.start(host.config("sleep 1000000")).await;
     let request = ExecRequest {
@@ -86,7 +87,8 @@ async fn a_privileged_exec_is_not_confined() {
     };
     let (_, text) = running.exec_with(request).await;
     assert!(
-        text.contains("Seccomp:\t0\n") && !text.contains("CapEff:\t00000000080000e1"),
+        text.contains("NoNewPrivs:\t1\nSeccomp:\t2\n")
+            && !text.contains("CapEff:\t00000000080000e1"),
         "{text}"
     );
     drop(running);

@@ -15,11 +15,11 @@ services:
         user: root
         working_dir: /tmp
         environment: [WHO=started]
-      - command: [sh, -c, 'mount -t tmpfs none /tmp && echo mounted >> /data/diary']
+      - command: [sh, -c, 'ip link set lo mtu 1500 && echo privileged >> /data/diary']
         user: root
         privileged: true
     pre_stop:
-      - command: [sh, -c, 'umount /tmp && echo $$WHO $$(pwd) >> /data/diary']
+      - command: [sh, -c, 'ip link set lo mtu 65536 && echo $$WHO $$(pwd) >> /data/diary']
         user: root
         privileged: true
         working_dir: /data
@@ -42,13 +42,13 @@ fn reads(host: &Host, expected: &str) -> Result<(), String> {
 fn commands_run_after_each_start_and_before_each_stop() {
     let host = Host::new();
     host.compose("app", DIARY, "up -d").succeeds();
-    let mut expected = "started 0 /tmp\nmounted\n".to_owned();
+    let mut expected = "started 0 /tmp\nprivileged\n".to_owned();
     assert_eq!(diary(&host), expected);
     host.compose("app", DIARY, "restart").succeeds();
-    expected += "stopping /data\nstarted 0 /tmp\nmounted\n";
+    expected += "stopping /data\nstarted 0 /tmp\nprivileged\n";
     assert_eq!(diary(&host), expected);
     host.compose("app", DIARY, "up -d --scale web=2").succeeds();
-    expected += "started 0 /tmp\nmounted\n";
+    expected += "started 0 /tmp\nprivileged\n";
     assert_eq!(diary(&host), expected);
     host.compose("app", DIARY, "up -d --scale web=1").succeeds();
     expected += "stopping /data\n";
@@ -60,7 +60,7 @@ fn commands_run_after_each_start_and_before_each_stop() {
     assert_eq!(diary(&host), expected);
     host.compose("app", DIARY, "start").succeeds();
     host.compose("app", DIARY, "down").succeeds();
-    expected += "started 0 /tmp\nmounted\nstopping /data\n";
+    expected += "started 0 /tmp\nprivileged\nstopping /data\n";
     assert_eq!(diary(&host), expected);
     host.leaves_nothing();
 }
@@ -79,7 +79,7 @@ fn post_start_hooks_are_not_lost_when_the_node_dies_meanwhile() {
     std::fs::write(file, "").expect("a file for the container");
     host.start_agent();
     eventually("they have run", || {
-        reads(&host, "started 0 /tmp\nmounted\n")
+        reads(&host, "started 0 /tmp\nprivileged\n")
     });
     // The hook started by the node that died is still sleeping, and nothing waits for it.
     host.compose("app", &text, "down").succeeds();

@@ -84,13 +84,11 @@ impl Confinement {
         (Uid::from_raw(uid), Gid::from_raw(gid))
     }
 
-    /// Returns the confinement for a privileged exec, which keeps only the user.
+    /// Returns the confinement for a privileged exec. As in Docker, the process gains all capabilities, and keeps the
+    /// container's seccomp filter, AppArmor profile and `no-new-privileges`.
     pub(super) fn privileged_exec(&self) -> Self {
         Self {
             capabilities: CapabilitySet::ALL,
-            no_new_privileges: false,
-            apparmor: None,
-            seccomp: None,
             ..self.clone()
         }
     }
