@@ -605,8 +605,10 @@ pub enum VolumeError {
     OptionsDiffer { name: String },
     #[error("invalid driver options of volume `{name}`: {reason}")]
     Options { name: String, reason: String },
-    #[error("the subpath `{subpath}` is not in the volume")]
+    #[error("cannot open the subpath `{subpath}` of the volume")]
     Subpath { subpath: String, source: io::Error },
+    #[error("the subpath `{subpath}` points outside the volume")]
+    SubpathOutside { subpath: String },
     #[error("{path} is in use")]
     Busy { path: PathBuf },
     #[error(

@@ -70,9 +70,11 @@ pub(super) fn bind_subpath(
     subpath: &str,
 ) -> Result<PathBuf, VolumeError> {
     let opened = open_beneath(data, Path::new(subpath.trim_matches('/'))).map_err(|source| {
-        VolumeError::Subpath {
-            subpath: subpath.to_owned(),
-            source,
+        let subpath = subpath.to_owned();
+        // openat2(2) reports a path that leaves the directory as EXDEV.
+        match source.kind() {
+            io::ErrorKind::CrossesDevices => VolumeError::SubpathOutside { subpath },
+            _ => VolumeError::Subpath { subpath, source },
         }
     })?;
     let mut name = hex::encode(Sha256::digest(subpath));

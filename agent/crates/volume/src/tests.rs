@@ -291,13 +291,15 @@ fn subpath_cannot_escape_the_volume() {
                 "{subpath}"
             );
         }
-        for subpath in ["absolute", "upwards", "..", "a/../..", "missing"] {
+        for subpath in ["absolute", "upwards", "..", "a/../.."] {
             let attached = volumes.attach("data", Some(subpath)).await;
             assert!(
-                matches!(attached, Err(VolumeError::Subpath { .. })),
+                matches!(attached, Err(VolumeError::SubpathOutside { .. })),
                 "{subpath}"
             );
         }
+        let missing = volumes.attach("data", Some("missing")).await;
+        assert!(matches!(missing, Err(VolumeError::Subpath { .. })));
         volumes.remove("data").await.unwrap();
     });
 }
