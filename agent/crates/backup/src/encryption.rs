@@ -4,7 +4,7 @@
 //!
 //! Source: <https://age-encryption.org/v1>.
 
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::iter;
 
 use age::stream::{StreamReader, StreamWriter};
@@ -13,6 +13,8 @@ use thiserror::Error;
 
 /// The first line of an encrypted file.
 pub(super) const MAGIC: &[u8] = b"age-encryption.org/v1\n";
+/// The first bytes of a file from `age --armor`, cut to the length of [`MAGIC`].
+pub(super) const ARMOR_MAGIC: &[u8] = b"-----BEGIN AGE ENCRYPT";
 /// The first bytes of a file in the format that wharfie used before age.
 pub(super) const OLD_MAGIC: &[u8] = b"WHFCRYP1";
 
@@ -30,6 +32,8 @@ pub(super) enum DecryptionError {
         "the file is encrypted in the format of an earlier version of wharfie: restore it with the version that created it, then create a new backup"
     )]
     OldFormat,
+    #[error("the file is an ASCII-armored age file: decrypt it with `age --decrypt` first")]
+    Armored,
     #[error(
         "the file is encrypted with a key instead of a passphrase: decrypt it with `age --decrypt --identity KEY` first"
     )]
@@ -53,8 +57,11 @@ impl From<DecryptionError> for io::Error {
 /// Reads an encrypted file. No byte is returned before its chunk was verified.
 pub(super) struct Decrypter<R>(StreamReader<BufReader<R>>);
 
-/// Starts an encrypted file. It is incomplete until [`StreamWriter::finish`] is called.
-pub(super) fn encrypt<W: Write>(output: W, passphrase: &str) -> io::Result<StreamWriter<W>> {
+/// Starts an encrypted file. It is incomplete until [`StreamWriter::finish`] is called and its result is flushed.
+pub(super) fn encrypt<W: Write>(
+    output: W,
+    passphrase: &str,
+) -> io::Result<StreamWriter<BufWriter<W>>> {
     encrypt_with(output, passphrase, WORK_FACTOR)
 }
 
@@ -83,11 +90,13 @@ fn encrypt_with<W: Write>(
     output: W,
     passphrase: &str,
     work_factor: u8,
-) -> io::Result<StreamWriter<W>> {
+) -> io::Result<StreamWriter<BufWriter<W>>> {
     let mut recipient = scrypt::Recipient::new(passphrase.into());
     recipient.set_work_factor(work_factor);
     let file = Encryptor::with_recipients(iter::once(&recipient as _));
-    file.map_err(io::Error::other)?.wrap_output(output)
+    // age turns an error while writing the header into debug text. The buffer defers that write, which preserves the error.
+    file.map_err(io::Error::other)?
+        .wrap_output(BufWriter::new(output))
 }
 
 fn header_error(error: DecryptError) -> io::Error {
@@ -123,7 +132,7 @@ mod tests {
     fn encrypted(plain: &[u8]) -> Vec<u8> {
         let mut writer = encrypt_with(Vec::new(), "word", 2).unwrap();
         writer.write_all(plain).unwrap();
-        writer.finish().unwrap()
+        writer.finish().unwrap().into_inner().unwrap()
     }
 
     fn decrypted(bytes: &[u8], passphrase: &str) -> io::Result<Vec<u8>> {
@@ -185,6 +194,14 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_is_reported_as_such() {
+        let full = std::fs::File::options().write(true).open("/dev/full");
+        let writer = encrypt_with(full.unwrap(), "word", 2).unwrap();
+        let error = writer.finish().unwrap().flush().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
     fn refuses_a_work_factor_above_the_limit() {
         let mut file = encrypted(b"");
         let at = file.windows(3).position(|it| it == b" 2\n").unwrap();
@@ -199,6 +216,7 @@ mod tests {
             opened.map(drop).unwrap_err().to_string()
         };
         assert!(error(&[OLD_MAGIC, &[0; 64]].concat()).contains("earlier version"));
+        assert!(error(b"-----BEGIN AGE ENCRYPTED FILE-----\n").contains("armored"));
         let mut for_key = encrypted(b"");
         for_key[MAGIC.len()..][..9].copy_from_slice(b"-> X25519");
         assert!(error(&for_key).contains("with a key"));

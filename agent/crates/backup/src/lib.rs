@@ -44,7 +44,7 @@ use wharfie_archive::Root;
 use wharfie_archive::pack::pack_exactly;
 use wharfie_sys::durable::{self, Durability};
 
-use self::encryption::{DecryptionError, MAGIC, OLD_MAGIC, decrypt, encrypt};
+use self::encryption::{ARMOR_MAGIC, DecryptionError, MAGIC, OLD_MAGIC, decrypt, encrypt};
 pub use self::format::{BackupError, Manifest, verify};
 
 /// Writes an archive in the backup format.
@@ -96,6 +96,9 @@ pub fn open<'a>(
     if magic.starts_with(OLD_MAGIC) {
         return Err(DecryptionError::OldFormat.into());
     }
+    if magic == ARMOR_MAGIC {
+        return Err(DecryptionError::Armored.into());
+    }
     let is_encrypted = magic == MAGIC;
     let input = io::Cursor::new(magic).chain(input);
     if is_encrypted {
@@ -122,11 +125,14 @@ pub fn pack_directory(directory: &Path, mut output: impl Write) -> io::Result<()
 ///
 /// Returns an error that names the file if it is unreadable or empty.
 pub fn read_passphrase(path: &Path) -> io::Result<String> {
+    let file = format!("the passphrase file {}", path.display());
     let text = std::fs::read_to_string(path)
-        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {file}: {error}")))?;
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
-        _ => Err(io::Error::other(format!("{} is empty", path.display()))),
+        _ => Err(io::Error::other(format!(
+            "the first line of {file} is empty"
+        ))),
     }
 }
 
