@@ -13,6 +13,7 @@ use serde_json::Value;
 use wharfie_api_types::docker::drop_nulls;
 use wharfie_sys::body;
 use wharfie_sys::body::Body;
+use wharfie_sys::go_json::Document;
 
 use super::endpoint::{ApiPath, Endpoint};
 use super::error::{Dialect, EngineError};
@@ -23,6 +24,9 @@ use super::version::ApiVersion;
 
 /// Largest JSON body: a stack with the contents of its secrets and configs is far smaller.
 const MAX_JSON_BYTES: usize = 64 << 20;
+
+/// Renames a document's keys to the field names of the expected body.
+type MatchFields = fn(&mut Document) -> serde_json::Result<()>;
 
 /// How a request reached this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,19 +142,33 @@ impl ApiRequest {
         self.parts.extensions.remove()
     }
 
-    /// Reads the body as JSON. Fields that are `null` count as absent; an empty body is `{}`.
+    /// Reads the body as JSON. Fields that are `null` count as absent; an empty body is `{}`. On
+    /// Docker's endpoints, field names match regardless of case, as they do in dockerd.
     ///
     /// # Errors
     ///
     /// [`EngineError::BadRequest`] if the JSON is invalid, too long or incomplete.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, EngineError> {
+        self.json_with(Document::match_fields::<T>).await
+    }
+
+    /// Like [`ApiRequest::json`], for a type that does not reveal its field names because it has
+    /// raw JSON or a flattened struct. `match_fields` supplies the names.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`ApiRequest::json`].
+    pub(crate) async fn json_with<T: DeserializeOwned>(
+        &mut self,
+        match_fields: MatchFields,
+    ) -> Result<T, EngineError> {
         let bytes = self.read_body().await?;
-        let value = if bytes.iter().all(u8::is_ascii_whitespace) {
-            Value::Object(serde_json::Map::new())
+        let document = if bytes.iter().all(u8::is_ascii_whitespace) {
+            Document::default()
         } else {
             serde_json::from_slice(&bytes).map_err(invalid_json)?
         };
-        from_lenient_json(value)
+        self.decode(document, match_fields)
     }
 
     /// Reads one JSON value, as [`ApiRequest::json`] does, and leaves the rest in the body. The
@@ -170,21 +188,21 @@ impl ApiRequest {
                     "the request body is too large".into(),
                 ));
             }
-            let mut values = serde_json::Deserializer::from_slice(&read).into_iter::<Value>();
-            let value = match values.next() {
+            let mut values = serde_json::Deserializer::from_slice(&read).into_iter();
+            let document = match values.next() {
                 Some(Err(error)) if !error.is_eof() => return Err(invalid_json(error)),
                 None | Some(Err(_)) => continue,
-                Some(Ok(value)) => value,
+                Some(Ok(document)) => document,
             };
             let rest = Bytes::copy_from_slice(read.get(values.byte_offset()..).unwrap_or_default());
             if !has_length {
                 let rest = futures::stream::iter([Ok(rest)]);
                 self.set_body(Body::from_stream(rest.chain(chunks)));
             }
-            return from_lenient_json(value);
+            return self.decode(document, Document::match_fields::<T>);
         }
         if read.iter().all(u8::is_ascii_whitespace) {
-            return from_lenient_json(Value::Object(serde_json::Map::new()));
+            return self.decode(Document::default(), Document::match_fields::<T>);
         }
         Err(EngineError::BadRequest(
             "the JSON in the request body is incomplete".into(),
@@ -201,6 +219,20 @@ impl ApiRequest {
         serde_json::from_slice(&bytes).map_err(invalid_json)
     }
 
+    /// Deserializes a document in which `null` counts as absent.
+    fn decode<T: DeserializeOwned>(
+        &self,
+        mut document: Document,
+        match_fields: MatchFields,
+    ) -> Result<T, EngineError> {
+        if self.dialect == Dialect::Docker {
+            match_fields(&mut document).map_err(invalid_json)?;
+        }
+        let mut value = Value::from(document);
+        drop_nulls(&mut value);
+        serde_json::from_value(value).map_err(invalid_json)
+    }
+
     async fn read_body(&mut self) -> Result<Bytes, EngineError> {
         body::collect(self.take_body(), MAX_JSON_BYTES)
             .await
@@ -214,12 +246,6 @@ fn invalid_json(error: serde_json::Error) -> EngineError {
 
 fn unreadable_body(error: &dyn std::error::Error) -> EngineError {
     EngineError::BadRequest(format!("cannot read the request body: {error}"))
-}
-
-/// Deserializes a value in which `null` counts as absent.
-fn from_lenient_json<T: DeserializeOwned>(mut value: Value) -> Result<T, EngineError> {
-    drop_nulls(&mut value);
-    serde_json::from_value(value).map_err(invalid_json)
 }
 
 #[cfg(test)]

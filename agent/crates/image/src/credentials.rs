@@ -9,6 +9,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use docker_credential::{CredentialRetrievalError, DockerCredential};
 use serde::Deserialize;
 use thiserror::Error;
+use wharfie_sys::go_json;
 
 /// Credentials for one registry. They are sent only to the registry and its token server, never
 /// after a redirect.
@@ -113,8 +114,7 @@ impl Credentials {
             return Ok(Self::Anonymous);
         }
         let json = decode(header).ok_or(CredentialsError::Header)?;
-        let auth: AuthConfig =
-            serde_json::from_slice(&json).map_err(|_| CredentialsError::Header)?;
+        let auth: AuthConfig = go_json::from_slice(&json).map_err(|_| CredentialsError::Header)?;
         if !auth.registrytoken.is_empty() {
             return Ok(Self::RegistryToken(auth.registrytoken));
         }

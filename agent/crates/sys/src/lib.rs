@@ -30,6 +30,7 @@ pub mod encryption;
 pub mod error_chain;
 pub mod formats;
 pub mod git;
+pub mod go_json;
 pub mod host_network;
 pub mod host_paths;
 pub mod http_client;

@@ -20,8 +20,7 @@ pub struct ExecCreate {
     pub cmd: CommandLine,
     /// Terminal size, as rows and columns.
     pub console_size: Option<(u16, u16)>,
-    /// Empty selects the node's default keys. docker-py sends the field in camel case, which Go accepts.
-    #[serde(alias = "detachKeys")]
+    /// Empty selects the node's default keys.
     pub detach_keys: String,
     /// Not in Docker: the process is terminated when its client disconnects.
     pub hang_up_on_disconnect: bool,

@@ -40,8 +40,6 @@ pub struct SecretSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TemplateDriver {
-    /// docker-py sends the field in lower case, which Go accepts.
-    #[serde(alias = "name")]
     pub name: String,
 }
 

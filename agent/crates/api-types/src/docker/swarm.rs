@@ -133,6 +133,12 @@ pub struct CaConfig {
     pub node_cert_expiry: u64,
     /// A client increments it to rotate the certificate authority.
     pub force_rotate: u64,
+    /// The certificate of a new certificate authority, in PEM format. Only requests have it.
+    #[serde(rename = "SigningCACert", skip_serializing_if = "Option::is_none")]
+    pub signing_ca_cert: Option<String>,
+    /// The private key for that certificate. Only requests have it.
+    #[serde(rename = "SigningCAKey", skip_serializing_if = "Option::is_none")]
+    pub signing_ca_key: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -27,6 +27,7 @@ use wharfie_model::container::Ulimit;
 use wharfie_model::notation::option::parse_extra_host;
 use wharfie_syntax::value::parse_bytes;
 use wharfie_sys::clock::wall_time;
+use wharfie_sys::go_json;
 use wharfie_sys::time_format;
 
 use crate::Context;
@@ -212,7 +213,7 @@ fn outputs(request: &ApiRequest) -> Result<Vec<Output>, EngineError> {
     if matches!(text, "" | "null") {
         return Ok(Vec::new());
     }
-    let wanted: Vec<Wanted> = serde_json::from_str(text)
+    let wanted: Vec<Wanted> = go_json::from_slice(text.as_bytes())
         .map_err(|error| bad_request(format!("invalid outputs: {error}")))?;
     let names: Vec<&str> = request.params.all("t").collect();
     let output = |wanted: Wanted| {
@@ -318,7 +319,7 @@ fn ulimits(text: Option<&str>) -> Result<BTreeMap<String, Ulimit>, EngineError> 
     let Some(text) = text.filter(|text| *text != "null") else {
         return Ok(BTreeMap::new());
     };
-    let limits: Vec<Limit> = serde_json::from_str(text)
+    let limits: Vec<Limit> = go_json::from_slice(text.as_bytes())
         .map_err(|error| bad_request(format!("invalid ulimits: {error}")))?;
     let limit = |limit: Limit| {
         (

@@ -5,9 +5,11 @@
 use http::StatusCode;
 use serde_json::{Map, Value};
 use wharfie_api_types::docker::IdResponse;
+use wharfie_api_types::docker::config::Config;
 use wharfie_dockerfile::image::{HistoryEntry, ImageDocument};
 use wharfie_dockerfile::plan::change_settings;
 use wharfie_image::{ImageError, Reference};
+use wharfie_sys::go_json::Document;
 
 use super::containers;
 use crate::Context;
@@ -17,7 +19,9 @@ use crate::response::{self, ApiResult};
 
 pub(crate) async fn commit(context: &Context, mut request: ApiRequest) -> ApiResult {
     // Settings in the body override the container's settings.
-    let replaced: Option<Map<String, Value>> = request.json().await?;
+    let replaced: Option<Map<String, Value>> = request
+        .json_with(Document::match_fields::<Option<Config>>)
+        .await?;
     let params = &request.params;
     let text = |name: &str| params.get(name).unwrap_or_default().to_owned();
     let id = params

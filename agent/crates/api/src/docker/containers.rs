@@ -253,7 +253,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
         .params
         .get("name")
         .map(|name| name.trim_start_matches('/').to_owned());
-    let body: CreateBody = request.json().await?;
+    let body: CreateBody = request.json_with(create::match_create_fields).await?;
     if body.config.image.is_empty() && body.config.cmd.is_none() {
         return Err(bad_request(
             "Config cannot be empty in order to create a container",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_api_types::docker::config::{
-    self, Config, CreateBody, EndpointConfig, HealthConfig, HostConfig, LogConfig,
+    self, Config, CreateBody, EndpointConfig, HealthConfig, HostConfig, LogConfig, NetworkingConfig,
 };
 use wharfie_model::container::{
     BlockLimit, BlockLimitKind, ContainerSpec, Device, HealthTest, Healthcheck, LogDriver, Logging,
@@ -20,6 +20,7 @@ use wharfie_model::notation::option::{self, OptionError, SecurityOption};
 use wharfie_model::notation::restart;
 use wharfie_model::notation::{variable, volume};
 use wharfie_model::service::{RestartCondition, RestartPolicy, ServiceMode, ServiceSpec};
+use wharfie_sys::go_json::Document;
 
 use super::{mounts, ports};
 use crate::error::{EngineError, bad_request};
@@ -69,6 +70,13 @@ const LOG_OPTIONS: [&str; 10] = [
     "mode",
     "max-buffer-size",
 ];
+
+/// Matches the field names of a [`CreateBody`], whose `Config` is flattened.
+pub(crate) fn match_create_fields(body: &mut Document) -> serde_json::Result<()> {
+    body.match_fields::<Config>()?;
+    body.match_field::<HostConfig>("HostConfig")?;
+    body.match_field::<NetworkingConfig>("NetworkingConfig")
+}
 
 /// Returns warnings for the client about settings that wharfie replaces or cannot apply.
 pub(crate) fn warnings(host: &HostConfig) -> Vec<String> {

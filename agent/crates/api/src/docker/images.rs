@@ -25,6 +25,7 @@ use wharfie_model::task::{Task, TaskState};
 use wharfie_sys::body::{Body, CHUNK_BYTES};
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::go_json;
 use wharfie_sys::tasks;
 use wharfie_sys::time_format;
 
@@ -250,7 +251,7 @@ fn platform(request: &ApiRequest) -> Result<Option<Platform>, EngineError> {
             ));
         }
     };
-    let wanted: Platform = serde_json::from_str(text)
+    let wanted: Platform = go_json::from_slice(text.as_bytes())
         .map_err(|error| bad_request(format!("invalid platform: {error}")))?;
     let variant = wanted.variant.as_deref();
     Ok(Some(Platform::new(

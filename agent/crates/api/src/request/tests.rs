@@ -1,4 +1,13 @@
+use wharfie_api_types::docker::config::CreateBody;
+use wharfie_api_types::docker::exec::ExecStart;
+use wharfie_api_types::docker::volume::VolumeCreate;
+
 use super::*;
+use crate::docker::create::match_create_fields;
+
+fn post(path: &str, body: &'static str) -> ApiRequest {
+    ApiRequest::new(Request::post(path).body(Body::from(body)).unwrap()).unwrap()
+}
 
 #[track_caller]
 fn check(path: &str, expected: &str) {
@@ -64,4 +73,41 @@ async fn invalid_json_is_a_bad_request() {
         let read = ApiRequest::new(request).unwrap().json::<Value>().await;
         assert!(matches!(read, Err(EngineError::BadRequest(_))), "{body}");
     }
+}
+
+/// Source: responses of dockerd 20.10.24.
+#[tokio::test]
+async fn a_create_request_has_field_names_in_any_case() {
+    let body = r#"{
+        "image": "a", "cmd": "sh", "LABELS": {"a": "1", "A": "2"}, "exposedports": {"80/tcp": null},
+        "hostconfig": {
+            "ReadOnlyRootfs": true, "capDrop": ["ALL"], "NanoCPUs": 500000000, "dns": null,
+            "consolesize": [24, 80], "mounts": [{"target": "/v", "Readonly": true}]
+        },
+        "networkingconfig": {"endpointsconfig": {"Back": null, "front": {"aliases": ["b"]}}}
+    }"#;
+    let expected = r#"{
+        "Image": "a", "Cmd": ["sh"], "Labels": {"a": "1", "A": "2"}, "ExposedPorts": {"80/tcp": {}},
+        "HostConfig": {
+            "ReadonlyRootfs": true, "CapDrop": ["ALL"], "NanoCpus": 500000000,
+            "ConsoleSize": [24, 80], "Mounts": [{"Target": "/v", "ReadOnly": true}]
+        },
+        "NetworkingConfig": {"EndpointsConfig": {"Back": {}, "front": {"Aliases": ["b"]}}}
+    }"#;
+    let mut request = post("/containers/create", body);
+    let read: CreateBody = request.json_with(match_create_fields).await.unwrap();
+    let expected = CreateBody::from_record(expected).unwrap();
+    assert_eq!(read.chosen_fields(), expected.chosen_fields());
+}
+
+#[tokio::test]
+async fn only_docker_endpoints_ignore_the_case_of_field_names() {
+    let name = async |path| {
+        let read: VolumeCreate = post(path, r#"{"name":"data"}"#).json().await.unwrap();
+        read.name
+    };
+    assert_eq!(name("/volumes/create").await, "data");
+    assert_eq!(name("/x/cluster/init").await, "");
+    let mut request = post("/exec/1/start", r#"{"tty":true}input"#);
+    assert!(request.first_json::<ExecStart>().await.unwrap().tty);
 }

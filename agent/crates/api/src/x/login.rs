@@ -87,6 +87,14 @@ mod tests {
     }
 
     #[test]
+    fn field_names_match_in_any_case() {
+        let header = URL_SAFE.encode(r#"{"a": {"IdentityToken": "b", "email": null}}"#);
+        let logins = parse(Some(&header)).unwrap();
+        let expected = Credentials::IdentityToken("b".into());
+        assert_eq!(credentials(&logins["a"]), Some(expected));
+    }
+
+    #[test]
     fn invalid_logins_are_refused_and_valid_ones_are_not_printed() {
         let header = |json: &str| URL_SAFE.encode(json);
         assert!(parse(None).unwrap().is_empty());

@@ -20,6 +20,7 @@ use wharfie_model::image::registry_of;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
+use wharfie_sys::go_json::Document;
 
 use super::{services, spec, translate};
 use crate::Context;
@@ -165,9 +166,11 @@ pub(super) async fn delete(context: &Context, id: &str) -> ApiResult {
 /// Returns [`EngineError::NotImplemented`] with the name of any field that wharfie does not
 /// support.
 async fn read(request: &mut ApiRequest) -> Result<SwarmService, EngineError> {
-    let mut body = spec::capitalized(request.json().await?);
+    let mut body: Value = request
+        .json_with(Document::match_fields::<SwarmService>)
+        .await?;
     if let Value::Object(fields) = &mut body {
-        fields.retain(|name, _| !PARAMETERS.contains(&name.as_str()));
+        fields.retain(|name, _| !PARAMETERS.iter().any(|it| it.eq_ignore_ascii_case(name)));
     }
     let wanted: SwarmService = serde_json::from_value(body.clone())
         .map_err(|error| bad_request(format!("invalid service definition: {error}")))?;

@@ -127,6 +127,7 @@ pub(super) fn settings(cluster: &Cluster) -> SwarmSpec {
         ca_config: CaConfig {
             node_cert_expiry: expiry,
             force_rotate: settings.ca_force_rotate,
+            ..CaConfig::default()
         },
         encryption_config: EncryptionConfig {
             auto_lock_managers: settings.unlock_key.is_some(),

@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Volumes};
 use serde_json::Value;
-use wharfie_api_types::docker::swarm::{SwarmInit, SwarmJoin};
+use wharfie_api_types::docker::swarm::{SwarmInit, SwarmJoin, SwarmSpec};
 use wharfie_api_types::x::cluster::{InitRequest, JoinRequest, LockRequest, RotateRequest};
 use wharfie_cluster::ClusterError;
 use wharfie_cluster::ca_rotation;
@@ -14,6 +14,7 @@ use wharfie_cluster::identity::new_secret;
 use wharfie_model::cluster::{MAX_HEARTBEAT_MILLIS, MIN_HEARTBEAT_MILLIS};
 use wharfie_model::node::{AddressPool, Availability, Role};
 use wharfie_model::service::Service;
+use wharfie_sys::go_json::Document;
 
 use super::cluster::{self, DATA_PATH_PORT, NANOS_PER_HOUR, NANOS_PER_MILLI};
 use super::nodes;
@@ -44,12 +45,18 @@ pub(super) async fn change(
     action: SwarmChange,
 ) -> ApiResult {
     match action {
-        SwarmChange::Init => init(context, request.json().await?).await,
+        SwarmChange::Init => init(context, request.json_with(match_init_fields).await?).await,
         SwarmChange::Join => join(context, request.json().await?).await,
         SwarmChange::Leave => leave(context, &request).await,
         SwarmChange::Update => update(context, request).await,
         SwarmChange::Unlock => Err(EngineError::Conflict("swarm is not locked".into())),
     }
+}
+
+/// Matches the field names of a [`SwarmInit`], whose `Spec` is raw JSON.
+fn match_init_fields(body: &mut Document) -> serde_json::Result<()> {
+    body.match_fields::<SwarmInit>()?;
+    body.match_field::<SwarmSpec>("Spec")
 }
 
 async fn init(context: &Context, body: SwarmInit) -> ApiResult {
@@ -273,7 +280,9 @@ async fn remove_swarm_services(context: &Context) -> Result<(), EngineError> {
 
 async fn update(context: &Context, mut request: ApiRequest) -> ApiResult {
     let version = request.params.number("version")?;
-    let wanted: Value = request.json().await?;
+    let wanted: Value = request
+        .json_with(Document::match_fields::<SwarmSpec>)
+        .await?;
     let state = context.state();
     let Some(cluster) = &state.cluster else {
         return Err(EngineError::NotSwarmManager);

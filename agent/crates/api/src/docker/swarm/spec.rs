@@ -1,27 +1,6 @@
-//! Prepares a client's service definition for parsing, and finds the fields in it that wharfie does not support.
+//! Finds the fields in a client's service definition that wharfie does not support.
 
 use serde_json::Value;
-
-/// Fields whose values are maps with user-chosen keys.
-const MAPS: [&str; 3] = ["Labels", "Options", "Sysctls"];
-
-/// Capitalizes the first letter of each field name in the request. docker-py sends some in
-/// lowercase, and Go ignores the difference.
-pub(crate) fn capitalized(request: Value) -> Value {
-    let field = |(name, field): (String, Value)| {
-        let mut letters = name.chars();
-        let first = letters.next().map(|first| first.to_ascii_uppercase());
-        let name: String = first.into_iter().chain(letters).collect();
-        let is_map = MAPS.contains(&name.as_str());
-        let field = if is_map { field } else { capitalized(field) };
-        (name, field)
-    };
-    match request {
-        Value::Object(fields) => fields.into_iter().map(field).collect(),
-        Value::Array(items) => items.into_iter().map(capitalized).collect(),
-        other => other,
-    }
-}
 
 /// Returns the path of a field that is set in the request but missing from its parsed form.
 pub(crate) fn unsupported_field(request: &Value, understood: &Value) -> Option<String> {
@@ -62,12 +41,15 @@ fn is_set(value: &Value) -> bool {
 mod tests {
     use serde_json::json;
     use wharfie_api_types::docker::service_spec::SwarmService;
+    use wharfie_sys::go_json::Document;
 
     use super::*;
 
     #[track_caller]
     fn check(request: &Value, expected: Option<&str>) {
-        let request = capitalized(request.clone());
+        let mut request: Document = serde_json::from_value(request.clone()).unwrap();
+        request.match_fields::<SwarmService>().unwrap();
+        let request = Value::from(request);
         let understood: SwarmService = serde_json::from_value(request.clone()).unwrap();
         let understood = serde_json::to_value(understood).unwrap();
         let unsupported = unsupported_field(&request, &understood);
@@ -92,9 +74,10 @@ mod tests {
         );
         check(&json!({"Mode": {"replicated": {"Replicas": 2}}}), None);
         check(&json!({"Labels": {"own": "a"}, "name": "b"}), None);
+        check(&json!({"UpdateConfig": {"failureaction": "pause"}}), None);
         check(
-            &json!({"UpdateConfig": {"failureaction": "pause"}}),
-            Some("UpdateConfig.Failureaction"),
+            &json!({"updateconfig": {"other": 1}}),
+            Some("UpdateConfig.other"),
         );
         check(
             &json!({"TaskTemplate": {"PluginSpec": {"Name": "x"}}}),
