@@ -49,6 +49,7 @@ use wharfie_api_types::docker::ErrorResponse;
 use wharfie_api_types::header::OWN_USER_AGENT;
 use wharfie_api_types::header::STALE_HEADER;
 use wharfie_output as output;
+use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tls_files::ClientProof;
 use wharfie_sys::tls_files::TlsFiles;
 
@@ -90,6 +91,9 @@ pub enum ApiError {
     DryRun,
     #[error("the connection to the node was lost")]
     Broken(#[from] hyper::Error),
+    /// The stream that supplies the request body failed. hyper only lends out that error, so this has its text.
+    #[error("{0}")]
+    Input(String),
     #[error("{endpoint} does not respond to plain HTTP")]
     NotHttp { endpoint: Endpoint },
     #[error("invalid response from the node for {path}")]
@@ -494,7 +498,10 @@ impl Client {
             endpoint @ Endpoint::Tcp(_) if error.is_parse() => ApiError::NotHttp {
                 endpoint: endpoint.clone(),
             },
-            _ => ApiError::Broken(error),
+            _ => match std::error::Error::source(&error) {
+                Some(cause) if error.is_user() => ApiError::Input(ErrorChain(cause).to_string()),
+                _ => ApiError::Broken(error),
+            },
         })?;
         warn_if_stale(&response);
         let status = response.status();

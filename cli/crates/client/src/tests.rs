@@ -90,3 +90,14 @@ fn an_error_without_json_is_shown_as_text() {
         "the node responded with 404 Not Found"
     );
 }
+
+#[tokio::test]
+async fn a_failing_request_body_is_not_blamed_on_the_connection() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Client::new(Endpoint::Tcp(listener.local_addr().unwrap().to_string()));
+    let damaged = io::Error::other("the file is damaged");
+    let frames = futures::stream::iter([Err::<hyper::body::Frame<Bytes>, _>(damaged)]);
+    let body = BodyExt::boxed(http_body_util::StreamBody::new(frames));
+    let error = client.upload("/x", body).await.unwrap_err();
+    assert_eq!(ErrorChain(&error).to_string(), "the file is damaged");
+}
