@@ -164,7 +164,7 @@ fn history_table(rows: &[DeploymentSummary], now: Timestamp) -> String {
         };
         table.row(vec![
             row.number.to_string(),
-            output::age(at, now),
+            format!("{} ago", output::age(at, now)),
             row.by.clone(),
             format!("{services}{cause}"),
             match &row.outcome {

@@ -297,6 +297,10 @@ impl StatusDiff {
             .strip_prefix(&text.to_lowercase())
             .unwrap_or(details)
             .trim_start_matches([':', ',', ' ']);
+        // Without parentheses, the reason would read as the object of "Rolled back".
+        if rollout.phase == RolloutPhase::RolledBack && !details.is_empty() {
+            return Some(event(id, text, status, &format!("({details})")));
+        }
         Some(event(id, text, status, details))
     }
 

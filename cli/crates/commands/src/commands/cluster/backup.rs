@@ -67,7 +67,10 @@ impl RestoreArgs {
         let input = backup::open(&self.file, self.passphrase)?;
         if self.verify {
             let manifest = wharfie_backup::verify(input)?;
-            output::line(format!("The backup of {} is complete.", manifest.created));
+            output::line(format!(
+                "The backup is complete and intact. It was created at {}.",
+                manifest.created
+            ));
             print_list("Stacks", &manifest.stacks);
             print_list("Volumes", &manifest.volumes);
             return Ok(ExitCode::SUCCESS);
