@@ -47,6 +47,7 @@ use wharfie_model::content::StoredContent;
 use wharfie_model::dependency;
 use wharfie_model::id::{ContainerId, NetworkId, NodeId};
 use wharfie_model::image::registry_of;
+use wharfie_model::join::{Join, Namespace};
 use wharfie_model::network::{Attachment, Network};
 use wharfie_model::network_options::NetworkOptions;
 use wharfie_model::node_health::Handover;
@@ -341,17 +342,19 @@ pub(crate) fn joined_containers(
     service: &Service,
     spec: &ContainerSpec,
     task: &Task,
-) -> BTreeMap<String, ContainerId> {
+) -> BTreeMap<Join, ContainerId> {
     let mut joins = BTreeMap::new();
-    let mut join = |kind: &str, container: Option<ContainerId>| {
-        joins.extend(container.map(|container| (kind.to_owned(), container)));
+    let mut join = |kind: Join, container: Option<ContainerId>| {
+        joins.extend(container.map(|container| (kind, container)));
     };
+    let network = Join::Namespace(Namespace::Network);
     match &spec.network {
-        NetworkMode::Service(name) => join("network", sibling(state, service, name, task)),
-        NetworkMode::Container(name) => join("network", container_joined(state, name)),
+        NetworkMode::Service(name) => join(network, sibling(state, service, name, task)),
+        NetworkMode::Container(name) => join(network, container_joined(state, name)),
         NetworkMode::Attached(_) | NetworkMode::Host | NetworkMode::None => {}
     }
-    for (kind, mode) in [("pid", &spec.pid), ("ipc", &spec.ipc)] {
+    for (kind, mode) in [(Namespace::Pid, &spec.pid), (Namespace::Ipc, &spec.ipc)] {
+        let kind = Join::Namespace(kind);
         match mode {
             NamespaceMode::Service(name) => join(kind, sibling(state, service, name, task)),
             NamespaceMode::Container(name) => join(kind, container_joined(state, name)),
@@ -363,7 +366,7 @@ pub(crate) fn joined_containers(
             Sibling::Service(name) => sibling(state, service, name, task),
             Sibling::Container(name) => container_joined(state, name),
         };
-        join(&from.key(), container);
+        join(from.key(), container);
     }
     joins
 }

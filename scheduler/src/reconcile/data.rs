@@ -23,10 +23,11 @@ pub mod survey;
 
 use std::collections::BTreeSet;
 
-use wharfie_model::container::{ContainerSpec, VOLUMES_OF};
+use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
 use wharfie_model::data::{Data, DataRecord, Location};
 use wharfie_model::id::NodeId;
+use wharfie_model::join::Join;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
@@ -296,7 +297,7 @@ fn held_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
     if depth > 0 && !spec.container.volumes_from.is_empty() {
         let joined = joined_containers(state, service, &spec.container, task);
         let sources = (joined.iter())
-            .filter(|(kind, _)| kind.starts_with(VOLUMES_OF))
+            .filter(|(kind, _)| matches!(kind, Join::Volumes(_)))
             .filter_map(|(_, container)| state.container(container))
             .filter(|other| is_on_node(other) && other.node == task.node);
         held.extend(sources.flat_map(|other| held_within(state, other, depth - 1)));

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::container::VOLUMES_OF;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::join::Join;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
@@ -260,7 +260,7 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
     }
     joined_containers(state, service, &spec.container, task)
         .iter()
-        .filter(|(kind, _)| kind.starts_with(VOLUMES_OF))
+        .filter(|(kind, _)| matches!(kind, Join::Volumes(_)))
         .filter_map(|(_, container)| state.container(container))
         .any(|other| mounts_within(state, other, volume, depth - 1))
 }

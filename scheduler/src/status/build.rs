@@ -13,7 +13,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use wharfie_model::container::{HealthTest, VOLUMES_OF};
+use wharfie_model::container::HealthTest;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
 use wharfie_model::node::{NodeState, NodeStatus};
@@ -532,9 +532,8 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
 fn waits_for_namespace(state: &State, service: &Service, task: &Task) -> PhaseAndReason {
     let spec = service.versions.get(&task.version).unwrap_or(&service.spec);
     let joins = joined_containers(state, service, &spec.container, task);
-    let owners = (joins.iter())
-        .filter(|(kind, _)| !kind.starts_with(VOLUMES_OF))
-        .filter_map(|(kind, id)| Some((kind, state.container(id)?)));
+    let owners =
+        (joins.iter()).filter_map(|(join, id)| Some((join.namespace()?, state.container(id)?)));
     let phases = owners.map(|(kind, owner)| {
         let name = &owner.name;
         // An owner that the scheduler has stopped gets a successor.

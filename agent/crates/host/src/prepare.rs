@@ -11,6 +11,7 @@ use wharfie_model::container::{
 };
 use wharfie_model::content::current_name;
 use wharfie_model::id::ContainerId;
+use wharfie_model::join;
 use wharfie_node::host::{Done, OpError, Run};
 use wharfie_runtime::capability::CapabilitySet;
 use wharfie_runtime::cdi::{CdiMount, CdiRegistry, ContainerEdits, DeviceNode};
@@ -436,10 +437,10 @@ impl LinuxHost {
             NetworkMode::Attached(_) | NetworkMode::None => Namespace::Private,
             NetworkMode::Host => Namespace::Host,
             NetworkMode::Container(_) | NetworkMode::Service(_) => {
-                self.joined(run, "network", "net").await?
+                self.joined(run, join::Namespace::Network).await?
             }
         };
-        let ipc = self.namespace(run, &spec.ipc, "ipc", "ipc").await?;
+        let ipc = self.namespace(run, &spec.ipc, join::Namespace::Ipc).await?;
         let shm = match (&spec.ipc, &ipc) {
             (NamespaceMode::Host, _) => Some(PathBuf::from("/dev/shm")),
             (_, Namespace::Join(path)) => shm_beside(path),
@@ -447,12 +448,10 @@ impl LinuxHost {
         };
         Ok(Namespaces {
             network,
-            pid: self.namespace(run, &spec.pid, "pid", "pid").await?,
+            pid: self.namespace(run, &spec.pid, join::Namespace::Pid).await?,
             ipc,
-            uts: self.namespace(run, &spec.uts, "uts", "uts").await?,
-            cgroup: self
-                .namespace(run, &spec.cgroup, "cgroup", "cgroup")
-                .await?,
+            uts: host_or_private(&spec.uts),
+            cgroup: host_or_private(&spec.cgroup),
             shm,
         })
     }
@@ -461,14 +460,13 @@ impl LinuxHost {
         &self,
         run: &Run,
         mode: &NamespaceMode,
-        key: &str,
-        file: &str,
+        kind: join::Namespace,
     ) -> Result<Namespace, OpError> {
         Ok(match mode {
             NamespaceMode::Private | NamespaceMode::Shareable => Namespace::Private,
             NamespaceMode::Host => Namespace::Host,
             NamespaceMode::Container(_) | NamespaceMode::Service(_) => {
-                self.joined(run, key, file).await?
+                self.joined(run, kind).await?
             }
         })
     }
@@ -476,17 +474,26 @@ impl LinuxHost {
     /// Returns the other container's namespace, or a private one while that container is not
     /// running. The bundle is rewritten right before the start, which waits for the other
     /// container.
-    async fn joined(&self, run: &Run, key: &str, file: &str) -> Result<Namespace, OpError> {
-        let Some(other) = run.task.joins.get(key) else {
+    async fn joined(&self, run: &Run, kind: join::Namespace) -> Result<Namespace, OpError> {
+        let Some(other) = run.task.joins.get(&kind.into()) else {
             return Ok(Namespace::Private);
         };
         let observed = self.drivers.containers.observe(other).await?;
         Ok(match observed.map(|container| container.phase) {
             Some(Phase::Running { pid, .. }) => {
-                Namespace::Join(format!("/proc/{pid}/ns/{file}").into())
+                Namespace::Join(format!("/proc/{pid}/ns/{}", kind.file_name()).into())
             }
             _ => Namespace::Private,
         })
+    }
+}
+
+/// Resolves the mode of a namespace that cannot be shared with another container.
+fn host_or_private(mode: &NamespaceMode) -> Namespace {
+    if matches!(mode, NamespaceMode::Host) {
+        Namespace::Host
+    } else {
+        Namespace::Private
     }
 }
 
@@ -540,7 +547,7 @@ fn platform(text: Option<&str>) -> Result<Option<Platform>, OpError> {
 /// and `/etc/resolv.conf`.
 pub(super) fn hostname(run: &Run, containers: &Containers) -> String {
     let spec = &run.task.spec;
-    let joined = run.task.joins.get("network");
+    let joined = run.task.joins.get(&join::Namespace::Network.into());
     let shared = joined.and_then(|other| {
         std::fs::read_to_string(containers.directory(other).join("hostname")).ok()
     });
@@ -564,7 +571,7 @@ pub(super) async fn etc_files(
     containers: &Containers,
 ) -> Result<EtcFiles, OpError> {
     let spec = &run.task.spec;
-    if let Some(other) = run.task.joins.get("network") {
+    if let Some(other) = run.task.joins.get(&join::Namespace::Network.into()) {
         let shared = containers.directory(other);
         if shared.join("hosts").exists() {
             return Ok(EtcFiles {

@@ -13,6 +13,7 @@ use wharfie_image::Image;
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask};
 use wharfie_model::container::{NamespaceMode, NetworkMode, PublishedPort};
 use wharfie_model::id::{ContainerId, NetworkId};
+use wharfie_model::join::Namespace;
 use wharfie_model::task::Health;
 use wharfie_model::time::Timestamp;
 use wharfie_network::{BoundPort, Endpoint};
@@ -51,11 +52,11 @@ fn check_joins(run: &Run) -> Result<(), OpError> {
         NetworkMode::Container(_) | NetworkMode::Service(_)
     );
     for (kind, shares) in [
-        ("network", shares_network),
-        ("pid", is_shared(&spec.pid)),
-        ("ipc", is_shared(&spec.ipc)),
+        (Namespace::Network, shares_network),
+        (Namespace::Pid, is_shared(&spec.pid)),
+        (Namespace::Ipc, is_shared(&spec.ipc)),
     ] {
-        if shares && !run.task.joins.contains_key(kind) {
+        if shares && !run.task.joins.contains_key(&kind.into()) {
             return Err(OpError {
                 reason: format!("the container whose {kind} namespace it shares does not exist"),
                 exit_code: Some(125),
@@ -381,13 +382,12 @@ impl LinuxHost {
 /// Returns the inode numbers of the namespaces that containers can share. The result is empty for
 /// an exited process, which has left them.
 fn namespaces_of(pid: u32) -> NamespaceIds {
-    let kinds = [("network", "net"), ("pid", "pid"), ("ipc", "ipc")];
     let number = |file: &str| {
         let namespace = std::fs::metadata(format!("/proc/{pid}/ns/{file}"));
         namespace.ok().map(|namespace| namespace.ino())
     };
-    (kinds.into_iter())
-        .filter_map(|(kind, file)| Some((kind, number(file)?)))
+    (Namespace::ALL.into_iter())
+        .filter_map(|kind| Some((kind, number(kind.file_name())?)))
         .collect()
 }
 

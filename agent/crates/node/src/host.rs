@@ -16,6 +16,7 @@ use std::time::Duration;
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
 use wharfie_model::cluster::Secret;
 use wharfie_model::id::{ContainerId, NetworkId, TaskId};
+use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
 use wharfie_model::run::FormerContainer;
 use wharfie_model::task::Health;
@@ -89,7 +90,7 @@ impl HostContainer {
 
 /// Inode numbers of the container's namespaces, for each kind that can be shared. See
 /// [`AssignedTask::joins`]. The kernel does not reuse a number while a process is in the namespace.
-pub type NamespaceIds = BTreeMap<&'static str, u64>;
+pub type NamespaceIds = BTreeMap<Namespace, u64>;
 
 impl ContainerPhase {
     /// Returns whether the container has a process.

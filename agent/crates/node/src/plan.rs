@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
-use wharfie_model::container::{MountSource, VOLUMES_OF};
+use wharfie_model::container::MountSource;
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_model::notation;
 use wharfie_model::restart;
@@ -576,14 +576,14 @@ pub fn waits_for(task: &AssignedTask, observed: &Observed) -> Option<String> {
             return Some(format!("waiting for network {}", interface.network.short()));
         }
     }
-    for (namespace, container) in &task.joins {
+    for (join, container) in &task.joins {
         let current = observed.containers.get(container);
-        if namespace.starts_with(VOLUMES_OF) {
+        let Some(namespace) = join.namespace() else {
             if current.is_none_or(|current| matches!(current.phase, ContainerPhase::Unprepared)) {
                 return Some(format!("waiting for container {}", container.short()));
             }
             continue;
-        }
+        };
         let running = current.is_some_and(|current| current.phase.is_alive());
         if !running {
             return Some(format!(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use wharfie_model::assignment::AssignedTask;
 use wharfie_model::container::Sibling;
 use wharfie_model::id::ContainerId;
+use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
 use wharfie_model::task::{DesiredState, Fault, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
@@ -110,11 +111,14 @@ fn missing_interface(task: &AssignedTask, own: &HostContainer) -> Option<String>
 /// Returns whether the container whose namespace this container joined now has a new namespace,
 /// because it was restarted or replaced.
 fn has_stale_namespace(task: &AssignedTask, own: &HostContainer, observed: &Observed) -> bool {
-    task.joins.iter().any(|(kind, owner)| {
+    task.joins.iter().any(|(join, owner)| {
+        let Some(kind) = join.namespace() else {
+            return false;
+        };
         let owner = observed.containers.get(owner);
         let owner = owner.filter(|owner| matches!(owner.phase, ContainerPhase::Running { .. }));
-        let there = owner.and_then(|owner| owner.namespaces.get(kind.as_str()));
-        let here = own.namespaces.get(kind.as_str());
+        let there = owner.and_then(|owner| owner.namespaces.get(&kind));
+        let here = own.namespaces.get(&kind);
         here.is_some() && there.is_some() && here != there
     })
 }
@@ -162,7 +166,7 @@ fn has_stale_volumes(task: &AssignedTask, own: &HostContainer, observed: &Observ
 /// first process in a namespace exits, the kernel kills all others in it.
 fn ended_with_pid_namespace(task: &AssignedTask, exit: &Exit) -> bool {
     let killed = 128 + libc::SIGKILL;
-    task.joins.contains_key("pid") && exit.code == killed && !exit.oom_killed
+    task.joins.contains_key(&Namespace::Pid.into()) && exit.code == killed && !exit.oom_killed
 }
 
 fn of_phase(

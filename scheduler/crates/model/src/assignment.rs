@@ -17,6 +17,7 @@ use crate::cluster::Secret;
 use crate::container::{ContainerSpec, Protocol};
 use crate::http_route::BackendProtocol;
 use crate::id::{ContainerId, NetworkId, NodeId, TaskId};
+use crate::join::Join;
 use crate::network::{Ipv6Subnet, NetworkDriver, ParentInterface};
 use crate::node::Role;
 use crate::service::RestartPolicy;
@@ -103,7 +104,7 @@ pub struct AssignedTask {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub virtual_addresses: BTreeMap<IpAddr, IpAddr>,
     /// Containers whose network, pid or ipc namespace or volumes this container shares, by kind.
-    pub joins: BTreeMap<String, ContainerId>,
+    pub joins: BTreeMap<Join, ContainerId>,
     /// Sources of bind mounts that hold data on this node. If one is missing, the container fails.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub existing_paths: BTreeSet<String>,

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{FORMER_MARK, SecretBytes, current_name};
 use super::image::ImagePin;
+use super::join::Join;
 
 /// The configuration of one container.
 ///
@@ -499,16 +500,13 @@ pub enum Sibling {
 impl VolumesFrom {
     /// Returns the key of the other container in
     /// [`AssignedTask::joins`](crate::assignment::AssignedTask::joins).
-    pub fn key(&self) -> String {
+    pub fn key(&self) -> Join {
         let name = match &self.container {
             Sibling::Container(name) | Sibling::Service(name) => name,
         };
-        format!("{VOLUMES_OF}{name}")
+        Join::Volumes(name.clone())
     }
 }
-
-/// Prefix of the keys of containers whose volumes are shared: such a container need not run.
-pub const VOLUMES_OF: &str = "volumes of ";
 
 /// A secret or config, mounted into the container as an in-memory file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

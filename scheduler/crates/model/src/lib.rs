@@ -31,6 +31,7 @@ pub mod go_template;
 pub mod http_route;
 pub mod id;
 pub mod image;
+pub mod join;
 pub mod lease;
 pub mod log_driver;
 pub mod network;

@@ -1,3 +1,4 @@
+use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
 use wharfie_model::task::{DesiredState, Fault};
 use wharfie_model::time::Timestamp;
@@ -78,12 +79,12 @@ fn check_stale_namespace(here: u64, there: Option<(ContainerPhase, u64)>, expect
     let started_at = Timestamp::EPOCH;
     let running = ContainerPhase::Running { pid: 1, started_at };
     let container = |task: &str, phase, network| HostContainer {
-        namespaces: [("network", network)].into(),
+        namespaces: [(Namespace::Network, network)].into(),
         ..host_container(task, phase).unwrap()
     };
     let mut task = shorthand::task("app:1", DesiredState::Running);
     let vpn = wharfie_model::id::ContainerId::new("vpn");
-    task.joins.insert("network".into(), vpn.clone());
+    task.joins.insert(Namespace::Network.into(), vpn.clone());
     let mut observed = Observed::default();
     let app = container("app:1", running, here);
     observed.containers.insert(task.container.clone(), app);

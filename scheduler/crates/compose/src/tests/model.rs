@@ -409,7 +409,7 @@ fn volumes_of_other_containers_and_of_images() {
         .container
         .volumes_from
         .iter()
-        .map(|source| (source.key(), source.read_only))
+        .map(|source| (String::from(source.key()), source.read_only))
         .collect();
     assert_eq!(
         from,

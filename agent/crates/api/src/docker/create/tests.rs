@@ -222,7 +222,7 @@ fn supports_links_devices_and_block_limits() {
     assert_eq!(links, [("other", "db"), ("store", "db")]);
     let from = &spec.volumes_from[0];
     assert_eq!(
-        (from.key().as_str(), from.read_only),
+        (String::from(from.key()).as_str(), from.read_only),
         ("volumes of data", true)
     );
     assert_eq!(spec.vendor_devices, ["nvidia.com/gpu=all"]);
