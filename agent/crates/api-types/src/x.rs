@@ -2,6 +2,8 @@
 
 pub mod build;
 pub mod cluster;
+pub mod container;
+pub mod event;
 pub mod history;
 pub mod host;
 pub mod ingress;

@@ -29,11 +29,12 @@ mod watch;
 
 use std::collections::BTreeMap;
 
+use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::stack::StackSummary;
 
 use super::Context;
 use super::docker::lookup;
-use super::docker::phase::{FreezerState, Phase};
+use super::docker::phase::Phase;
 use super::error::EngineError;
 use crate::response;
 use crate::response::ApiResult;

@@ -7,11 +7,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::AbortHandle;
 use tracing::{debug, warn};
 use wharfie_model::id::ContainerId;
-use wharfie_model::task::Health;
+use wharfie_model::task::{Health, ProbeResult};
 use wharfie_node::host::Run;
-use wharfie_runtime::health::{
-    HealthCheck, HealthMonitor, HealthRecord, Probe, ProbeOutcome, ProbeResult,
-};
+use wharfie_runtime::health::{HealthCheck, HealthMonitor, HealthRecord, Probe, ProbeOutcome};
 use wharfie_runtime::{ContainerError, Containers, ExecRequest};
 use wharfie_sys::clock::Clock;
 use wharfie_sys::if_exists;

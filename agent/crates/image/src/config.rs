@@ -7,13 +7,14 @@
 //! Source: OCI image specification, `config.md`; Docker's additions in
 //! github.com/moby/docker-image-spec, `specs-go/v1/image.go`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 use wharfie_model::container::{HealthTest, Healthcheck};
+pub use wharfie_model::image::ExecutionParameters;
 use wharfie_model::quantity::plural;
 
 use super::digest::{Digest, DigestError};
@@ -34,31 +35,6 @@ pub struct ImageConfig {
     /// Digests of the uncompressed layers, bottom layer first.
     pub diff_ids: Vec<Digest>,
     pub history: Vec<History>,
-}
-
-/// The image's settings for its containers (`config` in the OCI specification). A container's own spec wins.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ExecutionParameters {
-    /// `user`, `uid`, `user:group` or `uid:gid`; empty means root.
-    pub user: String,
-    /// `KEY=VALUE`.
-    pub env: Vec<String>,
-    pub entrypoint: Option<Vec<String>>,
-    pub cmd: Option<Vec<String>>,
-    /// The working directory; empty means `/`.
-    pub working_dir: String,
-    /// `80/tcp`.
-    pub exposed_ports: BTreeSet<String>,
-    /// Paths at which containers get an anonymous volume.
-    pub volumes: BTreeSet<String>,
-    pub labels: BTreeMap<String, String>,
-    /// `SIGTERM`, `15`.
-    pub stop_signal: Option<String>,
-    pub healthcheck: Option<Healthcheck>,
-    /// For the shell form of `RUN` and of health checks; `["/bin/sh", "-c"]` when absent.
-    pub shell: Option<Vec<String>>,
-    pub on_build: Vec<String>,
 }
 
 /// The build step that created a layer, or changed the config only.

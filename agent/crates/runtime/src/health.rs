@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::task::{Health, HealthStatus};
+use wharfie_model::task::{Health, HealthStatus, ProbeResult};
 use wharfie_model::time::Timestamp;
 
 /// Number of probes kept for `inspect`, as in Docker.
@@ -58,16 +58,6 @@ pub enum ProbeOutcome {
     TimedOut,
     /// The program could not be started, with the reason.
     NotRun(String),
-}
-
-/// A probe as `inspect` shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProbeResult {
-    pub started_at: Timestamp,
-    pub finished_at: Timestamp,
-    /// The exit code, or -1 if the probe timed out or could not be started, as in Docker.
-    pub exit_code: i32,
-    pub output: String,
 }
 
 /// The health stored in the container's directory, so that a restarted agent continues from it.

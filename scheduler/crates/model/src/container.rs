@@ -576,6 +576,7 @@ pub struct Hook {
 
 /// A host's defaults for settings that a container leaves unset.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ContainerDefaults {
     pub logging: Logging,
@@ -591,6 +592,7 @@ pub struct ContainerDefaults {
 
 /// The host users and groups that the containers' users and groups are mapped to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UserRemap {
     pub users: IdRange,
     pub groups: IdRange,
@@ -600,6 +602,7 @@ pub struct UserRemap {
 
 /// A range of subordinate ids, as in a line of subuid(5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct IdRange {
     pub first: u32,
     pub count: u32,

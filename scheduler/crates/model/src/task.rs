@@ -304,6 +304,17 @@ pub enum Fault {
     Program,
 }
 
+/// A probe as `inspect` shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ProbeResult {
+    pub started_at: Timestamp,
+    pub finished_at: Timestamp,
+    /// The exit code, or -1 if the probe timed out or could not be started, as in Docker.
+    pub exit_code: i32,
+    pub output: String,
+}
+
 /// The result of the health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

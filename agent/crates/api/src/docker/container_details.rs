@@ -13,16 +13,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use scheduler::state::State;
-use serde::{Deserialize, Serialize};
-use wharfie_image::ExecutionParameters;
-use wharfie_model::container::{ContainerDefaults, MountSource};
+use wharfie_api_types::x::container::{ContainerDetails, FreezerState, ImageDetails};
+use wharfie_model::container::MountSource;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::task::TaskState;
-use wharfie_runtime::health::ProbeResult;
 use wharfie_sys::disk_usage;
 
 use super::lookup::{self, ContainerRef};
-use super::phase::{FreezerState, Phase};
+use super::phase::Phase;
 use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
@@ -33,40 +31,6 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for other nodes' responses when they have to measure every container's files.
 const DISK_USAGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct ContainerDetails {
-    pub(crate) freezer: FreezerState,
-    /// `None` if the image has been removed.
-    pub(crate) image: Option<ImageDetails>,
-    /// The container's directory; empty if it does not exist yet.
-    pub(crate) directory: String,
-    /// The directory with the files that the container has changed.
-    pub(crate) writable_layer: String,
-    pub(crate) log_path: String,
-    /// Names of anonymous volumes by target, including the volumes from `volumes_from`.
-    pub(crate) anonymous_volumes: BTreeMap<String, String>,
-    /// Data directories of the container's volumes, by volume name.
-    pub(crate) volume_paths: BTreeMap<String, String>,
-    /// IDs of the exec instances that have not exited.
-    pub(crate) execs: Vec<String>,
-    /// The latest results of the health check.
-    pub(crate) probes: Vec<ProbeResult>,
-    /// Bytes written to the root file system; only with [`Sizes::Counted`].
-    pub(crate) written_bytes: u64,
-    /// The host's defaults for container settings.
-    pub(crate) defaults: ContainerDefaults,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct ImageDetails {
-    pub(crate) id: String,
-    pub(crate) defaults: ExecutionParameters,
-    /// Total unpacked size of all layers, in bytes.
-    pub(crate) size: u64,
-}
 
 /// Whether to measure the bytes that containers have written. Measuring is slow, so clients must
 /// opt in.

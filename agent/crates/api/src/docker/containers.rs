@@ -12,6 +12,7 @@ use scheduler::state::State;
 use wharfie_api_types::docker::config::CreateBody;
 use wharfie_api_types::docker::container::{ContainerCreated, ContainerSummary};
 use wharfie_api_types::docker::inspect::ContainerInspect;
+use wharfie_api_types::x::container::ContainerDetails;
 use wharfie_host::is_docker_socket;
 use wharfie_image::{Image, Platform};
 use wharfie_model::container::MountSource;
@@ -20,7 +21,7 @@ use wharfie_model::service::ServiceSpec;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 
-use super::container_details::{self, ContainerDetails, Sizes, phase_of};
+use super::container_details::{self, Sizes, phase_of};
 use super::create::{self, CreateEnv, service};
 use super::data_checks;
 use super::inspect::{self, View};

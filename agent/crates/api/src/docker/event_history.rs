@@ -26,6 +26,7 @@ use serde::Deserialize;
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use wharfie_api_types::x::event::{Event, EventSource, EventType};
 use wharfie_image::Image;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
@@ -35,10 +36,8 @@ use wharfie_sys::tasks;
 use crate::docker::lookup::ContainerRef;
 
 mod diff;
-mod event;
 
 use diff::diff;
-pub(crate) use event::{Event, EventSource, EventType};
 
 /// Number of events retained. Docker keeps 256, which an update of fifty services exceeds. Each
 /// event takes half a kilobyte.
@@ -56,6 +55,19 @@ const SAVED: LogLimits = LogLimits {
     file_bytes: 512 * 1024,
     file_duration: Duration::MAX,
 };
+
+/// Creates an event that only this node knows about.
+fn handler_event(
+    kind: EventType,
+    action: &str,
+    actor: &str,
+    attributes: BTreeMap<String, String>,
+) -> Event {
+    Event {
+        source: EventSource::Handler,
+        ..Event::of_state(wall_time(), kind, action, actor, attributes)
+    }
+}
 
 /// An event stored as JSON, because container labels need many small allocations and are rarely
 /// read.
@@ -386,18 +398,13 @@ impl Events {
         let mut attributes = diff::container_attributes(state, &container.task, &container.service);
         attributes.extend(more_attributes.map(|(key, value)| (key.to_owned(), value)));
         let id = container.id.as_str();
-        self.publish(Event::of_handler(
-            EventType::Container,
-            action,
-            id,
-            attributes,
-        ));
+        self.publish(handler_event(EventType::Container, action, id, attributes));
     }
 
     /// Publishes a prune event with the number of bytes reclaimed.
     pub(crate) fn pruned(&self, kind: EventType, reclaimed: u64) {
         let attributes = BTreeMap::from([("reclaimed".to_owned(), reclaimed.to_string())]);
-        self.publish(Event::of_handler(kind, "prune", "", attributes));
+        self.publish(handler_event(kind, "prune", "", attributes));
     }
 
     /// Publishes `create` for an image produced by a build or commit, and `tag` for each of its
@@ -414,12 +421,7 @@ impl Events {
     /// known.
     pub(crate) fn image(&self, actor: &str, name: &str, action: &str) {
         let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
-        self.publish(Event::of_handler(
-            EventType::Image,
-            action,
-            actor,
-            attributes,
-        ));
+        self.publish(handler_event(EventType::Image, action, actor, attributes));
     }
 }
 

@@ -16,17 +16,17 @@ use wharfie_api_types::docker::container::{
 use wharfie_api_types::docker::inspect::{
     ContainerInspect, ContainerNode, ContainerState, GraphDriver, Health, HealthProbe,
 };
+use wharfie_api_types::x::container::{ContainerDetails, ImageDetails};
 use wharfie_model::container::{ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode};
 use wharfie_model::node::Node;
 use wharfie_model::service::inherited_labels;
+use wharfie_model::task::ProbeResult;
 use wharfie_runtime::apparmor;
-use wharfie_runtime::health::ProbeResult;
 use wharfie_sys::time_format::{rfc3339, rfc3339_or_never, unix_seconds};
 
 use self::host_config::host_config;
 use self::network_settings::{describe_networks, network_settings};
 use self::view::{container_spec, create_request};
-use super::container_details::{ContainerDetails, ImageDetails};
 use super::lookup::ContainerRef;
 use super::phase::{Phase, known_health};
 use super::swarm_labels::task_labels;

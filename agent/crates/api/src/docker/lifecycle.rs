@@ -12,6 +12,7 @@ use scheduler::control_plane::{Command, CommandError};
 use scheduler::reconcile::place::unschedulable;
 use scheduler::reconcile::{data, slot};
 use scheduler::state::State;
+use wharfie_api_types::x::container::FreezerState;
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::node::NodeState;
 use wharfie_model::service::ServiceMode;
@@ -20,7 +21,7 @@ use wharfie_runtime::spec::parse_signal;
 
 use super::container_details::{phase, phase_of};
 use super::lookup::{self, ContainerRef};
-use super::phase::{FreezerState, Phase};
+use super::phase::Phase;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response;

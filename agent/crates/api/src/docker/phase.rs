@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use scheduler::state::State;
-use serde::{Deserialize, Serialize};
+use wharfie_api_types::x::container::FreezerState;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_syntax::human;
@@ -16,16 +16,6 @@ pub(crate) enum Phase {
     Restarting,
     Removing,
     Exited,
-}
-
-/// The state of a container's cgroup freezer, known only to its host. Docker calls a frozen container
-/// paused.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum FreezerState {
-    #[default]
-    Thawed,
-    Frozen,
 }
 
 impl Phase {

@@ -8,6 +8,8 @@ use scheduler::state::State;
 use wharfie_api_types::docker::usage::{
     ContainersPruned, ImagesPruned, NetworksPruned, VolumesPruned,
 };
+use wharfie_api_types::x::container::FreezerState;
+use wharfie_api_types::x::event::EventType;
 use wharfie_image::{ContainerUse, ImageId, Prune};
 use wharfie_model::network::Network;
 use wharfie_model::task::DesiredState;
@@ -17,9 +19,8 @@ use wharfie_sys::time_format;
 
 use super::container_details::{self, Sizes};
 use super::create::DEFAULT_NETWORK;
-use super::event_history::EventType;
 use super::lookup::ContainerRef;
-use super::phase::{FreezerState, Phase};
+use super::phase::Phase;
 use super::{images as img, inspect, lifecycle, lookup, networks as net, usage, volumes as vol};
 use crate::Context;
 use crate::error::{EngineError, bad_request};

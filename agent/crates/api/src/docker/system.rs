@@ -8,6 +8,7 @@ use wharfie_api_types::docker::system::{
     AddressPool, AuthConfig, AuthResponse, Component, FirewallBackend, PlatformName, Plugins,
     RegistryConfig, RegistryIndex, Runtime, SystemInfo, SystemVersion,
 };
+use wharfie_api_types::x::container::FreezerState;
 use wharfie_host::monitoring::TextFormat;
 use wharfie_image::{Credentials, ImageError, RegistryError};
 use wharfie_runtime::cdi;
@@ -17,7 +18,7 @@ use wharfie_sys::host_network;
 use wharfie_sys::time_format;
 
 use super::create::OWN_RUNTIME;
-use super::phase::{FreezerState, Phase};
+use super::phase::Phase;
 use super::{API_VERSION, ENGINE_VERSION, MIN_API_VERSION, lookup, swarm};
 use crate::Context;
 use crate::error::EngineError;

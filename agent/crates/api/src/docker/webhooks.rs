@@ -28,6 +28,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
+use wharfie_api_types::x::event::{Event, EventSource};
 use wharfie_compose::settings::Webhook;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
@@ -36,7 +37,6 @@ use wharfie_sys::http_client;
 use wharfie_sys::time_format::unix_seconds;
 
 use self::signature::SigningKey;
-use super::event_history::{Event, EventSource};
 use super::events;
 use crate::Context;
 use crate::filters::Filters;

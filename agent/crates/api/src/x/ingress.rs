@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use scheduler::assignment::{ServedRoute, given_certificate, served_routes};
 use scheduler::reconcile::slot;
 use scheduler::state::State;
+use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::ingress::{CertificateStatus, IngressStatus, RouteStatus};
 use wharfie_ingress::{check_certificate, preference};
 use wharfie_model::http_route::{HttpRoute, RouteTls};
@@ -20,7 +21,6 @@ use crate::Context;
 use crate::docker::container_details::{self, Sizes};
 use crate::docker::lifecycle::wait_for_state;
 use crate::docker::lookup;
-use crate::docker::phase::FreezerState;
 use crate::error::EngineError;
 use crate::response::{self, ApiResult};
 

@@ -11,14 +11,13 @@ use std::sync::Arc;
 use nix::libc::{SIGKILL, SIGTERM};
 use scheduler::assignment::{filled_container, labels};
 use scheduler::state::State;
+use wharfie_api_types::x::event::{Event, EventType};
 use wharfie_model::container::MountSource;
 use wharfie_model::id::NetworkId;
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_runtime::spec::parse_signal;
-
-use super::event::{Event, EventType};
 
 /// Returns the events between two states, in chronological order.
 pub(super) fn diff(before: &State, after: &State) -> Vec<Event> {

@@ -9,10 +9,9 @@
 
 use std::fmt;
 
+use wharfie_api_types::x::event::Event;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::time_format;
-
-use crate::docker::event_history::Event;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {

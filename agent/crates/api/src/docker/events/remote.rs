@@ -10,11 +10,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
+use wharfie_api_types::x::event::{Event, EventSource};
 use wharfie_model::id::NodeId;
 use wharfie_sys::tasks;
 
 use crate::Context;
-use crate::docker::event_history::{Event, EventSource};
 use crate::proxy;
 use crate::proxy::{NodeSubscription, SubscriptionEvent};
 use crate::response;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use scheduler::state::State;
 use wharfie_api_types::docker::config::CreateBody;
+use wharfie_api_types::x::container::ContainerDetails;
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::time::Timestamp;
 
-use crate::docker::container_details::ContainerDetails;
 use crate::docker::lookup::ContainerRef;
 use crate::docker::phase::Phase;
 

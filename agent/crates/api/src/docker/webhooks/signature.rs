@@ -10,9 +10,8 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ring::hmac;
+use wharfie_api_types::x::event::Event;
 use wharfie_model::sha256::Sha256;
-
-use crate::docker::event_history::Event;
 
 /// The conventional prefix of a base64-encoded secret. Any other string is used as the secret
 /// verbatim.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use scheduler::state::State;
 use serde::Serialize;
+use wharfie_api_types::x::event::{Event, EventType};
 use wharfie_model::content::FORMER_MARK;
 use wharfie_model::node::Node;
 use wharfie_model::rollout::RolloutPhase;
@@ -17,7 +18,6 @@ use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::time::Timestamp;
 
 use crate::docker::content_kind::ContentKind;
-use crate::docker::event_history::event::{Event, EventType};
 use crate::docker::service_name::ServiceName;
 
 type Attributes = BTreeMap<String, String>;

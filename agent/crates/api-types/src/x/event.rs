@@ -1,35 +1,48 @@
-//! An event as the node records it, in memory and on disk.
+//! Events as a node stores them and sends them to managers. Clients receive them as
+//! [`EventMessage`](crate::docker::event::EventMessage).
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::time::Timestamp;
-use wharfie_sys::clock::wall_time;
 
+/// A line of `GET /x/host/events`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum HostEventLine {
+    /// The first line: the past events.
+    Past(Vec<Event>),
+    /// Every later line: a new event.
+    Live(Event),
+}
+
+/// Something that happened to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Event {
-    pub(crate) source: EventSource,
-    pub(crate) at: Timestamp,
-    pub(crate) kind: EventType,
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Event {
+    pub source: EventSource,
+    pub at: Timestamp,
+    pub kind: EventType,
     /// `start`, `health_status: healthy`, `exec_start: ls`.
-    pub(crate) action: String,
+    pub action: String,
     /// The object's ID, or the name for a volume.
-    pub(crate) actor: String,
+    pub actor: String,
     /// Event attributes, including a container's labels.
-    pub(crate) attributes: BTreeMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
     /// The first replicated state version that reflects the event; 0 for events from a handler or a
     /// worker.
     #[serde(default)]
-    pub(crate) version: u64,
+    pub version: u64,
     /// The version up to which all events have been published as of this event. Several events may
     /// share a version.
     #[serde(default)]
-    pub(crate) complete_version: u64,
+    pub complete_version: u64,
 }
 
 impl Event {
     /// Creates an event that every manager derives from the state.
-    pub(super) fn of_state(
+    pub fn of_state(
         at: Timestamp,
         kind: EventType,
         action: &str,
@@ -47,24 +60,13 @@ impl Event {
             complete_version: 0,
         }
     }
-
-    pub(super) fn of_handler(
-        kind: EventType,
-        action: &str,
-        actor: &str,
-        attributes: BTreeMap<String, String>,
-    ) -> Self {
-        Self {
-            source: EventSource::Handler,
-            ..Self::of_state(wall_time(), kind, action, actor, attributes)
-        }
-    }
 }
 
 /// The part of a node that produced an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum EventSource {
+pub enum EventSource {
     /// A state change. Every manager produces the same event.
     State,
     /// A handler. Only the handler's node knows about the event.
@@ -73,8 +75,9 @@ pub(crate) enum EventSource {
 
 /// The type of the object that an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum EventType {
+pub enum EventType {
     Builder,
     Config,
     Container,
@@ -87,7 +90,7 @@ pub(crate) enum EventType {
 }
 
 impl EventType {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Builder => "builder",
             Self::Config => "config",
@@ -102,7 +105,7 @@ impl EventType {
     }
 
     /// Returns the Docker scope. Swarm objects belong to the whole cluster.
-    pub(crate) fn scope(self) -> &'static str {
+    pub fn scope(self) -> &'static str {
         match self {
             Self::Builder | Self::Container | Self::Image | Self::Network | Self::Volume => "local",
             Self::Config | Self::Node | Self::Secret | Self::Service => "swarm",

@@ -1,0 +1,56 @@
+//! The response of `GET /x/host/containers`: container details that only the container's host knows.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use wharfie_model::container::ContainerDefaults;
+use wharfie_model::image::ExecutionParameters;
+use wharfie_model::task::ProbeResult;
+
+/// The details of a container that are not in the cluster's state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ContainerDetails {
+    pub freezer: FreezerState,
+    /// `None` if the image has been removed.
+    pub image: Option<ImageDetails>,
+    /// The container's directory; empty if it does not exist yet.
+    pub directory: String,
+    /// The directory with the files that the container has changed.
+    pub writable_layer: String,
+    pub log_path: String,
+    /// Names of anonymous volumes by target, including the volumes from `volumes_from`.
+    pub anonymous_volumes: BTreeMap<String, String>,
+    /// Data directories of the container's volumes, by volume name.
+    pub volume_paths: BTreeMap<String, String>,
+    /// IDs of the exec instances that have not exited.
+    pub execs: Vec<String>,
+    /// The latest results of the health check.
+    pub probes: Vec<ProbeResult>,
+    /// Bytes written to the root file system; only if the request has the `size` parameter.
+    pub written_bytes: u64,
+    /// The host's defaults for container settings.
+    pub defaults: ContainerDefaults,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ImageDetails {
+    pub id: String,
+    pub defaults: ExecutionParameters,
+    /// Total unpacked size of all layers, in bytes.
+    pub size: u64,
+}
+
+/// The state of a container's cgroup freezer, known only to its host. Docker calls a frozen container
+/// paused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum FreezerState {
+    #[default]
+    Thawed,
+    Frozen,
+}
