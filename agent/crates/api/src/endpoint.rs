@@ -7,11 +7,13 @@
 //!
 //! The tables are in [`docker`] and [`x`]. A declaration does not compile until every part of its policy is decided, and
 //! [`route`](crate::route) does not compile until the endpoint has a handler. The table of `/x/` also names the request and
-//! response bodies, from which a test generates `docs/reference/openapi.json`.
+//! response bodies. [`typed`](crate::typed) checks the handlers against them, and a test generates
+//! `docs/reference/openapi.json` from them.
 //!
 //! The API socket, the gateway and the peer port all use this parser, so a request is always authorized as the same
 //! endpoint that serves it. No other module looks at the path of an API request.
 
+pub(crate) mod body;
 mod declare;
 mod docker;
 #[cfg(test)]

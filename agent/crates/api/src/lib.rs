@@ -68,6 +68,7 @@ mod server;
 mod socket;
 mod sorted;
 mod startup;
+mod typed;
 pub mod ui;
 mod upload;
 mod version;

@@ -19,7 +19,7 @@ use super::error::EngineError;
 use super::request::ApiRequest;
 
 /// The result of a handler.
-pub(super) type ApiResult = Result<Response<Body>, EngineError>;
+pub(super) type ApiResult<T = Response<Body>> = Result<T, EngineError>;
 
 /// Number of stream chunks buffered for a slow client. When the queue is full, the handler waits.
 const CHUNK_QUEUE_LEN: usize = 32;

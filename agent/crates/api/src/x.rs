@@ -29,6 +29,7 @@ mod watch;
 
 use std::collections::BTreeMap;
 
+use scheduler::why::Why;
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_api_types::x::stack::StackSummary;
 
@@ -36,21 +37,21 @@ use super::Context;
 use super::docker::lookup;
 use super::docker::phase::Phase;
 use super::error::EngineError;
-use crate::response;
+use crate::endpoint::body::{Empty, Json};
 use crate::response::ApiResult;
 
 /// `POST /x/host/shutdown`
-async fn shut_down_host(context: &Context) -> ApiResult {
+async fn shut_down_host(context: &Context) -> ApiResult<Empty> {
     context.host_shutdown.handing_over.cancel();
     context.host_shutdown.stopped.cancelled().await;
-    response::empty(http::StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 /// `GET /x/stacks/{name}/why/{service}`
-fn why(context: &Context, stack: &str, service: &str) -> ApiResult {
+fn why(context: &Context, stack: &str, service: &str) -> ApiResult<Json<Why>> {
     let state = context.state();
     match scheduler::why::of(&state, stack, service) {
-        Some(why) => response::json(&why),
+        Some(why) => Ok(Json(why)),
         None => Err(EngineError::NotFound(format!(
             "stack {stack} has no service {service}"
         ))),
@@ -58,7 +59,7 @@ fn why(context: &Context, stack: &str, service: &str) -> ApiResult {
 }
 
 /// `GET /x/stacks`
-fn list(context: &Context) -> ApiResult {
+fn list(context: &Context) -> ApiResult<Json<Vec<StackSummary>>> {
     let state = context.state();
     let mut stacks: BTreeMap<String, StackSummary> = BTreeMap::new();
     for container in lookup::containers(&state) {
@@ -81,7 +82,7 @@ fn list(context: &Context) -> ApiResult {
         };
         *summary.containers.entry(phase.to_owned()).or_default() += 1;
     }
-    response::json(&stacks.into_values().collect::<Vec<_>>())
+    Ok(Json(stacks.into_values().collect::<Vec<_>>()))
 }
 
 fn config_files_of(container: &lookup::ContainerRef) -> Vec<String> {

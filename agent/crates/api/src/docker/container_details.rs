@@ -21,8 +21,8 @@ use wharfie_sys::disk_usage;
 
 use super::lookup::{self, ContainerRef};
 use super::phase::Phase;
+use crate::endpoint::body::Json;
 use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
 use crate::{Context, proxy};
 
@@ -98,13 +98,18 @@ pub(crate) async fn of_one(
 }
 
 /// `GET /x/host/containers?size=`, for managers: the details of this node's containers.
-pub(crate) async fn host_containers(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(crate) async fn host_containers(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<DetailsByContainer>> {
     let containers = lookup::containers(&context.state());
     let local: Vec<&ContainerRef> = containers
         .iter()
         .filter(|container| container.task.node.as_ref() == Some(&context.node))
         .collect();
-    response::json(&of_local(context, &local, Sizes::requested(request)).await)
+    Ok(Json(
+        of_local(context, &local, Sizes::requested(request)).await,
+    ))
 }
 
 async fn fetch(

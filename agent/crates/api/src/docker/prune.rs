@@ -23,6 +23,7 @@ use super::lookup::ContainerRef;
 use super::phase::Phase;
 use super::{images as img, inspect, lifecycle, lookup, networks as net, usage, volumes as vol};
 use crate::Context;
+use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
 use crate::filters::Filters;
 use crate::request::ApiRequest;
@@ -69,7 +70,11 @@ fn is_stopped(state: &State, container: &ContainerRef) -> bool {
 }
 
 /// `GET /x/unused/{kind}?filters=`: the names of the objects that `prune` would remove.
-pub(crate) async fn preview(context: &Context, request: &ApiRequest, kind: &str) -> ApiResult {
+pub(crate) async fn preview(
+    context: &Context,
+    request: &ApiRequest,
+    kind: &str,
+) -> ApiResult<Json<Vec<String>>> {
     let state = context.state();
     let names: Vec<String> = match kind {
         "containers" => (unused_containers(&state, request)?.iter())
@@ -98,7 +103,7 @@ pub(crate) async fn preview(context: &Context, request: &ApiRequest, kind: &str)
         }
         _ => return Err(EngineError::NoRoute),
     };
-    response::json(&names)
+    Ok(Json(names))
 }
 
 fn unused_containers(

@@ -39,6 +39,7 @@ use crate::endpoint::SwarmEndpoint;
 use crate::error::EngineError;
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
+use crate::typed::ResponseBody as _;
 use crate::x;
 
 pub(super) use self::cluster::{info, ping_status};
@@ -65,7 +66,9 @@ async fn handle(context: Arc<Context>, request: ApiRequest, endpoint: SwarmEndpo
         E::ListNodes => nodes::list(&context, &request),
         E::InspectNode { id } => nodes::inspect(&context, id),
         E::UpdateNode { id } => nodes::update(&context, request, id).await,
-        E::DeleteNode { id } => x::cluster::remove(&context, &request, id).await,
+        E::DeleteNode { id } => x::cluster::remove(&context, &request, id)
+            .await?
+            .into_response(),
         E::ListServices => services::list(&context, &request),
         E::CreateService => change::create(&context, request).await,
         E::InspectService { id } => services::inspect(&context, &request, id),

@@ -84,6 +84,21 @@ macro_rules! described_endpoints {
             )+}
         }
 
+        // The block keeps the struct's name from clashing with other groups.
+        const _: () = {
+            #[allow(non_snake_case)]
+            pub(crate) struct BodiesByVariant {$(
+                pub(crate) $variant: super::body::Bodies<$request, $response>,
+            )+}
+
+            impl $group {
+                /// The types of each endpoint's bodies, in a field that is named like its variant.
+                pub(crate) const BODIES: BodiesByVariant = BodiesByVariant {$(
+                    $variant: super::body::Bodies(std::marker::PhantomData),
+                )+};
+            }
+        };
+
         #[cfg(test)]
         impl $group {
             pub(super) const OPERATIONS: &[super::openapi::Operation] = &[$(

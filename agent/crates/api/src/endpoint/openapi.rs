@@ -3,7 +3,6 @@
 //! Run the test with `WHARFIE_GENERATE=1` to rewrite the file. Doc comments of endpoints and of their types become
 //! descriptions, so editing such a comment changes the file too.
 
-use std::marker::PhantomData;
 use std::path::Path;
 
 use schemars::generate::SchemaSettings;
@@ -11,6 +10,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use wharfie_api_types::docker::ErrorResponse;
 
+use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log};
 use super::tests::resolve;
 use super::{
     Access, ClusterEndpoint, DataEndpoint, Endpoint, HostEndpoint, StackEndpoint, ViewEndpoint,
@@ -38,21 +38,6 @@ pub(super) trait Content {
     /// Returns the media types and their schemas, or `None` if there is no body.
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value>;
 }
-
-/// No body.
-pub(super) struct Empty;
-/// One JSON value.
-pub(super) struct Json<T>(PhantomData<T>);
-/// One JSON value, with the status 201.
-pub(super) struct Created<T>(PhantomData<T>);
-/// One JSON value per line.
-pub(super) struct Lines<T>(PhantomData<T>);
-/// One JSON value per line, labeled as plain JSON like Docker's build output.
-pub(super) struct BuildLines<T>(PhantomData<T>);
-/// A tar archive.
-pub(super) struct Archive;
-/// Container output in Docker's stream format.
-pub(super) struct Log;
 
 impl Content for Empty {
     const STATUS: u16 = 204;

@@ -1,35 +1,35 @@
 //! The endpoints that Docker lacks: `/x/` and the files of the web UI. [`described_endpoints`] explains the notation.
 
-// Only the OpenAPI generator, which is a test, uses the types of the bodies.
-#[cfg(test)]
-use {
-    super::openapi::{Archive, BuildLines, Created, Empty, Json, Lines, Log},
-    scheduler::control_plane::command::{ClusterUpdate, NodeUpdate},
-    scheduler::reconcile::data::survey::Listing,
-    scheduler::status::StackStatus,
-    scheduler::why::Why,
-    serde_json::Value,
-    wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles},
-    wharfie_api_types::x::cluster::{
-        CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
-        LockRequest, Restored, RotateRequest, Tokens, TokensRequest,
-    },
-    wharfie_api_types::x::history::{HistoryAnswer, NodeSeries},
-    wharfie_api_types::x::host::{NodeActivity, ReadRequest},
-    wharfie_api_types::x::ingress::IngressStatus,
-    wharfie_api_types::x::job::{JobRequested, JobSummary},
-    wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView},
-    wharfie_api_types::x::overview::OverviewChange,
-    wharfie_api_types::x::stack::{
-        Accepted, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer, RunCreated,
-        RunRequest, ServicesRequest, StackSummary,
-    },
-    wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView},
-    wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest},
-    wharfie_build_input::BuildRequest,
-    wharfie_model::run::FormerContainer,
-};
+use std::collections::BTreeMap;
 
+use scheduler::control_plane::command::{ClusterUpdate, NodeUpdate};
+use scheduler::reconcile::data::survey::Listing;
+use scheduler::status::StackStatus;
+use scheduler::why::Why;
+use wharfie_api_types::x::build::{BuildEvent, ContextListing, MissingFiles};
+use wharfie_api_types::x::cluster::{
+    CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
+    LockRequest, Restored, RotateRequest, Tokens, TokensRequest,
+};
+use wharfie_api_types::x::container::ContainerDetails;
+use wharfie_api_types::x::event::HostEventLine;
+use wharfie_api_types::x::history::{HistoryAnswer, NodeSeries};
+use wharfie_api_types::x::host::{NodeActivity, ReadRequest};
+use wharfie_api_types::x::ingress::IngressStatus;
+use wharfie_api_types::x::job::{JobRequested, JobSummary};
+use wharfie_api_types::x::node::{NodeRemoved, NodeView, TaskView};
+use wharfie_api_types::x::overview::OverviewChange;
+use wharfie_api_types::x::stack::{
+    Accepted, DeployRequest, DeploymentSummary, DownRequest, FormerLog, PlanAnswer, RunCreated,
+    RunRequest, ServicesRequest, StackSummary,
+};
+use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
+use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
+use wharfie_build_input::BuildRequest;
+use wharfie_model::id::ContainerId;
+use wharfie_model::run::FormerContainer;
+
+use super::body::{Archive, BuildLines, Created, Empty, Json, Lines, Log};
 use super::declare::{described_endpoints, endpoints};
 
 endpoints! {
@@ -364,11 +364,11 @@ described_endpoints! {
         /// Returns the details of this host's containers, by container ID.
         Containers = GET "/x/host/containers",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
-            query: [size], request: Empty, response: Json<Value>;
+            query: [size], request: Empty, response: Json<BTreeMap<ContainerId, ContainerDetails>>;
         /// Streams the events of this host's handlers. The first line is a list of past events.
         Events = GET "/x/host/events",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,
-            request: Empty, response: Lines<Value>;
+            request: Empty, response: Lines<HostEventLine>;
         /// Returns the resource usage of this host and its containers over time.
         History = GET "/x/host/history",
             state: None, node: Receiver, token: Deny, session: Deny, peer: Allow,

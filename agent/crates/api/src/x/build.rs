@@ -4,6 +4,7 @@
 //! The build is canceled when the client disconnects.
 
 use std::io;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,16 +25,21 @@ use wharfie_sys::tasks;
 
 use super::login;
 use crate::Context;
+use crate::endpoint::body::{BuildLines, Json};
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
+use crate::typed::{self, JsonRequest};
 use crate::upload::Upload;
 
 /// Interval between keepalive (empty) lines, which detect that the client's machine is gone and
 /// stop firewalls from dropping the idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(super) async fn build(context: Arc<Context>, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn build(
+    context: Arc<Context>,
+    mut request: JsonRequest<BuildRequest>,
+) -> ApiResult<BuildLines<BuildEvent>> {
     let logins = login::of_request(&request)?;
     let wanted = BuildRequest {
         logins,
@@ -44,12 +50,16 @@ pub(super) async fn build(context: Arc<Context>, mut request: ApiRequest) -> Api
     let kept = context.builder.keep_client_files(&wanted);
     let kept = kept.map_err(|error| bad_request(error.to_string()))?;
     let building = builds(&context, wanted, kept);
-    Ok(stream_build(context, building, line, cancel))
+    let response = stream_build(context, building, line, cancel);
+    Ok(BuildLines(response, PhantomData))
 }
 
 /// `POST /x/build/contexts`: lists the files of a remote machine's context that the node lacks. The
 /// client holds the node's copy until it closes the response.
-pub(super) async fn open_context(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn open_context(
+    context: &Context,
+    mut request: JsonRequest<ContextListing>,
+) -> ApiResult<BuildLines<MissingFiles>> {
     let ContextListing { key, entries } = request.json_exact().await?;
     let copy = context.builder.client_files(&key).await.map_err(unusable)?;
     let compared = tasks::blocking::<_, io::Error>(move || {
@@ -62,13 +72,13 @@ pub(super) async fn open_context(context: &Context, mut request: ApiRequest) -> 
         directory: copy.files(),
         paths,
     };
-    let (body_tx, response) = response::stream("application/json");
+    let (body_tx, response) = typed::build_lines();
     tasks::spawn(async move {
-        let mut line = response::json_line(&missing);
-        while body_tx.send(line).await.is_ok() {
-            line = tokio::select! {
+        let mut sent = body_tx.send(&missing).await;
+        while sent.is_ok() {
+            sent = tokio::select! {
                 () = body_tx.closed() => break,
-                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => Bytes::from_static(b"\r\n"),
+                () = tokio::time::sleep(KEEPALIVE_INTERVAL) => body_tx.send_keepalive().await,
             };
         }
         drop(copy);
@@ -77,14 +87,18 @@ pub(super) async fn open_context(context: &Context, mut request: ApiRequest) -> 
 }
 
 /// `PUT /x/build/contexts/{id}`: receives an archive of the missing files.
-pub(super) async fn receive(context: &Context, mut request: ApiRequest, id: &str) -> ApiResult {
+pub(super) async fn receive(
+    context: &Context,
+    mut request: ApiRequest,
+    id: &str,
+) -> ApiResult<Json<()>> {
     let copy = context.builder.open_client_files(id);
     let copy = copy.ok_or_else(|| EngineError::NotFound(format!("no context {id} is open")))?;
     let body = SyncIoBridge::new(Upload::new(request.take_body()));
     let unpacked = tasks::spawn_blocking(move || unpack_files(body, &copy.files())).await;
     let unpacked = unpacked.map_err(|error| EngineError::Internal(error.to_string()))?;
     unpacked.map_err(|error| bad_request(error.to_string()))?;
-    response::json(&())
+    Ok(Json(()))
 }
 
 fn unusable(error: io::Error) -> EngineError {

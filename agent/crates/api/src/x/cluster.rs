@@ -6,8 +6,8 @@ use http::StatusCode;
 use scheduler::control_plane::command::{ClusterUpdate, Command, Force, NodeUpdate, Reply};
 use scheduler::control_plane::find_node;
 use wharfie_api_types::x::cluster::{
-    ClusterInfo, InitRequest, JoinRequest, LeaveRequest, LockAnswer, LockRequest, RotateRequest,
-    Tokens, TokensRequest,
+    CaView, ClusterInfo, InitRequest, JoinRequest, JoinResponse, LeaveRequest, LockAnswer,
+    LockRequest, RotateRequest, Tokens, TokensRequest,
 };
 use wharfie_api_types::x::node::{ManagerStatus, NodeRemoved, NodeView, TaskView};
 use wharfie_cluster::ClusterError;
@@ -21,26 +21,27 @@ use wharfie_sys::time_format;
 use super::{cluster_backup, ui_tokens};
 use crate::Context;
 use crate::endpoint::ClusterEndpoint;
+use crate::endpoint::body::{Created, Empty, Json};
 use crate::error::EngineError;
 use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
+use crate::typed::{JsonRequest, dispatch};
 
 pub(crate) async fn route(
     context: Arc<Context>,
-    mut request: ApiRequest,
+    request: ApiRequest,
     endpoint: ClusterEndpoint,
 ) -> ApiResult {
     use ClusterEndpoint as E;
-    match &endpoint {
-        E::Info => response::json(&cluster_info(&context)),
+    dispatch! { endpoint, request;
+        E::Info => Ok(Json(cluster_info(&context))),
         E::Init => init(&context, request).await,
         E::Join => join(&context, request).await,
         E::Leave => leave(&context, request).await,
         E::Recover => {
             context.membership.force_new_cluster()?;
-            response::empty(StatusCode::NO_CONTENT)
-        }
+            Ok(Empty)
+        },
         E::JoinTokens => tokens(&context, request).await,
         E::InspectCa => ca(&context),
         E::RotateCa => {
@@ -48,20 +49,20 @@ pub(crate) async fn route(
             require_cluster(&context)?;
             ca_rotation::rotate(&context.manager, &body).await?;
             ca(&context)
-        }
+        },
         E::UpdateSettings => {
             let update: ClusterUpdate = request.json().await?;
             require_cluster(&context)?;
             context.command(Command::UpdateCluster { update }).await?;
-            response::empty(StatusCode::NO_CONTENT)
-        }
-        E::Lock => response::json(&lock(&context, request.json().await?).await?),
+            Ok(Empty)
+        },
+        E::Lock => Ok(Json(lock(&context, request.json().await?).await?)),
         E::Backup => cluster_backup::download(context, &request),
         E::OmittedFromBackup => cluster_backup::omitted(&context),
         E::Restore => cluster_backup::restore(&context, request).await,
-        E::ListNodes => response::json(&nodes(&context)),
-        E::InspectNode { node } => response::json(&node_view(&context, node)?),
-        E::NodeTasks { node } => response::json(&tasks(&context, node)?),
+        E::ListNodes => Ok(Json(nodes(&context))),
+        E::InspectNode { node } => Ok(Json(node_view(&context, node)?)),
+        E::NodeTasks { node } => Ok(Json(tasks(&context, node)?)),
         E::UpdateNode { node } => update(&context, request, node).await,
         E::DeleteNode { node } => remove(&context, &request, node).await,
         E::CreateToken => ui_tokens::create(&context, request).await,
@@ -132,19 +133,25 @@ fn cluster_info(context: &Context) -> ClusterInfo {
     cluster_info
 }
 
-async fn init(context: &Context, mut request: ApiRequest) -> ApiResult {
+async fn init(
+    context: &Context,
+    mut request: JsonRequest<InitRequest>,
+) -> ApiResult<Created<Tokens>> {
     let body: InitRequest = request.json().await?;
     let tokens = context.membership.init(&context.manager, &body).await?;
-    response::json_with_status(StatusCode::CREATED, &tokens)
+    Ok(Created(tokens))
 }
 
-async fn join(context: &Context, mut request: ApiRequest) -> ApiResult {
+async fn join(
+    context: &Context,
+    mut request: JsonRequest<JoinRequest>,
+) -> ApiResult<Json<JoinResponse>> {
     let body: JoinRequest = request.json().await?;
     let joined = context.membership.join(&context.manager, &body).await?;
-    response::json(&joined)
+    Ok(Json(joined))
 }
 
-async fn leave(context: &Context, mut request: ApiRequest) -> ApiResult {
+async fn leave(context: &Context, mut request: JsonRequest<LeaveRequest>) -> ApiResult<Empty> {
     let body: LeaveRequest = request.json().await?;
     let membership = &context.membership;
     let manager = match membership.role() {
@@ -152,10 +159,13 @@ async fn leave(context: &Context, mut request: ApiRequest) -> ApiResult {
         _ => None,
     };
     membership.leave(manager, body.force).await?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
-async fn tokens(context: &Context, mut request: ApiRequest) -> ApiResult {
+async fn tokens(
+    context: &Context,
+    mut request: JsonRequest<TokensRequest>,
+) -> ApiResult<Json<Tokens>> {
     let body: TokensRequest = request.json().await?;
     require_cluster(context)?;
     if let Some(role) = body.rotate {
@@ -176,7 +186,7 @@ async fn tokens(context: &Context, mut request: ApiRequest) -> ApiResult {
         .filter_map(|node| node.address);
     let addresses: Vec<_> = own_address.into_iter().chain(other_addresses).collect();
     let tokens: Tokens = wharfie_cluster::tokens(cluster, addresses)?;
-    response::json(&tokens)
+    Ok(Json(tokens))
 }
 
 /// Changes the lock settings and returns once this manager has stored its key accordingly. Other
@@ -200,10 +210,10 @@ pub(crate) async fn lock(
     Ok(LockAnswer { unlock_key })
 }
 
-fn ca(context: &Context) -> ApiResult {
+fn ca(context: &Context) -> ApiResult<Json<CaView>> {
     require_cluster(context)?;
     let view = ca_rotation::view(&context.state()).ok_or(ClusterError::NotMember)?;
-    response::json(&view)
+    Ok(Json(view))
 }
 
 fn nodes(context: &Context) -> Vec<NodeView> {
@@ -234,7 +244,11 @@ fn resolve_self<'a>(context: &'a Context, name: &'a str) -> &'a str {
     }
 }
 
-async fn update(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+async fn update(
+    context: &Context,
+    mut request: JsonRequest<NodeUpdate>,
+    name: &str,
+) -> ApiResult<Json<NodeView>> {
     let update: NodeUpdate = request.json().await?;
     let node = resolve_self(context, name).to_owned();
     if update.role == Some(Role::Manager) {
@@ -243,10 +257,14 @@ async fn update(context: &Context, mut request: ApiRequest, name: &str) -> ApiRe
     context
         .command(Command::UpdateNode { node, update })
         .await?;
-    response::json(&node_view(context, name)?)
+    Ok(Json(node_view(context, name)?))
 }
 
-pub(crate) async fn remove(context: &Context, request: &ApiRequest, name: &str) -> ApiResult {
+pub(crate) async fn remove(
+    context: &Context,
+    request: &ApiRequest,
+    name: &str,
+) -> ApiResult<Json<NodeRemoved>> {
     require_cluster(context)?;
     let force = if request.params.flag("force") {
         Force::Yes
@@ -261,11 +279,11 @@ pub(crate) async fn remove(context: &Context, request: &ApiRequest, name: &str) 
     }
     let answer = context.command(Command::RemoveNode { node, force }).await?;
     match answer.reply {
-        Reply::NodeRemoved { id, lost } => response::json(&NodeRemoved {
+        Reply::NodeRemoved { id, lost } => Ok(Json(NodeRemoved {
             id: id.to_string(),
             lost,
-        }),
-        _ => response::json(&NodeRemoved::default()),
+        })),
+        _ => Ok(Json(NodeRemoved::default())),
     }
 }
 

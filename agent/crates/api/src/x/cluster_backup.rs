@@ -34,6 +34,7 @@ use wharfie_volume::Volumes;
 
 use super::volumes::{self, Quiescence};
 use crate::Context;
+use crate::endpoint::body::{Archive, Json};
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
@@ -49,7 +50,7 @@ pub(crate) struct BackupContents {
 }
 
 /// `GET /x/cluster/backup?volumes=`
-pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult<Archive> {
     let contents = BackupContents {
         volumes: request.params.flag("volumes"),
     };
@@ -67,12 +68,12 @@ pub(super) fn download(context: Arc<Context>, request: &ApiRequest) -> ApiResult
     };
     let chunks = ReaderStream::with_capacity(reader, CHUNK_BYTES)
         .chain(stream::once(failure).filter_map(ready));
-    Ok(response::archive(request, chunks))
+    Ok(Archive(response::archive(request, chunks)))
 }
 
 /// `GET /x/cluster/backup/omitted`
-pub(super) fn omitted(context: &Context) -> ApiResult {
-    response::json(&omitted_data(&context.state()))
+pub(super) fn omitted(context: &Context) -> ApiResult<Json<Vec<String>>> {
+    Ok(Json(Vec::from_iter(omitted_data(&context.state()))))
 }
 
 /// Describes the data that a backup with volumes does not contain.
@@ -186,7 +187,10 @@ impl<W: AsyncWrite + Unpin> DigestWriter<W> {
 }
 
 /// `PUT /x/cluster/restore?listen=&advertise=`
-pub(super) async fn restore(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn restore(
+    context: &Context,
+    mut request: ApiRequest,
+) -> ApiResult<Json<Restored>> {
     let addresses = InitRequest {
         listen: request.params.get("listen").map(str::to_owned),
         advertise: request.params.get("advertise").map(str::to_owned),
@@ -205,7 +209,7 @@ pub(super) async fn restore(context: &Context, mut request: ApiRequest) -> ApiRe
         .membership
         .restore(&context.manager, backup, &addresses)
         .await?;
-    response::json(&restored)
+    Ok(Json(restored))
 }
 
 fn describe(backup: &ClusterBackup) -> Restored {

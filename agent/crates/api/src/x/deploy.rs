@@ -25,11 +25,12 @@ use super::pull_override::FilePolicies;
 use super::{deploy_check, exposed_port, host_paths, image_resolution, login};
 use crate::Context;
 use crate::docker::lifecycle::wait_for_state;
+use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
 use crate::rootless;
+use crate::typed::JsonRequest;
 use crate::ui::USER_HEADER;
 
 /// A deployment that was checked on this host, with the user's logins.
@@ -53,7 +54,7 @@ impl Prepared {
     /// [`EngineError`] if the request is malformed, or if this host cannot run the stack.
     pub(super) async fn read(
         context: &Context,
-        request: &mut ApiRequest,
+        request: &mut JsonRequest<DeployRequest>,
         name: &str,
     ) -> Result<Self, EngineError> {
         let by = user_of(context, request);
@@ -298,9 +299,13 @@ pub(crate) fn user_of(context: &Context, request: &ApiRequest) -> String {
 }
 
 /// `PUT /x/stacks/{name}`
-pub(super) async fn deploy(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn deploy(
+    context: &Context,
+    mut request: JsonRequest<DeployRequest>,
+    name: &str,
+) -> ApiResult<Json<Accepted>> {
     let prepared = Prepared::read(context, &mut request, name).await?;
-    response::json(&prepared.deploy(context).await?)
+    Ok(Json(prepared.deploy(context).await?))
 }
 
 /// Checks a stack, resolves its images, and deploys it.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use http::StatusCode;
 use tokio::time::timeout;
 use url::form_urlencoded::{Serializer, byte_serialize};
 use wharfie_api_types::x::stack::FormerLog;
@@ -14,16 +13,17 @@ use wharfie_model::run::FormerContainer;
 use wharfie_sys::tasks;
 
 use crate::docker::logs::former_logs;
+use crate::endpoint::body::{Empty, Json, Log};
 use crate::frame::Grouping;
 use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
 use crate::{Context, EngineError, proxy};
 
 /// Timeout for a node's response. Slower nodes are omitted.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `GET /x/stacks/{name}/former`: oldest first.
-pub(super) async fn list(context: &Context, stack: &str) -> ApiResult {
+pub(super) async fn list(context: &Context, stack: &str) -> ApiResult<Json<Vec<FormerLog>>> {
     let state = context.state();
     let nodes: Vec<_> = state.nodes.values().collect();
     let answers = join_all(nodes.iter().map(|node| of_node(context, &node.id, stack))).await;
@@ -41,16 +41,19 @@ pub(super) async fn list(context: &Context, stack: &str) -> ApiResult {
         service.is_some_and(|service| service.created_at <= log.container.created_at)
     });
     logs.sort_by_key(|log| log.container.created_at);
-    response::json(&logs)
+    Ok(Json(logs))
 }
 
 /// `GET /x/host/former/{stack}`
-pub(super) async fn host_list(context: &Context, stack: &str) -> ApiResult {
-    response::json(
-        &of_node(context, &context.node, stack)
+pub(super) async fn host_list(
+    context: &Context,
+    stack: &str,
+) -> ApiResult<Json<Vec<FormerContainer>>> {
+    Ok(Json(
+        of_node(context, &context.node, stack)
             .await
             .unwrap_or_default(),
-    )
+    ))
 }
 
 async fn of_node(context: &Context, node: &NodeId, stack: &str) -> Option<Vec<FormerContainer>> {
@@ -73,12 +76,14 @@ pub(super) async fn logs(
     stack: &str,
     node: &str,
     id: &str,
-) -> ApiResult {
+) -> ApiResult<Log> {
     let Some(target) = proxy::node_target(context, &context.state(), &NodeId::new(node)) else {
         return host_logs(context, request, stack, id).await;
     };
     let path = format!("{}/{}/logs", host_path(stack), escape(id));
-    proxy::forward(context, request, target, &path).await
+    proxy::forward(context, request, target, &path)
+        .await
+        .map(Log)
 }
 
 /// `GET /x/host/former/{stack}/{id}/logs`
@@ -87,10 +92,10 @@ pub(super) async fn host_logs(
     request: ApiRequest,
     stack: &str,
     id: &str,
-) -> ApiResult {
+) -> ApiResult<Log> {
     let grouping = Grouping::for_client(request.header("user-agent"));
     match context.containers.former_logs().log_path(stack, id) {
-        Some(path) => former_logs(&request.params, grouping, &path).await,
+        Some(path) => former_logs(&request.params, grouping, &path).await.map(Log),
         None => Err(EngineError::NoSuchContainer(id.to_owned())),
     }
 }
@@ -115,10 +120,14 @@ pub(super) async fn remove(context: &Arc<Context>, stack: &str, services: Vec<St
 }
 
 /// `POST /x/host/former/{stack}/remove?service=`
-pub(super) async fn host_remove(context: &Context, request: &ApiRequest, stack: &str) -> ApiResult {
+pub(super) async fn host_remove(
+    context: &Context,
+    request: &ApiRequest,
+    stack: &str,
+) -> ApiResult<Empty> {
     let services = request.params.all("service").map(str::to_owned).collect();
     remove_here(context, stack, services).await;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 async fn remove_here(context: &Context, stack: &str, services: Vec<String>) {

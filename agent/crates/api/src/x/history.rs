@@ -38,9 +38,10 @@ use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks;
 use wharfie_sys::time_format::{self, unix_seconds};
 
+use crate::endpoint::body::Json;
 use crate::error::bad_request;
 use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
 use crate::{Context, EngineError, proxy};
 
 /// Timeout for a node to read its history. One day of data for a thousand containers takes a second
@@ -51,7 +52,10 @@ const DEFAULT_POINTS: u64 = 60;
 const MAX_POINTS: u64 = 500;
 
 /// `GET /x/history`
-pub(super) async fn history(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(super) async fn history(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<HistoryAnswer>> {
     let query = query(request, wall_time())?;
     let state = context.state();
     let (state, query) = (&state, &query);
@@ -82,13 +86,16 @@ pub(super) async fn history(context: &Context, request: &ApiRequest) -> ApiResul
         }
     }
     answer.nodes.sort_by(|one, other| one.name.cmp(&other.name));
-    response::json(&answer)
+    Ok(Json(answer))
 }
 
 /// `GET /x/host/history`
-pub(super) async fn host_history(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(super) async fn host_history(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<NodeSeries>> {
     let query = query(request, wall_time())?;
-    response::json(&read(context, query).await.unwrap_or_default())
+    Ok(Json(read(context, query).await.unwrap_or_default()))
 }
 
 /// Reads this node's history. Returns `None` only when the node is shutting down.

@@ -27,9 +27,10 @@ use wharfie_model::stack::Stack;
 use wharfie_sys::host_paths::contents;
 use wharfie_sys::tasks;
 
+use crate::endpoint::body::Json;
 use crate::error::EngineError;
-use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
+use crate::typed::JsonRequest;
 use crate::{Context, proxy};
 
 /// Timeout for a node's response. A network file system may hang, in which case its node counts as
@@ -96,8 +97,9 @@ pub(super) async fn ask(
 }
 
 /// `POST /x/host/paths`
-pub(super) async fn on_host(mut request: ApiRequest) -> ApiResult {
-    response::json(&list(request.json().await?).await?)
+pub(super) async fn on_host(mut request: JsonRequest<Vec<String>>) -> ApiResult<Json<Listing>> {
+    let paths = BTreeSet::from_iter(request.json().await?);
+    Ok(Json(list(paths).await?))
 }
 
 /// Warns about mounts that will not see the user's files, or that restrict a service to one node.

@@ -12,6 +12,7 @@ use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
 
 use crate::Context;
+use crate::endpoint::body::{Archive, Json};
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
@@ -20,7 +21,7 @@ use crate::response::{self, ApiResult};
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// `GET /x/images/files?id=`: the files of an image as a tar archive.
-pub(super) fn files(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(super) fn files(context: &Context, request: &ApiRequest) -> ApiResult<Archive> {
     let id = request.params.get("id").unwrap_or_default();
     let layers = context.images.layers(&*context.images.resolve(id)?);
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
@@ -35,7 +36,7 @@ pub(super) fn files(context: &Context, request: &ApiRequest) -> ApiResult {
 
 /// `GET /x/images/archive?id=&name=`: exports several platforms' images as one image, under names
 /// that need not exist in the store.
-pub(super) fn save(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+pub(super) fn save(context: Arc<Context>, request: &ApiRequest) -> ApiResult<Archive> {
     let images = request
         .params
         .all("id")
@@ -55,18 +56,26 @@ pub(super) fn save(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
 
 /// `GET /x/images/transfer/layers?image=`: the layers to ask the other node about before a
 /// transfer.
-pub(super) async fn layers(context: &Context, request: &ApiRequest) -> ApiResult {
+pub(super) async fn layers(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<Vec<String>>> {
     let image = request.params.get("image").unwrap_or_default();
-    response::json(&context.images.layers_to_send(image).await?)
+    let layers = context.images.layers_to_send(image).await?;
+    Ok(Json(layers.into_iter().map(String::from).collect()))
 }
 
 /// `GET /x/images/transfer/known?layer=`: which of the given layers the node has.
-pub(super) fn known_layers(context: &Context, request: &ApiRequest) -> ApiResult {
-    response::json(&context.images.known_layers(digests(request, "layer")?))
+pub(super) fn known_layers(
+    context: &Context,
+    request: &ApiRequest,
+) -> ApiResult<Json<Vec<String>>> {
+    let known = context.images.known_layers(digests(request, "layer")?);
+    Ok(Json(known.into_iter().map(String::from).collect()))
 }
 
 /// `GET /x/images/transfer?image=&known=`: an image with all its platforms, without the layers in `known`.
-pub(super) fn transfer(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+pub(super) fn transfer(context: Arc<Context>, request: &ApiRequest) -> ApiResult<Archive> {
     let image = request.params.get("image").unwrap_or_default().to_owned();
     context.images.resolve(&image)?;
     let options = SaveOptions {
@@ -98,11 +107,11 @@ fn report(saved: Result<(), ImageError>) {
     }
 }
 
-fn archive(reader: tokio::io::DuplexStream) -> Response<Body> {
+fn archive(reader: tokio::io::DuplexStream) -> Archive {
     let mut response = Response::new(Body::from_stream(ReaderStream::with_capacity(
         reader,
         CHUNK_BYTES,
     )));
     response::set_content_type(&mut response, "application/x-tar");
-    response
+    Archive(response)
 }

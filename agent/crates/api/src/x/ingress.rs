@@ -21,10 +21,11 @@ use crate::Context;
 use crate::docker::container_details::{self, Sizes};
 use crate::docker::lifecycle::wait_for_state;
 use crate::docker::lookup;
+use crate::endpoint::body::Json;
 use crate::error::EngineError;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
 
-pub(super) async fn status(context: &Context) -> ApiResult {
+pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> {
     let state = context.state();
     let paused = paused(context, &state).await;
     let mut routes = Vec::new();
@@ -46,10 +47,10 @@ pub(super) async fn status(context: &Context) -> ApiResult {
         }
     }
     routes.sort_by(|one, other| (&one.host, &one.path).cmp(&(&other.host, &other.path)));
-    response::json(&IngressStatus {
+    Ok(Json(IngressStatus {
         routes,
         problems: context.http_ingress.problems().await,
-    })
+    }))
 }
 
 /// Returns the paused containers of services with domains. Only a container's host knows whether it

@@ -5,11 +5,12 @@ use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_model::schedule::JobState;
 
 use crate::Context;
+use crate::endpoint::body::Json;
 use crate::error::EngineError;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
 
 /// `GET /x/jobs`
-pub(super) fn list(context: &Context) -> ApiResult {
+pub(super) fn list(context: &Context) -> ApiResult<Json<Vec<JobSummary>>> {
     let state = context.state();
     let mut jobs: Vec<JobSummary> = (state.services.values())
         .filter(|service| service.is_scheduled() && service.removal.is_none())
@@ -22,11 +23,15 @@ pub(super) fn list(context: &Context) -> ApiResult {
         })
         .collect();
     jobs.sort_by(|one, other| (&one.stack, &one.service).cmp(&(&other.stack, &other.service)));
-    response::json(&jobs)
+    Ok(Json(jobs))
 }
 
 /// `POST /x/stacks/{name}/jobs/{service}`
-pub(super) async fn run(context: &Context, stack: &str, service: &str) -> ApiResult {
+pub(super) async fn run(
+    context: &Context,
+    stack: &str,
+    service: &str,
+) -> ApiResult<Json<JobRequested>> {
     let command = Command::RunJob {
         stack: stack.to_owned(),
         service: service.to_owned(),
@@ -37,8 +42,8 @@ pub(super) async fn run(context: &Context, stack: &str, service: &str) -> ApiRes
             "the requested run has no scheduled time".into(),
         ));
     };
-    response::json(&JobRequested {
+    Ok(Json(JobRequested {
         revision: answer.revision,
         due_at,
-    })
+    }))
 }

@@ -15,11 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use scheduler::control_plane::RaftStatus;
 use scheduler::state::State;
 use scheduler::status::{self, ServiceStatus};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use wharfie_api_types::x::node::{ManagerStatus, NodeView};
 use wharfie_api_types::x::overview::{ClusterSummary, OverviewChange, ServiceView};
@@ -29,8 +28,10 @@ use wharfie_model::service::ServiceMode;
 use wharfie_sys::tasks;
 
 use crate::Context;
+use crate::endpoint::body::Lines;
 use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
+use crate::typed::{self, LineSender};
 
 /// Changes within this interval are coalesced into one line.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -120,15 +121,18 @@ impl Overview {
 }
 
 /// `GET /x/overview/watch`
-pub(super) fn watch(context: Arc<Context>, request: &ApiRequest) -> ApiResult {
+pub(super) fn watch(
+    context: Arc<Context>,
+    request: &ApiRequest,
+) -> ApiResult<Lines<OverviewChange>> {
     let after = request.params.number("after")?.unwrap_or_default();
     let after = u64::try_from(after).unwrap_or_default();
-    let (body_tx, response) = response::stream("application/x-ndjson");
+    let (body_tx, response) = typed::lines();
     tasks::spawn(send_changes(context, after, body_tx));
     Ok(response)
 }
 
-async fn send_changes(context: Arc<Context>, after: u64, body_tx: mpsc::Sender<Bytes>) {
+async fn send_changes(context: Arc<Context>, after: u64, body_tx: LineSender<OverviewChange>) {
     let mut states = context.watch();
     let mut raft_status = context.manager.raft_status();
     let _ = timeout(
@@ -143,7 +147,7 @@ async fn send_changes(context: Arc<Context>, after: u64, body_tx: mpsc::Sender<B
         let overview = Overview::of(&state, &status, &context.node);
         drop(state);
         if let Some(change) = overview.change_since(known.as_ref())
-            && body_tx.send(response::json_line(&change)).await.is_err()
+            && body_tx.send(&change).await.is_err()
         {
             return;
         }
@@ -161,19 +165,19 @@ async fn wait_for_change(
     states: &mut watch::Receiver<Arc<State>>,
     raft_status: &mut watch::Receiver<Arc<RaftStatus>>,
     revision: u64,
-    body_tx: &mpsc::Sender<Bytes>,
+    body_tx: &LineSender<OverviewChange>,
 ) -> bool {
-    let heartbeat = response::json_line(&OverviewChange {
+    let heartbeat = OverviewChange {
         revision,
         ..OverviewChange::default()
-    });
+    };
     loop {
         tokio::select! {
             changed = states.changed() => return changed.is_ok(),
             Ok(()) = raft_status.changed() => return true,
             () = body_tx.closed() => return false,
             () = sleep(HEARTBEAT_INTERVAL) => {
-                if body_tx.send(heartbeat.clone()).await.is_err() {
+                if body_tx.send(&heartbeat).await.is_err() {
                     return false;
                 }
             }

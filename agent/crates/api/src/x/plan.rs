@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use scheduler::control_plane::history;
 use scheduler::plan;
-use wharfie_api_types::x::stack::{DeploymentSummary, PlanAnswer};
+use wharfie_api_types::x::stack::{DeployRequest, DeploymentSummary, PlanAnswer};
 use wharfie_model::container::PullPolicy;
 use wharfie_model::deployment::Deployment;
 use wharfie_model::image::ImagePin;
@@ -12,13 +12,17 @@ use wharfie_model::image::ImagePin;
 use super::deploy::Prepared;
 use super::image_resolution;
 use crate::Context;
+use crate::endpoint::body::Json;
 use crate::error::EngineError;
-use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
+use crate::typed::JsonRequest;
 
 /// `POST /x/stacks/{name}/plan`: pulls nothing and changes nothing.
-pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn plan(
+    context: &Context,
+    mut request: JsonRequest<DeployRequest>,
+    name: &str,
+) -> ApiResult<Json<PlanAnswer>> {
     let mut prepared = Prepared::read(context, &mut request, name).await?;
     // A new image is looked up in the registry instead of being pulled.
     let policies = prepared.replace_pull_policies(PullPolicy::Missing);
@@ -47,11 +51,11 @@ pub(super) async fn plan(context: &Context, mut request: ApiRequest, name: &str)
     let state = context.state();
     let plan = plan::deployment(&state, prepared.stack, prepared.options, state.at)
         .map_err(EngineError::from)?;
-    response::json(&PlanAnswer {
+    Ok(Json(PlanAnswer {
         plan,
         pins: images.pins,
         warnings: images.warnings,
-    })
+    }))
 }
 
 /// Returns the services whose images this host neither has nor builds. In a cluster, the other
@@ -79,17 +83,24 @@ fn missing_images(
 }
 
 /// `GET /x/stacks/{name}/without/{node}`
-pub(super) fn without_node(context: &Context, name: &str, node: &str) -> ApiResult {
+pub(super) fn without_node(
+    context: &Context,
+    name: &str,
+    node: &str,
+) -> ApiResult<Json<PlanAnswer>> {
     let state = context.state();
     let plan = plan::without_node(&state, name, node, state.at).map_err(EngineError::from)?;
-    response::json(&PlanAnswer {
+    Ok(Json(PlanAnswer {
         plan,
         ..PlanAnswer::default()
-    })
+    }))
 }
 
 /// `GET /x/stacks/{name}/deployments`: oldest first.
-pub(super) fn deployments(context: &Context, name: &str) -> ApiResult {
+pub(super) fn deployments(
+    context: &Context,
+    name: &str,
+) -> ApiResult<Json<Vec<DeploymentSummary>>> {
     let state = context.state();
     let summary = |row: &std::sync::Arc<Deployment>| DeploymentSummary {
         number: row.number,
@@ -100,5 +111,5 @@ pub(super) fn deployments(context: &Context, name: &str) -> ApiResult {
         outcome: history::outcome(&state, row),
     };
     let rows: Vec<_> = history::deployments(&state, name).map(summary).collect();
-    response::json(&rows)
+    Ok(Json(rows))
 }

@@ -9,9 +9,11 @@ use super::{
 };
 use crate::Context;
 use crate::docker::{container_details, events, prune};
+use crate::endpoint::body::Json;
 use crate::endpoint::{DataEndpoint, HostEndpoint, StackEndpoint, ViewEndpoint};
 use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
+use crate::typed::dispatch;
 
 pub(crate) async fn stack(
     context: Arc<Context>,
@@ -22,13 +24,10 @@ pub(crate) async fn stack(
     let act = |request, name, action| stack_actions::run_action(&context, request, name, action);
     let preview =
         |request, name, action| stack_actions::plan_action(&context, request, name, action);
-    match &endpoint {
+    dispatch! { endpoint, request;
         E::List => super::list(&context),
         E::Deploy { name } => deploy::deploy(&context, request, name).await,
-        E::Status { name } => {
-            let status = watch::stack_status(&context, &context.state(), name).await;
-            response::json(&status)
-        }
+        E::Status { name } => Ok(Json(watch::stack_status(&context, &context.state(), name).await)),
         E::Watch { name } => Ok(watch::watch(context.clone(), name)),
         E::Why { name, service } => super::why(&context, name, service),
         E::Deployments { name } => plan::deployments(&context, name),
@@ -69,7 +68,7 @@ pub(crate) async fn data(
     endpoint: DataEndpoint,
 ) -> ApiResult {
     use DataEndpoint as E;
-    match &endpoint {
+    dispatch! { endpoint, request;
         E::BackUpVolume { name } => volumes::back_up(&context, &request, name).await,
         E::RestoreVolume { name } => volumes::restore(&context, request, name).await,
         E::MoveVolumes => volumes::relocate(&context, request).await,
@@ -91,7 +90,7 @@ pub(crate) async fn view(
     request: ApiRequest,
     endpoint: ViewEndpoint,
 ) -> ApiResult {
-    match &endpoint {
+    dispatch! { endpoint, request;
         ViewEndpoint::WatchOverview => overview::watch(context, &request),
         ViewEndpoint::History => history::history(&context, &request).await,
         ViewEndpoint::Ingress => ingress::status(&context).await,
@@ -106,7 +105,7 @@ pub(crate) async fn host(
     endpoint: HostEndpoint,
 ) -> ApiResult {
     use HostEndpoint as E;
-    match &endpoint {
+    dispatch! { endpoint, request;
         E::Containers => container_details::host_containers(&context, &request).await,
         E::Events => events::host_events(&context),
         E::History => history::host_history(&context, &request).await,

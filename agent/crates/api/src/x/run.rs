@@ -25,13 +25,17 @@ use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
 use super::{host_paths, image_resolution, login};
 use crate::Context;
+use crate::endpoint::body::Json;
 use crate::error::EngineError;
-use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
+use crate::typed::JsonRequest;
 
 /// `POST /x/stacks/{name}/run`
-pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn run(
+    context: &Context,
+    mut request: JsonRequest<RunRequest>,
+    name: &str,
+) -> ApiResult<Json<RunCreated>> {
     let by = user_of(context, &request);
     let mut body: RunRequest = request.json_exact().await?;
     check_name(&body.stack, name)?;
@@ -79,12 +83,12 @@ pub(super) async fn run(context: &Context, mut request: ApiRequest, name: &str) 
             "the container was created without an id".into(),
         ));
     };
-    response::json(&RunCreated {
+    Ok(Json(RunCreated {
         id: id.to_string(),
         name,
         revision: answer.revision,
         warnings: accepted.warnings,
-    })
+    }))
 }
 
 /// Asks the nodes about the host paths of the container and of the stack, and keeps only the copies that a node may need.

@@ -15,10 +15,10 @@ use wharfie_runtime::spec::parse_signal;
 
 use super::deploy::user_of;
 use crate::docker::lookup;
+use crate::endpoint::body::Json;
 use crate::error::{EngineError, bad_request};
-use crate::request::ApiRequest;
-use crate::response;
 use crate::response::ApiResult;
+use crate::typed::JsonRequest;
 use crate::{Context, proxy};
 
 /// A change to the services of a stack that can be previewed.
@@ -37,7 +37,11 @@ pub(super) enum Action {
 }
 
 /// `POST /x/stacks/{name}/down`
-pub(super) async fn down(context: &Arc<Context>, mut request: ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn down(
+    context: &Arc<Context>,
+    mut request: JsonRequest<DownRequest>,
+    name: &str,
+) -> ApiResult<Json<Accepted>> {
     let body: DownRequest = request.json().await?;
     let volumes = if body.volumes && body.keep_named_volumes {
         Volumes::DeleteAnonymous
@@ -66,10 +70,10 @@ fn volumes(delete: bool) -> Volumes {
 /// `POST /x/stacks/{name}/{action}`
 pub(super) async fn run_action(
     context: &Context,
-    mut request: ApiRequest,
+    mut request: JsonRequest<ServicesRequest>,
     name: &str,
     action: Action,
-) -> ApiResult {
+) -> ApiResult<Json<Accepted>> {
     let by = user_of(context, &request);
     let body = read_current(context, &mut request, name).await?;
     let warnings = outdated_copies(&context.state(), name, &body);
@@ -79,7 +83,7 @@ pub(super) async fn run_action(
 /// Reads the request's body, and rejects it if the stack has changed since the client previewed the action.
 async fn read_current(
     context: &Context,
-    request: &mut ApiRequest,
+    request: &mut JsonRequest<ServicesRequest>,
     stack: &str,
 ) -> Result<ServicesRequest, EngineError> {
     let body: ServicesRequest = request.json().await?;
@@ -113,18 +117,18 @@ fn outdated_copies(state: &State, stack: &str, request: &ServicesRequest) -> Vec
 /// `POST /x/stacks/{name}/plan/{action}`: changes nothing.
 pub(super) async fn plan_action(
     context: &Context,
-    mut request: ApiRequest,
+    mut request: JsonRequest<ServicesRequest>,
     name: &str,
     action: Action,
-) -> ApiResult {
+) -> ApiResult<Json<PlanAnswer>> {
     let by = user_of(context, &request);
     let command = command(name, action, request.json().await?, by)?;
     let state = context.state();
     let plan = plan::command(&state, name, command, state.at)?;
-    response::json(&PlanAnswer {
+    Ok(Json(PlanAnswer {
         plan,
         ..PlanAnswer::default()
-    })
+    }))
 }
 
 fn command(
@@ -204,7 +208,11 @@ fn command(
 }
 
 /// Responds when the command is committed; the client watches the stack for its effects.
-async fn execute(context: &Context, command: Command, mut warnings: Vec<String>) -> ApiResult {
+async fn execute(
+    context: &Context,
+    command: Command,
+    mut warnings: Vec<String>,
+) -> ApiResult<Json<Accepted>> {
     let rolled_back = match &command {
         Command::RollBack { stack, .. } => Some(stack.clone()),
         _ => None,
@@ -214,11 +222,11 @@ async fn execute(context: &Context, command: Command, mut warnings: Vec<String>)
         warnings
             .extend(super::ingress::certificate_warnings(context, &stack, answer.revision).await?);
     }
-    response::json(&Accepted {
+    Ok(Json(Accepted {
         revision: answer.revision,
         warnings,
         notes: rollback_note(&answer.reply).into_iter().collect(),
-    })
+    }))
 }
 
 fn rollback_note(reply: &Reply) -> Option<String> {
@@ -240,7 +248,11 @@ fn rollback_note(reply: &Reply) -> Option<String> {
 
 /// Signals containers. A terminating signal changes their desired state; any other signal is sent
 /// to the processes.
-pub(super) async fn kill(context: &Context, mut request: ApiRequest, stack: &str) -> ApiResult {
+pub(super) async fn kill(
+    context: &Context,
+    mut request: JsonRequest<ServicesRequest>,
+    stack: &str,
+) -> ApiResult<Json<Accepted>> {
     let body = read_current(context, &mut request, stack).await?;
     let signal = body.signal.unwrap_or_else(|| "SIGKILL".to_owned());
     let number =
@@ -264,7 +276,7 @@ async fn signal_services(
     stack: &str,
     services: &[String],
     signal: i32,
-) -> ApiResult {
+) -> ApiResult<Json<Accepted>> {
     let state = context.state();
     let mut first_error = None;
     for service in state.stack_services(stack) {
@@ -281,11 +293,11 @@ async fn signal_services(
     if let Some(error) = first_error {
         return Err(error);
     }
-    response::json(&Accepted {
+    Ok(Json(Accepted {
         revision: state.version,
         warnings: Vec::new(),
         notes: Vec::new(),
-    })
+    }))
 }
 
 async fn signal_container(

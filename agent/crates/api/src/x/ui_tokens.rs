@@ -1,20 +1,23 @@
 //! `/x/ui/tokens`: tokens that users log in to the web UI with and that programs use to read the
 //! API.
 
-use http::StatusCode;
 use scheduler::control_plane::command::Command;
 use wharfie_api_types::x::ui::{CreatedUiToken, NewUiToken, UiTokenView};
 use wharfie_cluster::identity::new_secret;
 use wharfie_model::sha256::Sha256;
 
 use crate::Context;
+use crate::endpoint::body::{Created, Empty, Json};
 use crate::error::{EngineError, bad_request};
-use crate::request::ApiRequest;
-use crate::response::{self, ApiResult};
+use crate::response::ApiResult;
+use crate::typed::JsonRequest;
 
 const MAX_NAME_BYTES: usize = 64;
 
-pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn create(
+    context: &Context,
+    mut request: JsonRequest<NewUiToken>,
+) -> ApiResult<Created<CreatedUiToken>> {
     let NewUiToken { name, is_read_only } = request.json().await?;
     check_name(&name)?;
     let token = new_secret().reveal().to_owned();
@@ -25,23 +28,23 @@ pub(super) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
         session_key: new_secret(),
     };
     context.command(command).await?;
-    response::json_with_status(StatusCode::CREATED, &CreatedUiToken { token })
+    Ok(Created(CreatedUiToken { token }))
 }
 
-pub(super) fn list(context: &Context) -> ApiResult {
+pub(super) fn list(context: &Context) -> ApiResult<Json<Vec<UiTokenView>>> {
     let access = context.state().ui_access.clone();
     let rows = access.tokens.iter().map(|(name, token)| UiTokenView {
         name: name.clone(),
         is_read_only: token.is_read_only,
         created_at: token.created_at,
     });
-    response::json(&rows.collect::<Vec<_>>())
+    Ok(Json(rows.collect::<Vec<_>>()))
 }
 
-pub(super) async fn remove(context: &Context, name: &str) -> ApiResult {
+pub(super) async fn remove(context: &Context, name: &str) -> ApiResult<Empty> {
     let name = name.to_owned();
     context.command(Command::RemoveUiToken { name }).await?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 /// Returns a token's digest, the form in which the cluster stores it.

@@ -40,9 +40,11 @@ use self::users::VolumeUsers;
 use super::host_paths;
 use crate::docker::lifecycle::wait_for_state;
 use crate::docker::volumes;
+use crate::endpoint::body::{Archive, Empty};
 use crate::error::EngineError;
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
+use crate::typed::JsonRequest;
 use crate::{Context, proxy};
 
 pub(crate) use self::host::resume_paused;
@@ -62,7 +64,11 @@ pub(super) enum Quiescence {
 }
 
 /// `GET /x/volumes/{name}/archive`
-pub(super) async fn back_up(context: &Arc<Context>, request: &ApiRequest, name: &str) -> ApiResult {
+pub(super) async fn back_up(
+    context: &Arc<Context>,
+    request: &ApiRequest,
+    name: &str,
+) -> ApiResult<Archive> {
     let quiescence = if request.params.flag("pause") {
         Quiescence::Paused
     } else {
@@ -70,18 +76,18 @@ pub(super) async fn back_up(context: &Arc<Context>, request: &ApiRequest, name: 
     };
     check_single_copy(&context.state(), name)?;
     let chunks = open(context, name, ".", quiescence).await?;
-    Ok(response::archive(request, with_end(chunks)))
+    Ok(Archive(response::archive(request, with_end(chunks))))
 }
 
 /// `POST /x/host/volumes/{name}/read`
 pub(super) async fn host_read(
     context: &Arc<Context>,
-    mut request: ApiRequest,
+    mut request: JsonRequest<ReadRequest>,
     name: &str,
-) -> ApiResult {
+) -> ApiResult<Archive> {
     let body: ReadRequest = request.json().await?;
     let chunks = host::read(context, name, body).await?;
-    Ok(response::archive(&request, chunks))
+    Ok(Archive(response::archive(&request, chunks)))
 }
 
 /// `POST /x/host/volumes/{name}/write`
@@ -89,9 +95,9 @@ pub(super) async fn host_write(
     context: &Context,
     mut request: ApiRequest,
     name: &str,
-) -> ApiResult {
+) -> ApiResult<Empty> {
     host::write(context, name, request.take_body()).await?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 /// Appends the end-of-archive marker.
@@ -160,7 +166,7 @@ pub(super) async fn restore(
     context: &Arc<Context>,
     mut request: ApiRequest,
     name: &str,
-) -> ApiResult {
+) -> ApiResult<Empty> {
     volumes::check_name(name)?;
     super::deploy::wait_for_restored_workers(context).await?;
     let state = context.state();
@@ -186,11 +192,14 @@ pub(super) async fn restore(
     };
     users.resume(context).await;
     restored?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 /// `POST /x/volumes/move`
-pub(super) async fn relocate(context: &Arc<Context>, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn relocate(
+    context: &Arc<Context>,
+    mut request: JsonRequest<MoveRequest>,
+) -> ApiResult<Empty> {
     let MoveRequest {
         volumes,
         node: wanted,
@@ -248,7 +257,7 @@ pub(super) async fn relocate(context: &Arc<Context>, mut request: ApiRequest) ->
         move_volume(context, volume, &node).await?;
     }
     users.resume(context).await;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<(), EngineError> {
@@ -284,7 +293,10 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
 }
 
 /// `POST /x/volumes/adopt`
-pub(super) async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn adopt(
+    context: &Context,
+    mut request: JsonRequest<AdoptRequest>,
+) -> ApiResult<Empty> {
     let AdoptRequest { name, node: wanted } = request.json().await?;
     let node = node_id(context, &wanted)?;
     let state = context.state();
@@ -298,11 +310,14 @@ pub(super) async fn adopt(context: &Context, mut request: ApiRequest) -> ApiResu
         }
     }
     context.command(Command::AdoptData { name, node }).await?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 /// `POST /x/volumes/discard`
-pub(super) async fn discard(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(super) async fn discard(
+    context: &Context,
+    mut request: JsonRequest<DiscardRequest>,
+) -> ApiResult<Empty> {
     let DiscardRequest { name } = request.json().await?;
     let volume = context.state().volumes.get(&name).cloned();
     let survey = match volume.as_ref().and_then(|volume| volume.spec.host_device()) {
@@ -312,7 +327,7 @@ pub(super) async fn discard(context: &Context, mut request: ApiRequest) -> ApiRe
     context
         .command(Command::DiscardData { name, survey })
         .await?;
-    response::empty(StatusCode::NO_CONTENT)
+    Ok(Empty)
 }
 
 fn node_id(context: &Context, name: &str) -> Result<NodeId, EngineError> {

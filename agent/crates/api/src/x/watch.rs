@@ -8,20 +8,17 @@ mod node_activity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Response;
 use scheduler::state::State;
 use scheduler::status::{self, StackStatus};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use wharfie_sys::body::Body;
 use wharfie_sys::tasks;
 
 use crate::Context;
-use crate::response;
 
 pub(super) use self::node_activity::host_activity;
 use self::node_activity::{RemoteActivity, add_activity};
+use crate::endpoint::body::Lines;
+use crate::typed::{self, LineSender};
 
 /// Changes within this interval are coalesced into one line.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(10);
@@ -37,8 +34,8 @@ const PULL_INTERVAL: Duration = Duration::from_millis(100);
 const REVISION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `GET /x/stacks/{name}/watch`
-pub(super) fn watch(context: Arc<Context>, name: &str) -> Response<Body> {
-    let (body_tx, response) = response::stream("application/x-ndjson");
+pub(super) fn watch(context: Arc<Context>, name: &str) -> Lines<StackStatus> {
+    let (body_tx, response) = typed::lines();
     tasks::spawn(send_changes(context, name.to_owned(), body_tx));
     response
 }
@@ -51,7 +48,7 @@ pub(super) async fn stack_status(context: &Context, state: &State, name: &str) -
     status
 }
 
-async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender<Bytes>) {
+async fn send_changes(context: Arc<Context>, name: String, body_tx: LineSender<StackStatus>) {
     let mut states = context.watch();
     let mut operation_errors = context.operation_errors.clone();
     let mut raft_status = context.manager.raft_status();
@@ -68,7 +65,7 @@ async fn send_changes(context: Arc<Context>, name: String, body_tx: mpsc::Sender
         drop(state);
         let now = Instant::now();
         if must_send(sent.as_ref(), &status, now) {
-            if body_tx.send(response::json_line(&status)).await.is_err() {
+            if body_tx.send(&status).await.is_err() {
                 return;
             }
             sent = Some((status.clone(), now));

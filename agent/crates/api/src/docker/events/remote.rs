@@ -10,15 +10,16 @@ use serde::de::DeserializeOwned;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
-use wharfie_api_types::x::event::{Event, EventSource};
+use wharfie_api_types::x::event::{Event, EventSource, HostEventLine};
 use wharfie_model::id::NodeId;
 use wharfie_sys::tasks;
 
 use crate::Context;
+use crate::endpoint::body::Lines;
 use crate::proxy;
 use crate::proxy::{NodeSubscription, SubscriptionEvent};
-use crate::response;
 use crate::response::ApiResult;
+use crate::typed;
 
 /// Timeout for other nodes to send their history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,13 +96,13 @@ fn parse<T: DeserializeOwned>(node: &NodeId, line: &str) -> Option<T> {
 
 /// `GET /x/host/events`, for managers: this node's handler events. The first line is the list of
 /// past events; each subsequent line is one live event.
-pub(crate) fn host_events(context: &Context) -> ApiResult {
+pub(crate) fn host_events(context: &Context) -> ApiResult<Lines<HostEventLine>> {
     let subscription = context.events.subscribe();
     let (mut past, mut live) = (subscription.past, subscription.live);
     past.retain(|event| event.source == EventSource::Handler);
-    let (body_tx, response) = response::stream("application/x-ndjson");
+    let (body_tx, response) = typed::lines();
     tasks::spawn(async move {
-        if body_tx.send(response::json_line(&past)).await.is_err() {
+        if body_tx.send(&HostEventLine::Past(past)).await.is_err() {
             return;
         }
         loop {
@@ -111,7 +112,8 @@ pub(crate) fn host_events(context: &Context) -> ApiResult {
             };
             match event {
                 Ok(event) if event.source == EventSource::Handler => {
-                    if body_tx.send(response::json_line(&event)).await.is_err() {
+                    let line = HostEventLine::Live(Arc::unwrap_or_clone(event));
+                    if body_tx.send(&line).await.is_err() {
                         return;
                     }
                 }

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Response;
 use scheduler::state::State;
 use scheduler::status::{ServicePhase, StackStatus};
 use tokio::sync::mpsc;
@@ -19,12 +18,13 @@ use wharfie_api_types::x::host::NodeActivity;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_node::host::ObjectRef;
-use wharfie_sys::body::Body;
 use wharfie_sys::tasks;
 
+use crate::Context;
+use crate::endpoint::body::Lines;
 use crate::proxy;
 use crate::proxy::{NodeSubscription, SubscriptionEvent};
-use crate::{Context, response};
+use crate::typed;
 
 /// Interval between checks for changes on this node.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(100);
@@ -188,8 +188,8 @@ impl RemoteActivity {
 
 /// `GET /x/host/stacks/{name}`, for managers: this node's activity for a stack, one line now and after
 /// each change.
-pub(in crate::x) fn host_activity(context: Arc<Context>, stack: &str) -> Response<Body> {
-    let (body_tx, response) = response::stream("application/x-ndjson");
+pub(in crate::x) fn host_activity(context: Arc<Context>, stack: &str) -> Lines<NodeActivity> {
+    let (body_tx, response) = typed::lines();
     let stack = stack.to_owned();
     tasks::spawn(async move {
         let mut sent = None;
@@ -203,7 +203,7 @@ pub(in crate::x) fn host_activity(context: Arc<Context>, stack: &str) -> Respons
             if sent.as_ref() == Some(&activity) {
                 continue;
             }
-            if body_tx.send(response::json_line(&activity)).await.is_err() {
+            if body_tx.send(&activity).await.is_err() {
                 return;
             }
             sent = Some(activity);
