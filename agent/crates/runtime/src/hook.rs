@@ -6,6 +6,7 @@
 //!
 //! Source: OCI runtime specification, `config.md`, "CreateContainer Hooks"; `runtime.md`, "State".
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::path::Path;
@@ -13,6 +14,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use serde::Serialize;
+use wharfie_model::sorted_json;
 
 use super::oci::{Hook, Spec};
 use super::runtime_error::{ErrorContext, RuntimeError};
@@ -39,20 +42,32 @@ pub(super) fn create_container(spec: &Spec, id: &str, bundle: &Path) -> Result<(
     Ok(())
 }
 
+/// The state of a container, as the OCI runtime specification defines it.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct State<'a> {
+    oci_version: &'a str,
+    id: &'a str,
+    status: &'a str,
+    pid: i64,
+    bundle: &'a str,
+    annotations: &'a BTreeMap<String, String>,
+}
+
 /// Returns the container state that a hook reads from its standard input. The PID is the host PID,
 /// because `/proc` is still the host's.
 fn state(spec: &Spec, id: &str, bundle: &Path) -> String {
     let own_link = std::fs::read_link("/proc/self").unwrap_or_default();
     let pid: i64 = own_link.to_string_lossy().parse().unwrap_or_default();
-    serde_json::json!({
-        "ociVersion": spec.version,
-        "id": id,
-        "status": "creating",
-        "pid": pid,
-        "bundle": bundle,
-        "annotations": spec.annotations,
-    })
-    .to_string()
+    let state = State {
+        oci_version: &spec.version,
+        id,
+        status: "creating",
+        pid,
+        bundle: &bundle.to_string_lossy(),
+        annotations: &spec.annotations,
+    };
+    sorted_json::to_value(&state).to_string()
 }
 
 fn run(hook: &Hook, state: &str) -> Result<(), RuntimeError> {

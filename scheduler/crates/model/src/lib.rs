@@ -46,6 +46,7 @@ pub mod run;
 pub mod schedule;
 pub mod service;
 pub mod sha256;
+pub mod sorted_json;
 pub mod stack;
 pub mod task;
 pub mod task_history;

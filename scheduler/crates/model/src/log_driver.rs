@@ -150,6 +150,35 @@ pub fn destination(
     Ok(Some(destination))
 }
 
+/// The fields that the `tag` template can use, with Docker's names.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TagFields<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    #[serde(rename = "FullID")]
+    full_id: &'a str,
+    name: &'a str,
+    #[serde(rename = "ImageID")]
+    image_id: &'a str,
+    #[serde(rename = "ImageFullID")]
+    image_full_id: &'a str,
+    image_name: &'a str,
+    daemon_name: &'a str,
+    hostname: &'a str,
+    command: String,
+    #[serde(rename = "ContainerID")]
+    container_id: &'a str,
+    container_name: String,
+    #[serde(rename = "ContainerImageID")]
+    container_image_id: &'a str,
+    container_image_name: &'a str,
+    container_entrypoint: &'a str,
+    container_args: &'a [String],
+    container_env: &'a [String],
+    container_labels: &'a BTreeMap<String, String>,
+}
+
 /// Returns the name under which a container's lines appear: its short id, unless the `tag` option
 /// is set.
 ///
@@ -158,25 +187,25 @@ pub fn destination(
 /// Returns [`LogOptionError`] for an invalid template.
 pub fn tag(options: &Options, values: &TagValues<'_>) -> Result<String, LogOptionError> {
     let image_hash = values.image_id.trim_start_matches("sha256:");
-    let fields = serde_json::json!({
-        "ID": values.id.get(..12).unwrap_or_default(),
-        "FullID": values.id,
-        "Name": values.name,
-        "ImageID": image_hash.get(..12).unwrap_or_default(),
-        "ImageFullID": values.image_id,
-        "ImageName": values.image_name,
-        "DaemonName": "wharfie",
-        "Hostname": values.hostname,
-        "Command": values.command.join(" "),
-        "ContainerID": values.id,
-        "ContainerName": format!("/{}", values.name),
-        "ContainerImageID": values.image_id,
-        "ContainerImageName": values.image_name,
-        "ContainerEntrypoint": values.command.first().map_or("", String::as_str),
-        "ContainerArgs": values.command.get(1..).unwrap_or_default(),
-        "ContainerEnv": values.environment,
-        "ContainerLabels": values.labels,
-    });
+    let fields = TagFields {
+        id: values.id.get(..12).unwrap_or_default(),
+        full_id: values.id,
+        name: values.name,
+        image_id: image_hash.get(..12).unwrap_or_default(),
+        image_full_id: values.image_id,
+        image_name: values.image_name,
+        daemon_name: "wharfie",
+        hostname: values.hostname,
+        command: values.command.join(" "),
+        container_id: values.id,
+        container_name: format!("/{}", values.name),
+        container_image_id: values.image_id,
+        container_image_name: values.image_name,
+        container_entrypoint: values.command.first().map_or("", String::as_str),
+        container_args: values.command.get(1..).unwrap_or_default(),
+        container_env: &values.environment,
+        container_labels: &values.labels,
+    };
     option(options, "tag", "{{.ID}}", |text| {
         let template =
             go_template::parse("tag", text, tag_functions()).map_err(|mistake| mistake.message)?;
