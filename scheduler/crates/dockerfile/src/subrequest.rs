@@ -7,16 +7,22 @@
 //! The JSON matches BuildKit's subrequests, which buildx prints. Source: moby/buildkit,
 //! `frontend/subrequests`.
 
+mod documents;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde_json::Value;
+use wharfie_model::sorted_json;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::render_all;
 use wharfie_syntax::source_url::SourceUrl;
 
+use self::documents::{
+    Arg, BuildError, Findings, Location, Mount, Outline, Source, Target, Targets, Warning,
+};
 use super::plan::{
     BaseImage, BuildOptions, ImageRequest, Operation, Parameter, ParameterKind, Plan, Planned,
     blank_image, plan,
@@ -136,29 +142,20 @@ fn outline(file: &Dockerfile, options: &BuildOptions) -> Result<(Value, String, 
         of(ParameterKind::Secret),
         of(ParameterKind::Ssh),
     );
-    let arg = |arg: &&Parameter| {
-        object([
-            ("name", json!(arg.name)),
-            ("description", json!(arg.description)),
-            ("value", json!(arg.value)),
-            ("location", location(file, &arg.range)),
-        ])
-    };
-    let mount = |mount: &&Parameter| {
-        object([
-            ("name", json!(mount.name)),
-            ("required", json!(mount.required)),
-            ("location", location(file, &mount.range)),
-        ])
-    };
-    let value = object([
-        ("name", json!(name)),
-        ("description", json!(description)),
-        ("args", args.iter().map(arg).collect()),
-        ("secrets", secrets.iter().map(mount).collect()),
-        ("ssh", ssh.iter().map(mount).collect()),
-        ("sources", json!([STANDARD.encode(&file.text)])),
-    ]);
+    let listed_args = args.iter().map(|arg| Arg {
+        name: &arg.name,
+        description: &arg.description,
+        value: &arg.value,
+        location: location(file, &arg.range),
+    });
+    let value = sorted_json::to_value(&Outline {
+        name,
+        description: &description,
+        args: listed_args.collect(),
+        secrets: mounts(file, &secrets),
+        ssh: mounts(file, &ssh),
+        sources: vec![STANDARD.encode(&file.text)],
+    });
 
     let mut text = String::new();
     if !name.is_empty() {
@@ -180,6 +177,15 @@ fn outline(file: &Dockerfile, options: &BuildOptions) -> Result<(Value, String, 
         }
     }
     Ok((value, text, 0))
+}
+
+fn mounts<'a>(file: &Dockerfile, parameters: &[&'a Parameter]) -> Vec<Mount<'a>> {
+    let mounts = parameters.iter().map(|mount| Mount {
+        name: &mount.name,
+        required: mount.required,
+        location: location(file, &mount.range),
+    });
+    mounts.collect()
 }
 
 /// Deduplicates parameters and returns them in file order. The target's parameter takes precedence,
@@ -215,17 +221,14 @@ fn targets(file: &Dockerfile) -> Result<(Value, String, u8), Vec<Problem>> {
             .map_or("", |name| name.text.as_str());
         let description = stage.instruction.description_of(name);
         let platform = stage.from.platform.as_ref();
-        all.push(object([
-            ("name", json!(name)),
-            ("default", json!(number == last)),
-            ("description", json!(description)),
-            ("base", json!(stage.from.image.text)),
-            (
-                "platform",
-                json!(platform.map_or("", |platform| &platform.text)),
-            ),
-            ("location", location(file, &stage.instruction.range)),
-        ]));
+        all.push(Target {
+            name,
+            default: number == last,
+            description: description.clone(),
+            base: &stage.from.image.text,
+            platform: platform.map_or("", |platform| &platform.text),
+            location: location(file, &stage.instruction.range),
+        });
         let shown = match (name, number == last) {
             ("", true) => "(default)".to_owned(),
             (name, true) => format!("{name} (default)"),
@@ -233,7 +236,10 @@ fn targets(file: &Dockerfile) -> Result<(Value, String, u8), Vec<Problem>> {
         };
         rows.push([shown, description]);
     }
-    let value = json!({ "targets": all, "sources": [STANDARD.encode(&file.text)] });
+    let value = sorted_json::to_value(&Targets {
+        targets: all,
+        sources: vec![STANDARD.encode(&file.text)],
+    });
     let text = columns(1, &with_header(["TARGET", "DESCRIPTION"], rows));
     Ok((value, text, 0))
 }
@@ -253,25 +259,28 @@ fn check(file: &Dockerfile, options: &BuildOptions, color: Color) -> (Value, Str
     findings.dedup();
     let warning = |problem: &Problem| {
         let check = problem.check?;
-        Some(object([
-            ("ruleName", json!(check.name())),
-            ("url", json!(check.url())),
-            ("detail", json!(problem.message())),
-            ("location", location(file, &problem.range)),
-        ]))
+        Some(Warning {
+            rule_name: check.name(),
+            url: check.url(),
+            detail: problem.message(),
+            location: location(file, &problem.range),
+        })
     };
-    let warnings: Vec<Value> = findings.iter().filter_map(warning).collect();
+    let warnings: Vec<Warning> = findings.iter().filter_map(warning).collect();
     let count = warnings.len();
-    let source = json!({
-        "filename": file.path.display().to_string(),
-        "language": "Dockerfile",
-        "data": STANDARD.encode(&file.text),
+    let first_error = errors.iter().min_by_key(|error| error.range.start);
+    let value = sorted_json::to_value(&Findings {
+        warnings,
+        sources: vec![Source {
+            filename: file.path.display().to_string(),
+            language: "Dockerfile",
+            data: STANDARD.encode(&file.text),
+        }],
+        build_error: first_error.map(|error| BuildError {
+            message: error.message(),
+            location: location(file, &error.range),
+        }),
     });
-    let mut value = json!({ "warnings": warnings, "sources": [source] });
-    if let Some(first) = errors.iter().min_by_key(|error| error.range.start) {
-        value["buildError"] =
-            json!({ "message": first.message(), "location": location(file, &first.range) });
-    }
     let summary = match count {
         _ if !errors.is_empty() => String::new(),
         0 => "Check complete, no warnings found.\n".to_owned(),
@@ -290,26 +299,9 @@ fn check(file: &Dockerfile, options: &BuildOptions, color: Color) -> (Value, Str
     (value, text, status)
 }
 
-/// Builds a JSON object without its empty members, which Go omits.
-fn object<const N: usize>(members: [(&str, Value); N]) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null => true,
-        Value::Bool(value) => !value,
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Number(_) | Value::Object(_) => false,
-    };
-    let members = members.into_iter().filter(|(_, value)| !is_empty(value));
-    members
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
-}
-
-/// Returns a location with 1-based line numbers. Source: moby/buildkit, `solver/pb/ops.proto`,
-/// `Location`.
-fn location(file: &Dockerfile, range: &Range<usize>) -> Value {
+fn location(file: &Dockerfile, range: &Range<usize>) -> Location {
     let (first, last) = file.lines(range);
-    json!({ "ranges": [{ "start": { "line": first }, "end": { "line": last } }] })
+    Location::new(first, last)
 }
 
 fn with_header<const N: usize>(
@@ -425,5 +417,36 @@ CMD run
         assert_eq!(fine, "Check complete, no warnings found.\n");
         let broken = answer(Subrequest::Check, "FROM a\nRUNN x\n", None);
         assert!(broken.contains("unknown instruction: RUNN"), "{broken}");
+    }
+
+    #[track_caller]
+    fn check_json(request: Subrequest, text: &str, expected: &str) {
+        let file = Dockerfile::parse("Dockerfile", text);
+        let answer = request.answer(&file, &BuildOptions::default(), Color::Plain);
+        let json: String = answer.unwrap().json.lines().map(str::trim).collect();
+        assert_eq!(json.replace("\": ", "\":"), expected);
+    }
+
+    #[test]
+    fn the_json_has_buildkits_keys_and_omits_empty_fields() {
+        let text = "FROM a AS app\nARG X=1\nRUN --mount=type=secret,id=key,required true\n";
+        let outline = concat!(
+            r#"{"args":[{"location":{"ranges":[{"end":{"line":2},"start":{"line":2}}]},"name":"X","#,
+            r#""value":"1"}],"name":"app","secrets":[{"location":{"ranges":[{"end":{"line":3},"#,
+            r#""start":{"line":3}}]},"name":"key","required":true}],"#,
+            r#""sources":["RlJPTSBhIEFTIGFwcApBUkcgWD0xClJVTiAtLW1vdW50PXR5cGU9c2VjcmV0LGlkPWtleSxyZXF1aXJlZCB0cnVlCg=="]}"#,
+        );
+        check_json(Subrequest::Outline, text, outline);
+        let targets = concat!(
+            r#"{"sources":["RlJPTSBhIEFTIGFwcApBUkcgWD0xClJVTiAtLW1vdW50PXR5cGU9c2VjcmV0LGlkPWtleSxyZXF1aXJlZCB0cnVlCg=="],"#,
+            r#""targets":[{"base":"a","default":true,"location":{"ranges":[{"end":{"line":1},"#,
+            r#""start":{"line":1}}]},"name":"app"}]}"#,
+        );
+        check_json(Subrequest::Targets, text, targets);
+        let findings = concat!(
+            r#"{"sources":[{"data":"RlJPTSBhCg==","filename":"Dockerfile","language":"Dockerfile"}],"#,
+            r#""warnings":[]}"#,
+        );
+        check_json(Subrequest::Check, "FROM a\n", findings);
     }
 }
