@@ -12,7 +12,6 @@ use std::io::Read;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 use wharfie_archive::decompress::{as_layer, decompress};
@@ -35,12 +34,14 @@ use super::{
 };
 use crate::metadata::LayerRecord;
 
+mod documents;
 mod platforms;
 mod save;
 mod spool;
 
 pub use save::SaveOptions;
 
+use documents::imported_config;
 use platforms::ArchivedIndex;
 use spool::{SpooledFile, Use};
 
@@ -201,13 +202,8 @@ impl Images {
             .insert(diff_id, LayerRecord::new(blob.clone(), unpacked));
         let platform = options.platform.clone().unwrap_or_else(Platform::host);
         let created = jiff::Timestamp::now().to_string();
-        let config = json!({
-            "architecture": platform.architecture, "os": platform.os, "variant": platform.variant,
-            "created": created, "config": settings,
-            "history": [{ "created": created, "comment": options.message }],
-            "rootfs": { "type": "layers", "diff_ids": [diff_id] },
-        });
-        let config_json = config.to_string().into_bytes();
+        let config_json =
+            imported_config(&platform, &settings, &created, &options.message, diff_id);
         let manifest = oci_manifest(&config_json, vec![blob]);
         let names = options.reference.into_iter().collect();
         let image = self
@@ -519,20 +515,4 @@ fn normalize(name: &str) -> String {
         }
     }
     parts.join("/")
-}
-
-/// Builds an `index.json` entry for a manifest, with the image name in its annotations.
-fn index_entry(
-    media_type: &str,
-    manifest: &Digest,
-    size: u64,
-    name: Option<&Reference>,
-) -> serde_json::Value {
-    let annotations = name.map(|name| {
-        json!({
-            "io.containerd.image.name": name.canonical(),
-            "org.opencontainers.image.ref.name": name.tag(),
-        })
-    });
-    json!({ "mediaType": media_type, "digest": manifest, "size": size, "annotations": annotations })
 }

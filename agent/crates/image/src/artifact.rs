@@ -9,9 +9,9 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::json;
 use thiserror::Error;
 
+use super::manifest::write::{Entry, OciManifest};
 use super::manifest::{Descriptor, OCI_MANIFEST};
 use super::registry::{self, Registry};
 use super::{Credentials, Digest, Reference, RegistryError, RegistryHosts};
@@ -193,9 +193,7 @@ pub async fn push(
     let mut layers = Vec::new();
     for part in parts {
         let blob = push_file(&registry, &part.media_type, &part.content).await?;
-        let mut layer = serde_json::to_value(&blob).unwrap_or_default();
-        layer["annotations"] = json!(part.annotations);
-        layers.push(layer);
+        layers.push(Entry::new(blob).with_annotations(&part.annotations));
     }
     let key = reference.manifest_key();
     if version != Some(OciVersion::V1_0) {
@@ -219,19 +217,12 @@ async fn push_manifest(
     key: &str,
     artifact_type: Option<&str>,
     config_type: &str,
-    layers: &[serde_json::Value],
+    layers: &[Entry],
 ) -> Result<Digest, ArtifactError> {
     let config = push_file(registry, config_type, b"{}").await?;
-    let mut manifest = json!({
-        "schemaVersion": 2,
-        "mediaType": OCI_MANIFEST,
-        "config": config,
-        "layers": layers,
-    });
-    if let Some(artifact_type) = artifact_type {
-        manifest["artifactType"] = json!(artifact_type);
-    }
-    let body = manifest.to_string().into_bytes();
+    let mut manifest = OciManifest::new(&config, layers);
+    manifest.artifact_type = artifact_type;
+    let body = manifest.to_json();
     registry.put_manifest(key, OCI_MANIFEST, &body).await?;
     Ok(Digest::of(&body))
 }

@@ -25,14 +25,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
-use serde_json::{Value, json};
 use thiserror::Error;
+use wharfie_model::sorted_json;
 use wharfie_sys::tasks::blocking;
 
 pub use self::records::{Link, Records};
 
 use self::directory::CacheDirectory;
 use self::format::{CACHE_CONFIG, CacheConfig, CacheRecord, inline_records};
+use super::manifest::write::{Entry, OciIndex, OciManifest};
 use super::manifest::{Descriptor, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, OCI_INDEX, OCI_MANIFEST};
 use super::push::MAX_CONCURRENT_UPLOADS;
 use super::push::PushedBlob;
@@ -304,7 +305,7 @@ impl Images {
         }
         let digests = blobs.iter().map(|(layer, blob)| (*layer, blob.digest));
         let config = CacheConfig::new(records, &digests.collect());
-        let config = to_json(&serde_json::to_value(config).unwrap_or_default());
+        let config = sorted_json::to_vec(&config);
         let config_blob = Descriptor {
             media_type: CACHE_CONFIG.to_owned(),
             digest: Digest::of(&config),
@@ -477,30 +478,17 @@ fn cache_manifest(
     blobs: &BTreeMap<Digest, Descriptor>,
 ) -> (&'static str, Vec<u8>) {
     // Several layers may have the same content.
-    let layers = blobs.iter().map(|(diff_id, blob)| {
-        let mut layer = json!(blob);
-        layer["annotations"] = json!({ DIFF_ID: diff_id });
-        layer
-    });
-    let layers: Vec<Value> = layers.collect();
+    let layers = blobs
+        .iter()
+        .map(|(diff_id, blob)| Entry::new(blob.clone()).with_annotations([(DIFF_ID, diff_id)]));
+    let mut entries: Vec<Entry> = layers.collect();
     match form {
-        CacheForm::Manifest => {
-            let manifest = json!({
-                "schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": layers,
-            });
-            (OCI_MANIFEST, to_json(&manifest))
-        }
+        CacheForm::Manifest => (OCI_MANIFEST, OciManifest::new(config, &entries).to_json()),
         CacheForm::Index => {
-            let manifests: Vec<Value> = layers.into_iter().chain([json!(config)]).collect();
-            let index =
-                json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests });
-            (OCI_INDEX, to_json(&index))
+            entries.push(Entry::new(config.clone()));
+            (OCI_INDEX, OciIndex::new(&entries).to_json())
         }
     }
-}
-
-fn to_json(value: &Value) -> Vec<u8> {
-    value.to_string().into_bytes()
 }
 
 #[cfg(test)]

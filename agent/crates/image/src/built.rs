@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_dockerfile::image::ImageDocument;
+use wharfie_model::sorted_json;
 use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
@@ -236,7 +237,7 @@ impl Images {
         })?;
         let manifest = annotate(
             oci_manifest(&config, blobs).to_json(),
-            &serde_json::json!(annotations),
+            &sorted_json::to_value(annotations),
         );
         self.add_image_with(config, manifest, diff_ids, layers, names)
             .await

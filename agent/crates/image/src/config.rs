@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 use wharfie_model::container::{HealthTest, Healthcheck};
 pub use wharfie_model::image::ExecutionParameters;
@@ -51,6 +51,23 @@ pub struct History {
     pub comment: String,
     #[serde(deserialize_with = "lenient")]
     pub empty_layer: bool,
+}
+
+/// The layers in a config that this crate writes.
+#[derive(Serialize)]
+pub(crate) struct RootFs {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    diff_ids: Vec<Digest>,
+}
+
+impl RootFs {
+    pub(crate) fn new(diff_ids: Vec<Digest>) -> Self {
+        Self {
+            kind: "layers",
+            diff_ids,
+        }
+    }
 }
 
 /// An error in a config blob.

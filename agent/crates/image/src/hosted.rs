@@ -17,8 +17,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use serde::Deserialize;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use wharfie_model::sorted_json;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks::blocking;
 
@@ -388,24 +389,32 @@ fn names_beside<'a>(
     names.filter(|name| name.is_beside(repository))
 }
 
+/// An entry of the referrers list.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Referrer<'a> {
+    media_type: String,
+    digest: Digest,
+    size: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    artifact_type: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<&'a Map<String, Value>>,
+}
+
 /// Describes a manifest for the referrers list. Its type is the artifact type, or otherwise its
 /// config's type.
 fn referrer(body: &[u8]) -> Value {
     let manifest: Value = serde_json::from_slice(body).unwrap_or_default();
-    let mut descriptor = serde_json::json!({
-        "mediaType": manifest_type(body), "digest": Digest::of(body), "size": body.len(),
-    });
     let kinds = [&manifest["artifactType"], &manifest["config"]["mediaType"]];
-    let kind = kinds
-        .into_iter()
-        .find(|kind| kind.as_str().is_some_and(|kind| !kind.is_empty()));
-    if let Some(kind) = kind {
-        descriptor["artifactType"] = kind.clone();
-    }
-    if manifest["annotations"].is_object() {
-        descriptor["annotations"] = manifest["annotations"].clone();
-    }
-    descriptor
+    let mut kinds = kinds.into_iter().filter_map(Value::as_str);
+    sorted_json::to_value(&Referrer {
+        media_type: manifest_type(body),
+        digest: Digest::of(body),
+        size: body.len(),
+        artifact_type: kinds.find(|kind| !kind.is_empty()),
+        annotations: manifest["annotations"].as_object(),
+    })
 }
 
 /// Keeps the first descriptor of each digest.

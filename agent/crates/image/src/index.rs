@@ -12,22 +12,22 @@
 //! Sources: OCI image specification, `image-index.md`; moby/buildkit,
 //! `docs/attestations/attestation-storage.md`.
 
+mod attestation;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use wharfie_sys::tasks::blocking;
 
 use super::annotations::annotate;
+use super::manifest::write::{Entry, OciIndex};
 use super::manifest::{
-    Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, PLAIN_LAYER,
-    manifest_type, oci_manifest,
+    Descriptor, Document, Manifest, OCI_INDEX, PLAIN_LAYER, manifest_type, oci_manifest,
 };
 use super::metadata::IndexRecord;
 use super::registry::Registry;
 use super::{Digest, Image, ImageError, ImageId, Images, Platform, Reference};
-
-const IN_TOTO: &str = "application/vnd.in-toto+json";
 
 /// A document about an image.
 #[derive(Clone, Debug)]
@@ -44,8 +44,7 @@ struct NewBlob {
 }
 
 impl NewBlob {
-    fn new(media_type: &str, value: &Value) -> Self {
-        let content = value.to_string().into_bytes();
+    fn new(media_type: &str, content: Vec<u8>) -> Self {
         Self {
             descriptor: Descriptor {
                 media_type: media_type.to_owned(),
@@ -118,23 +117,20 @@ impl Images {
         let (mut entries, mut about, mut blobs) = (Vec::new(), Vec::new(), Vec::new());
         for (image, attestations) in images {
             let manifest = self.finish_manifest(image).await?;
-            let mut entry = json!(manifest);
-            entry["platform"] = platform_json(&image.config.platform.short());
-            entries.push(entry);
+            entries.push(Entry::new(manifest.clone()).with_platform(image.config.platform.short()));
             if !attestations.is_empty() {
-                let parts = attestation(names, image, &manifest, attestations);
+                let parts =
+                    attestation::blobs(names, &image.config.platform, &manifest, attestations);
                 if let Some(manifest_of_parts) = parts.last() {
-                    about.push(attestation_entry(&manifest, &manifest_of_parts.descriptor));
+                    about.push(attestation::entry(&manifest, &manifest_of_parts.descriptor));
                 }
                 blobs.extend(parts);
             }
         }
         entries.append(&mut about);
-        let mut index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": entries });
-        if !annotations.is_empty() {
-            index["annotations"] = json!(annotations);
-        }
-        let index = NewBlob::new(OCI_INDEX, &index);
+        let mut index = OciIndex::new(&entries);
+        index.annotations.clone_from(annotations);
+        let index = NewBlob::new(OCI_INDEX, index.to_json());
         let descriptor = index.descriptor.clone();
         let digests = blobs.iter().map(|blob| blob.descriptor.digest).collect();
         let store = self.store.clone();
@@ -296,75 +292,4 @@ pub(super) fn image_manifest(body: &[u8], id: &ImageId) -> Result<Manifest, Imag
             reference: id.to_string(),
         }),
     }
-}
-
-fn platform_json(platform: &Platform) -> Value {
-    let mut value = json!({ "architecture": platform.architecture, "os": platform.os });
-    if let Some(variant) = &platform.variant {
-        value["variant"] = json!(variant);
-    }
-    value
-}
-
-/// Builds the blobs of an attestation: the statements about an image, their config, and finally
-/// their manifest.
-fn attestation(
-    names: &[Reference],
-    image: &Image,
-    manifest: &Descriptor,
-    attestations: &[Attestation],
-) -> Vec<NewBlob> {
-    let digest = json!({ "sha256": manifest.digest.hex() });
-    let platform = image.config.platform.to_string().replace('/', "%2F");
-    let purl = |name: &Reference| {
-        let (repository, tag) = (name.familiar_repository(), name.tag().unwrap_or("latest"));
-        format!("pkg:docker/{repository}@{tag}?platform={platform}")
-    };
-    let subjects = names
-        .iter()
-        .map(|name| json!({ "name": purl(name), "digest": digest }));
-    let mut subjects: Vec<Value> = subjects.collect();
-    if subjects.is_empty() {
-        subjects.push(json!({ "name": "_", "digest": digest }));
-    }
-    let mut blobs: Vec<NewBlob> = attestations
-        .iter()
-        .map(|attestation| {
-            let statement = json!({
-                "_type": "https://in-toto.io/Statement/v0.1",
-                "predicateType": attestation.predicate_type,
-                "subject": subjects,
-                "predicate": attestation.predicate,
-            });
-            NewBlob::new(IN_TOTO, &statement)
-        })
-        .collect();
-    let layers = blobs.iter().zip(attestations).map(|(blob, attestation)| {
-        let mut layer = json!(blob.descriptor);
-        layer["annotations"] = json!({ "in-toto.io/predicate-type": attestation.predicate_type });
-        layer
-    });
-    let layers: Vec<Value> = layers.collect();
-    let diff_ids: Vec<Digest> = blobs.iter().map(|blob| blob.descriptor.digest).collect();
-    let config = json!({
-        "architecture": "unknown", "os": "unknown", "config": {},
-        "rootfs": { "type": "layers", "diff_ids": diff_ids },
-    });
-    let config = NewBlob::new(OCI_CONFIG, &config);
-    let manifest = json!({
-        "schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config.descriptor, "layers": layers,
-    });
-    blobs.push(config);
-    blobs.push(NewBlob::new(OCI_MANIFEST, &manifest));
-    blobs
-}
-
-fn attestation_entry(image: &Descriptor, attestation: &Descriptor) -> Value {
-    let mut entry = json!(attestation);
-    entry["platform"] = json!({ "architecture": "unknown", "os": "unknown" });
-    entry["annotations"] = json!({
-        "vnd.docker.reference.digest": image.digest,
-        "vnd.docker.reference.type": "attestation-manifest",
-    });
-    entry
 }

@@ -104,6 +104,7 @@ pub use layer::LayerError;
 pub use layer::deferred::DeferredContents;
 pub use manifest::Descriptor;
 pub use manifest::ManifestError;
+pub use manifest::write::OciIndex;
 pub use metadata::LayerRecords;
 pub use peer::{BlobError, BlobStream, ImageProviders, PeerManifest, PeerSources};
 pub use platform::Platform;

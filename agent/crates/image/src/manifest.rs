@@ -8,11 +8,14 @@
 //! Sources: OCI image specification, `manifest.md`, `image-index.md`; Docker's "Image Manifest V2,
 //! Schema 2".
 
+pub(crate) mod write;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
 use wharfie_archive::decompress::Format;
 
+use self::write::{Entry, OciManifest};
 use super::digest::{Digest, DigestError};
 use super::platform::Platform;
 
@@ -209,10 +212,8 @@ impl Manifest {
 
     /// Serializes an OCI manifest, for images that came without one.
     pub(crate) fn to_json(&self) -> Vec<u8> {
-        let json = serde_json::json!({
-            "schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": self.config, "layers": self.layers,
-        });
-        json.to_string().into_bytes()
+        let layers: Vec<Entry> = self.layers.iter().cloned().map(Entry::new).collect();
+        OciManifest::new(&self.config, &layers).to_json()
     }
 }
 

@@ -11,17 +11,18 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
 use wharfie_archive::decompress::{Format, decompress};
+use wharfie_model::sorted_json;
 use wharfie_sys::tasks::blocking;
 
+use super::super::manifest::write::OciIndex;
 use super::super::manifest::{
     Descriptor, OCI_INDEX, OCI_MANIFEST, digests, layer_type, oci_manifest,
 };
 use super::super::store::{ContentStore, failed};
 use super::super::{Digest, Image, ImageError, Images, MetadataView, Platform, Reference};
-use super::index_entry;
+use super::documents::{DockerEntry, LayoutEntry};
 use crate::error::archive::ArchiveError;
 
 /// The parts of images that an archive leaves out; none by default.
@@ -43,9 +44,9 @@ struct Contents {
     /// Manifests that were generated for the archive, and are not in the store.
     manifests: Vec<Vec<u8>>,
     /// The entries of `index.json`.
-    index: Vec<Value>,
+    index: Vec<LayoutEntry>,
     /// The entries of `manifest.json`.
-    docker: Vec<Value>,
+    docker: Vec<DockerEntry>,
     /// Layers that the reader already has, as IDs or blobs. They are omitted.
     known: BTreeSet<Digest>,
     /// False if gzip layers are decompressed.
@@ -198,17 +199,13 @@ impl Contents {
             size: image.config_json.len() as u64,
         };
         self.blobs.insert(*id, config);
-        let path = |digest: &Digest| format!("blobs/sha256/{}", digest.hex());
-        self.docker.push(json!({
-            "Config": path(id),
-            "RepoTags": names.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "Layers": layers.iter().map(|layer| path(&layer.digest)).collect::<Vec<_>>(),
-        }));
+        let digests = layers.iter().map(|layer| &layer.digest);
+        self.docker.push(DockerEntry::new(id, names, digests));
         // Generate a new manifest rather than using the original, because the store may have a
         // layer with a different compression.
         let manifest = oci_manifest(&image.config_json, layers).to_json();
         let digest = Digest::of(&manifest);
-        let entry = |name| index_entry(OCI_MANIFEST, &digest, manifest.len() as u64, name);
+        let entry = |name| LayoutEntry::new(OCI_MANIFEST, digest, manifest.len() as u64, name);
         match names {
             [] => self.index.push(entry(None)),
             names => self
@@ -229,7 +226,6 @@ impl Contents {
         names: &[Reference],
     ) -> Result<(), ImageError> {
         let body = store.read(index)?;
-        let path = |digest: &Digest| format!("blobs/sha256/{}", digest.hex());
         for entry in digests(&body, "manifests") {
             let manifest = store.read(&entry)?;
             let (config, layers) = (digests(&manifest, "config"), digests(&manifest, "layers"));
@@ -247,15 +243,12 @@ impl Contents {
                 self.blobs.insert(*part, blob);
             }
             if config.contains(own) {
-                self.docker.push(json!({
-                    "Config": path(own),
-                    "RepoTags": names.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                    "Layers": layers.iter().map(path).collect::<Vec<_>>(),
-                }));
+                self.docker
+                    .push(DockerEntry::new(own, names, layers.iter()));
             }
             self.manifests.push(manifest);
         }
-        let entry = |name| index_entry(OCI_INDEX, index, body.len() as u64, name);
+        let entry = |name| LayoutEntry::new(OCI_INDEX, *index, body.len() as u64, name);
         match names {
             [] => self.index.push(entry(None)),
             names => self
@@ -332,14 +325,17 @@ impl Contents {
                 archive.append_data(&mut header, name, file)?;
             }
         }
-        let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": self.index });
-        append(&mut archive, "index.json", index.to_string().as_bytes())?;
+        append(
+            &mut archive,
+            "index.json",
+            &OciIndex::new(&self.index).to_json(),
+        )?;
         // Docker's format cannot omit layers.
         if self.known.is_empty() {
             append(
                 &mut archive,
                 "manifest.json",
-                Value::from(self.docker.clone()).to_string().as_bytes(),
+                &sorted_json::to_vec(&self.docker),
             )?;
         }
         append(

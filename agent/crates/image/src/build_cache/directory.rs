@@ -15,16 +15,17 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::{NamedTempFile, TempPath};
+use wharfie_model::sorted_json;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks::blocking;
 
 use super::super::digest::Hashing;
+use super::super::manifest::write::{Entry, OciIndex};
 use super::super::store::{ContentStore, failed};
 use super::{
-    CacheError, Descriptor, Digest, ImageError, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, OCI_INDEX,
-    RegistryError, to_json,
+    CacheError, Descriptor, Digest, ImageError, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, RegistryError,
 };
 
 /// The annotation with the tag of a manifest.
@@ -124,9 +125,10 @@ impl CacheDirectory {
                     &mut content.as_slice(),
                 )?;
             }
-            let entry = json!({
-                "mediaType": media_type, "digest": Digest::of(&manifest), "size": manifest.len(),
-                "annotations": { TAG: name },
+            let entry = Entry::new(Descriptor {
+                media_type: media_type.to_owned(),
+                digest: Digest::of(&manifest),
+                size: manifest.len() as u64,
             });
             let mut entries = match directory.index() {
                 Ok(entries) => entries,
@@ -136,11 +138,12 @@ impl CacheDirectory {
             };
             let replaced = entries.iter().position(|entry| tag(entry) == Some(&name));
             let replaced = replaced.map(|at| entries.remove(at));
-            entries.push(entry);
-            let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": entries });
+            entries.push(sorted_json::to_value(
+                &entry.with_annotations([(TAG, &name)]),
+            ));
             put(
                 &directory.0.join("index.json"),
-                &mut to_json(&index).as_slice(),
+                &mut OciIndex::new(&entries).to_json().as_slice(),
             )?;
             let layout = br#"{"imageLayoutVersion":"1.0.0"}"#;
             put(&directory.0.join("oci-layout"), &mut layout.as_slice())?;
@@ -260,7 +263,10 @@ fn give(path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::manifest::OCI_INDEX;
 
     /// Writes a cache whose manifest names the config, and returns the manifest's digest.
     async fn write(
@@ -268,8 +274,9 @@ mod tests {
         name: &str,
         config: &[u8],
     ) -> Result<Digest, CacheError> {
-        let manifest =
-            to_json(&json!({ "name": name, "config": { "digest": Digest::of(config) } }));
+        let manifest = sorted_json::to_vec(
+            &json!({ "name": name, "config": { "digest": Digest::of(config) } }),
+        );
         let digest = Digest::of(&manifest);
         cache
             .write(Vec::new(), config.to_vec(), (OCI_INDEX, manifest), name)
