@@ -5,15 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use wharfie_build_input::ProvenanceMode;
 use wharfie_dockerfile::plan::{Operation, ParameterKind};
 use wharfie_image::{Attestation, Image, Platform};
+use wharfie_model::sorted_json;
 use wharfie_runtime::files::with_layers;
 use wharfie_syntax::source_url::redact_urls;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::time_format;
 
+use super::slsa;
+use super::slsa::{Dependency, DigestSet};
 use super::solved::Solved;
 use super::{BuildError, Builder, PlatformBuild, sbom};
 
@@ -61,25 +64,16 @@ fn provenance(
     created: &str,
 ) -> Value {
     let (request, plan) = (&build.request, &build.plan);
-    let images = build.layers.references.iter().map(|(reference, digest)| {
-        json!({ "uri": format!("pkg:docker/{reference}"), "digest": { "sha256": digest.hex() } })
-    });
-    let remote = plan.graph.node_weights().filter_map(|step| match &step.operation {
-        Operation::Fetch { url, checksum } => {
-            let digest = checksum.as_ref().and_then(|sum| sum.strip_prefix("sha256:"));
-            Some(json!({ "uri": url, "digest": digest.map(|digest| json!({ "sha256": digest })) }))
-        }
-        Operation::Git(source) => Some(json!({ "uri": source.url })),
-        _ => None,
-    });
-    let dependencies: Vec<Value> = images.chain(remote).collect();
-    let of_kind = |kind: ParameterKind| -> Vec<Value> {
+    let of_kind = |kind: ParameterKind| {
         let all = plan
             .parameters
             .iter()
             .filter(|parameter| parameter.kind == kind);
-        all.map(|parameter| json!({ "id": parameter.name, "optional": !parameter.required }))
-            .collect()
+        all.map(|parameter| slsa::Mount {
+            id: &parameter.name,
+            optional: !parameter.required,
+        })
+        .collect()
     };
     let mut args: BTreeMap<String, String> = BTreeMap::new();
     args.extend(
@@ -93,33 +87,72 @@ fn provenance(
         args.extend(given.map(|(name, value)| (format!("build-arg:{name}"), redact_urls(value))));
     }
     let path = request.dockerfile.file_name().unwrap_or_default();
-    let mut internal = json!({ "builderPlatform": Platform::host().to_string() });
-    if mode == ProvenanceMode::Max {
-        internal["dockerfile"] = json!(redact_urls(&request.text));
-    }
     let started = solved
         .created
         .values()
         .min()
         .map_or(created, String::as_str);
-    json!({
-        "buildDefinition": {
-            "buildType": BUILD_TYPE,
-            "externalParameters": {
-                "configSource": { "path": path.to_string_lossy() },
-                "request": {
-                    "frontend": "dockerfile.v0",
-                    "args": args,
-                    "secrets": of_kind(ParameterKind::Secret),
-                    "ssh": of_kind(ParameterKind::Ssh),
+    sorted_json::to_value(&slsa::Provenance {
+        build_definition: slsa::BuildDefinition {
+            build_type: BUILD_TYPE,
+            external_parameters: slsa::ExternalParameters {
+                config_source: slsa::ConfigSource {
+                    path: &path.to_string_lossy(),
+                },
+                request: slsa::Request {
+                    frontend: "dockerfile.v0",
+                    args,
+                    secrets: of_kind(ParameterKind::Secret),
+                    ssh: of_kind(ParameterKind::Ssh),
                 },
             },
-            "internalParameters": internal,
-            "resolvedDependencies": dependencies,
+            internal_parameters: slsa::InternalParameters {
+                builder_platform: Platform::host().to_string(),
+                dockerfile: (mode == ProvenanceMode::Max).then(|| redact_urls(&request.text)),
+            },
+            resolved_dependencies: dependencies(build),
         },
-        "runDetails": {
-            "builder": { "id": format!("wharfie {}", env!("CARGO_PKG_VERSION")) },
-            "metadata": { "startedOn": started, "finishedOn": created },
+        run_details: slsa::RunDetails {
+            builder: slsa::BuilderId {
+                id: concat!("wharfie ", env!("CARGO_PKG_VERSION")),
+            },
+            metadata: slsa::Metadata {
+                started_on: started,
+                finished_on: created,
+            },
         },
     })
+}
+
+/// Returns the images, files and repositories that a build uses. Credentials in URLs are redacted.
+fn dependencies(build: &PlatformBuild) -> Vec<Dependency> {
+    let images = build
+        .layers
+        .references
+        .iter()
+        .map(|(reference, digest)| Dependency::Content {
+            uri: format!("pkg:docker/{reference}"),
+            digest: Some(DigestSet {
+                sha256: digest.hex(),
+            }),
+        });
+    let steps = build.plan.graph.node_weights();
+    let remote = steps.filter_map(|step| match &step.operation {
+        Operation::Fetch { url, checksum } => {
+            let digest = checksum
+                .as_ref()
+                .and_then(|sum| sum.strip_prefix("sha256:"));
+            Some(Dependency::Content {
+                uri: url.to_string(),
+                digest: digest.map(|digest| DigestSet {
+                    sha256: digest.to_owned(),
+                }),
+            })
+        }
+        Operation::Git(source) => Some(Dependency::Repository {
+            uri: source.url.to_string(),
+        }),
+        _ => None,
+    });
+    images.chain(remote).collect()
 }

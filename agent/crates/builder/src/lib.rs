@@ -17,6 +17,7 @@
 //! | [`lookup`] | selects the steps that must run when remote caches provide some results |
 //! | [`export`] | creates the image from the last step's files |
 //! | [`attestation`], [`sbom`] | attestations and SBOMs for an image |
+//! | [`slsa`], [`spdx`] | the formats of provenance and SBOMs |
 //! | [`buildkit_keys`] | the keys of the same steps in BuildKit's caches |
 //! | [`source`] | the files that a step reads |
 //! | [`source_digest`] | identifies the files that a step reads, and detects concurrent changes to them |
@@ -112,11 +113,13 @@ mod running_steps;
 mod sandbox;
 mod sbom;
 mod selection;
+mod slsa;
 mod solve;
 mod solved;
 mod source;
 mod source_date_epoch;
 mod source_digest;
+mod spdx;
 mod ssh_agent;
 mod step_network;
 mod step_output;

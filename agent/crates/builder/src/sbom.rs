@@ -12,11 +12,14 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use serde_json::{Value, json};
+use serde_json::Value;
 use wharfie_archive::Root;
 use wharfie_archive::walk::names;
+use wharfie_model::sorted_json;
 
 use super::error::FileError;
+use super::spdx;
+use super::spdx::{DOCUMENT_ID, NO_ASSERTION};
 
 /// The packages of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,47 +117,44 @@ impl Inventory {
         let name = if name.is_empty() { id } else { name };
         let packages = self.packages.iter().enumerate().map(|(number, package)| {
             let license = if package.license.is_empty() {
-                "NOASSERTION"
+                NO_ASSERTION
             } else {
                 &package.license
             };
-            json!({
-                "SPDXID": format!("SPDXRef-Package-{number}"),
-                "name": package.name,
-                "versionInfo": package.version,
-                "downloadLocation": "NOASSERTION",
-                "filesAnalyzed": false,
-                "licenseConcluded": "NOASSERTION",
-                "licenseDeclared": license,
-                "copyrightText": "NOASSERTION",
-                "externalRefs": [{
-                    "referenceCategory": "PACKAGE-MANAGER",
-                    "referenceType": "purl",
-                    "referenceLocator": self.package_url(package),
+            spdx::Package {
+                id: format!("SPDXRef-Package-{number}"),
+                name: &package.name,
+                version_info: &package.version,
+                download_location: NO_ASSERTION,
+                files_analyzed: false,
+                license_concluded: NO_ASSERTION,
+                license_declared: license,
+                copyright_text: NO_ASSERTION,
+                external_refs: vec![spdx::ExternalRef {
+                    reference_category: "PACKAGE-MANAGER",
+                    reference_type: "purl",
+                    reference_locator: self.package_url(package),
                 }],
-            })
+            }
         });
-        let packages: Vec<Value> = packages.collect();
-        let described = packages.iter().map(|package| {
-            json!({
-                "spdxElementId": "SPDXRef-DOCUMENT",
-                "relationshipType": "DESCRIBES",
-                "relatedSpdxElement": package["SPDXID"],
-            })
+        let packages: Vec<_> = packages.collect();
+        let described = packages.iter().map(|package| spdx::Relationship {
+            spdx_element_id: DOCUMENT_ID,
+            relationship_type: "DESCRIBES",
+            related_spdx_element: &package.id,
         });
-        let relationships: Vec<Value> = described.collect();
-        json!({
-            "spdxVersion": "SPDX-2.3",
-            "dataLicense": "CC0-1.0",
-            "SPDXID": "SPDXRef-DOCUMENT",
-            "name": name,
-            "documentNamespace": format!("https://spdx.org/spdxdocs/wharfie-{id}"),
-            "creationInfo": {
-                "created": seconds(created),
-                "creators": [format!("Tool: wharfie-{}", env!("CARGO_PKG_VERSION"))],
+        sorted_json::to_value(&spdx::Document {
+            spdx_version: "SPDX-2.3",
+            data_license: "CC0-1.0",
+            id: DOCUMENT_ID,
+            name,
+            document_namespace: format!("https://spdx.org/spdxdocs/wharfie-{id}"),
+            creation_info: spdx::CreationInfo {
+                created: seconds(created),
+                creators: vec![format!("Tool: wharfie-{}", env!("CARGO_PKG_VERSION"))],
             },
-            "packages": packages,
-            "relationships": relationships,
+            packages: &packages,
+            relationships: described.collect(),
         })
     }
 
@@ -225,11 +225,21 @@ mod tests {
         let alpine = "C:Q1x\nP:musl\nV:1.2.5-r0\nA:x86_64\nL:MIT\nF:lib\nR:ld.so\n\n";
         let found = Inventory::parse("ID=alpine\n", "", alpine);
         let document = found.spdx("app:1", "00", "2026-01-02T03:04:05.678Z");
-        assert_eq!(document["packages"][0]["name"], "musl");
-        assert_eq!(document["packages"][0]["licenseDeclared"], "MIT");
-        assert_eq!(document["creationInfo"]["created"], "2026-01-02T03:04:05Z");
+        let expected = concat!(
+            r#"{"SPDXID":"SPDXRef-DOCUMENT","creationInfo":{"created":"2026-01-02T03:04:05Z","#,
+            r#""creators":["Tool: wharfie-VERSION"]},"dataLicense":"CC0-1.0","#,
+            r#""documentNamespace":"https://spdx.org/spdxdocs/wharfie-00","name":"app:1","#,
+            r#""packages":[{"SPDXID":"SPDXRef-Package-0","copyrightText":"NOASSERTION","#,
+            r#""downloadLocation":"NOASSERTION","externalRefs":[{"referenceCategory":"PACKAGE-MANAGER","#,
+            r#""referenceLocator":"pkg:apk/alpine/musl@1.2.5-r0?arch=x86_64","referenceType":"purl"}],"#,
+            r#""filesAnalyzed":false,"licenseConcluded":"NOASSERTION","licenseDeclared":"MIT","name":"musl","#,
+            r#""versionInfo":"1.2.5-r0"}],"relationships":[{"relatedSpdxElement":"SPDXRef-Package-0","#,
+            r#""relationshipType":"DESCRIBES","spdxElementId":"SPDXRef-DOCUMENT"}],"spdxVersion":"SPDX-2.3"}"#,
+        );
+        let expected = expected.replace("VERSION", env!("CARGO_PKG_VERSION"));
+        assert_eq!(document.to_string(), expected);
         let none = Inventory::parse("", "", "").spdx("", "00", "");
-        assert_eq!(none["packages"], json!([]));
+        assert_eq!(none["packages"], Value::Array(Vec::new()));
     }
 
     #[test]
