@@ -11,6 +11,7 @@
 //!
 //! Source: OCI distribution specification 1.1.
 
+mod bodies;
 mod login;
 pub(super) mod managers;
 mod push;
@@ -34,7 +35,8 @@ use http::{HeaderValue, Method, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval, timeout};
@@ -42,8 +44,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use wharfie_cluster::manager::ManagerHandle;
 use wharfie_compose::settings::RegistrySettings;
-use wharfie_image::Images;
 use wharfie_image::hosted::without_duplicates;
+use wharfie_image::{Images, OciIndex};
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_network;
@@ -240,18 +242,22 @@ impl HostedRegistry {
                 let message = "this resource is read-only";
                 Err(Refusal::new(Code::Unsupported, message))
             }
-            Route::Root => Ok(read::send_json(&json!({}))),
+            Route::Root => Ok(read::send_json(&bodies::Root {})),
             Route::Token => {
                 let Some((token, life)) = self.logins.token(login, now).await else {
                     return Ok(self.ask_for_login(&route, &head));
                 };
-                let body = json!({ "token": token, "access_token": token, "expires_in": life });
+                let body = bodies::Token {
+                    token: &token,
+                    access_token: &token,
+                    expires_in: life,
+                };
                 Ok(read::send_json(&body))
             }
             Route::Catalog(_) => {
                 let own = self.images.hosted_repositories(name);
                 let all = self.with_others(own, &head, "repositories").await;
-                send_page(&head, "repositories", all, json!({}))
+                send_page(&head, all, |repositories| bodies::Catalog { repositories })
             }
             Route::Tags(repository) => {
                 let own = self.images.hosted_tags(repository);
@@ -259,7 +265,8 @@ impl HostedRegistry {
                 if all.is_empty() {
                     return Err(read::unknown_repository(repository));
                 }
-                send_page(&head, "tags", all, json!({ "name": repository.path() }))
+                let name = repository.path();
+                send_page(&head, all, |tags| bodies::TagList { name, tags })
             }
             Route::Referrers(repository, subject) => {
                 let mut found = self.images.referrers(repository, *subject).await?;
@@ -339,11 +346,10 @@ fn needed_access(route: &Route, method: &Method, has_login: bool) -> Access {
 
 /// Sends the page of a list that the `n` and `last` parameters select, with a link to the next
 /// page.
-fn send_page(
+fn send_page<B: Serialize>(
     head: &Parts,
-    field: &str,
     items: BTreeSet<String>,
-    mut body: Value,
+    body: impl FnOnce(Vec<String>) -> B,
 ) -> Result<Response<Body>, Refusal> {
     let count = parameter(head, "n").map(|count| count.parse::<usize>());
     let count = count.transpose().map_err(|_| {
@@ -353,8 +359,7 @@ fn send_page(
     let last = parameter(head, "last");
     let (items, has_more) = read::page(items, last.as_deref(), count);
     let next = items.last().filter(|_| has_more).cloned();
-    body[field] = json!(items);
-    let mut response = read::send_json(&body);
+    let mut response = read::send_json(&body(items));
     if let (Some(next), Some(count)) = (next, count) {
         let path = head.uri.path();
         let link = format!("<{path}?n={count}&last={next}>; rel=\"next\"");
@@ -370,8 +375,7 @@ fn send_referrers(found: Vec<Value>, head: &Parts) -> Response<Body> {
         found.retain(|descriptor| descriptor["artifactType"] == kind.as_str());
     }
     let media_type = "application/vnd.oci.image.index.v1+json";
-    let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": found });
-    let mut response = read::send_json(&index);
+    let mut response = read::send_json(&OciIndex::new(&found));
     let headers = response.headers_mut();
     read::set(headers, header::CONTENT_TYPE, media_type);
     if kind.is_some() {

@@ -12,13 +12,15 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
 use wharfie_image::hosted::HostedManifest;
 use wharfie_image::{Digest, Images, Reference};
+use wharfie_model::sorted_json;
 use wharfie_sys::body::Body;
 
+use super::bodies::{Catalog, Referrers, TagList};
 use super::range::{Wanted, wanted};
 use super::refusal::{Code, Refusal};
 use super::route::Route;
@@ -53,21 +55,22 @@ pub(super) async fn answer(
             send_blob(images, repository, *digest, head).await
         }
         (&Method::GET, Route::Catalog(registry)) => {
-            let repositories = images.hosted_repositories(registry);
-            Ok(send_json(&json!({ "repositories": repositories })))
+            let repositories = Vec::from_iter(images.hosted_repositories(registry));
+            Ok(send_json(&Catalog { repositories }))
         }
         (&Method::GET, Route::Tags(repository)) => {
             let tags = images.hosted_tags(repository);
             if tags.is_empty() {
                 return Err(unknown_repository(repository));
             }
-            Ok(send_json(
-                &json!({ "name": repository.path(), "tags": tags }),
-            ))
+            Ok(send_json(&TagList {
+                name: repository.path(),
+                tags: Vec::from_iter(tags),
+            }))
         }
         (&Method::GET, Route::Referrers(repository, subject)) => {
             let manifests = images.referrers(repository, *subject).await?;
-            Ok(send_json(&json!({ "manifests": manifests })))
+            Ok(send_json(&Referrers { manifests }))
         }
         (&Method::DELETE, Route::Blob(..)) => {
             let message = "a blob is removed with the last manifest that references it";
@@ -96,8 +99,8 @@ pub(super) fn empty(status: StatusCode) -> Response<Body> {
     response
 }
 
-pub(super) fn send_json(body: &Value) -> Response<Body> {
-    let mut response = Response::new(Body::from(body.to_string()));
+pub(super) fn send_json(body: &impl Serialize) -> Response<Body> {
+    let mut response = Response::new(Body::from(sorted_json::to_vec(body)));
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(CONTENT_TYPE, json);
     response

@@ -3,11 +3,13 @@
 //! Source: OCI distribution specification, "Error Codes".
 
 use http::{HeaderValue, Response, StatusCode, header};
-use serde_json::json;
 use wharfie_image::hosted::PushError;
 use wharfie_image::{ErrorKind, ImageError, StoreError};
+use wharfie_model::sorted_json;
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
+
+use super::bodies::{ErrorInfo, ErrorList};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
@@ -67,8 +69,9 @@ impl Refusal {
 
     pub(super) fn into_response(self) -> Response<Body> {
         let (code, status) = self.code.text_and_status();
-        let body = json!({ "errors": [{ "code": code, "message": self.message }] });
-        let mut response = Response::new(Body::from(body.to_string()));
+        let message = &self.message;
+        let errors = vec![ErrorInfo { code, message }];
+        let mut response = Response::new(Body::from(sorted_json::to_vec(&ErrorList { errors })));
         *response.status_mut() = status;
         let json = HeaderValue::from_static("application/json");
         response.headers_mut().insert(header::CONTENT_TYPE, json);
