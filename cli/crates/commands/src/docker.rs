@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use wharfie_api_types::docker::container::{ContainerSummary, PROJECT_LABEL};
 use wharfie_api_types::docker::inspect::ContainerState;
 use wharfie_client::{ApiError, Client, url};
+use wharfie_model::sorted_json;
 use wharfie_output::decimal_size;
 
 use crate::error::CliError;
@@ -56,7 +57,7 @@ pub(crate) async fn list_in_states(
             .or_default()
             .push((*state).to_owned());
     }
-    let filters = serde_json::json!(filters).to_string();
+    let filters = sorted_json::to_value(&filters).to_string();
     let path = url("/containers/json", &[("all", "1"), ("filters", &filters)]);
     let mut containers: Vec<ContainerSummary> = client.get(&path).await?;
     containers.sort_by_key(|container| {

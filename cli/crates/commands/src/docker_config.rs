@@ -11,7 +11,9 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
+use wharfie_model::sorted_json;
 
 use crate::error::CliError;
 
@@ -107,17 +109,38 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<(), CliError> {
     )))
 }
 
+/// The input of a credential helper's `store` action.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HelperLogin<'a> {
+    #[serde(rename = "ServerURL")]
+    server_url: &'a str,
+    username: &'a str,
+    secret: &'a str,
+}
+
+/// An entry of `auths` in `config.json`.
+#[derive(Serialize)]
+struct StoredLogin {
+    auth: String,
+}
+
 /// Stores credentials. `registry` is the key in `config.json`.
 pub(crate) fn store(registry: &str, username: &str, password: &str) -> Result<StoredIn, CliError> {
     let path = path()?;
     let mut config = read(&path)?;
     if let Some(helper) = helper(&config, registry) {
-        let login = json!({ "ServerURL": registry, "Username": username, "Secret": password });
-        run_helper(&helper, "store", &login.to_string())?;
+        let login = HelperLogin {
+            server_url: registry,
+            username,
+            secret: password,
+        };
+        run_helper(&helper, "store", &sorted_json::to_value(&login).to_string())?;
         return Ok(StoredIn::Helper);
     }
-    let login = json!({ "auth": STANDARD.encode(format!("{username}:{password}")) });
-    let logins = config.entry("auths").or_insert_with(|| json!({}));
+    let auth = STANDARD.encode(format!("{username}:{password}"));
+    let login = sorted_json::to_value(&StoredLogin { auth });
+    let logins = config.entry("auths").or_insert_with(|| Map::new().into());
     match logins.as_object_mut() {
         Some(logins) => logins.insert(registry.to_owned(), login),
         None => {

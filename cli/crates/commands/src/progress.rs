@@ -13,13 +13,14 @@ mod tty;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use serde_json::json;
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
 
 pub(crate) use status_diff::{Intent, StatusDiff};
 
+use serde::Serialize;
 use tty::Board;
+use wharfie_model::sorted_json;
 
 use crate::args::ProgressMode;
 
@@ -120,6 +121,22 @@ fn plain(event: &ProgressEvent) -> String {
     line
 }
 
+/// An event in the format of Docker Compose's `--progress json`.
+#[derive(Serialize)]
+struct JsonLine<'a> {
+    id: &'a str,
+    status: &'a str,
+    text: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    details: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    percent: Option<u64>,
+}
+
 fn to_json(event: &ProgressEvent) -> String {
     let status = match event.status {
         EventStatus::Working => "Working",
@@ -127,18 +144,17 @@ fn to_json(event: &ProgressEvent) -> String {
         EventStatus::Warning => "Warning",
         EventStatus::Error => "Error",
     };
-    let mut object = json!({"id": event.id, "status": status, "text": event.text});
-    if !event.details.is_empty() {
-        object["details"] = json!(event.details);
-    }
-    if let Some((current, total)) = event.bytes {
-        object["current"] = json!(current);
-        object["total"] = json!(total);
-        if let Some(percent) = (current * 100).checked_div(total) {
-            object["percent"] = json!(percent);
-        }
-    }
-    object.to_string()
+    let percent = |(current, total): (u64, u64)| (current * 100).checked_div(total);
+    let line = JsonLine {
+        id: &event.id,
+        status,
+        text: event.text,
+        details: &event.details,
+        current: event.bytes.map(|(current, _)| current),
+        total: event.bytes.map(|(_, total)| total),
+        percent: event.bytes.and_then(percent),
+    };
+    sorted_json::to_value(&line).to_string()
 }
 
 #[cfg(test)]

@@ -4,23 +4,90 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_compose::{Dockerfile, ServiceBuild};
 use wharfie_model::container::HostAddress;
+use wharfie_model::sorted_json;
+
+#[derive(Serialize)]
+struct BakeFile<'a> {
+    group: BTreeMap<&'a str, Group>,
+    target: BTreeMap<String, Target<'a>>,
+}
+
+#[derive(Serialize)]
+struct Group {
+    targets: Vec<String>,
+}
+
+/// One build. Settings that have no value are omitted.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Target<'a> {
+    context: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    contexts: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dockerfile: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dockerfile_inline: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    args: &'a BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    labels: &'a BTreeMap<String, String>,
+    tags: Vec<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<&'a str>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    platforms: &'a [String],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    cache_from: &'a [String],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    cache_to: &'a [String],
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    secret: Vec<String>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    ssh: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    network: Option<&'a str>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    extra_hosts: BTreeMap<&'a String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shm_size: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ulimits: Vec<String>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    entitlements: &'a [String],
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    attest: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_cache: bool,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    no_cache_filter: &'a [String],
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pull: bool,
+    output: Vec<&'a str>,
+}
 
 pub(crate) fn file(builds: &BTreeMap<String, ServiceBuild>, push: bool) -> Value {
-    let targets: Map<String, Value> = (builds.iter())
+    let target: BTreeMap<String, Target> = (builds.iter())
         .map(|(service, build)| (target_name(service), target(build, builds, push)))
         .collect();
-    let names: Vec<&String> = targets.keys().collect();
-    json!({ "group": { "default": { "targets": names } }, "target": targets })
+    let targets = target.keys().cloned().collect();
+    let group = BTreeMap::from([("default", Group { targets })]);
+    sorted_json::to_value(&BakeFile { group, target })
 }
 
 fn target_name(service: &str) -> String {
     service.replace('.', "_")
 }
 
-fn target(build: &ServiceBuild, all: &BTreeMap<String, ServiceBuild>, push: bool) -> Value {
+fn target<'a>(
+    build: &'a ServiceBuild,
+    all: &BTreeMap<String, ServiceBuild>,
+    push: bool,
+) -> Target<'a> {
     let (file, inline) = match &build.dockerfile {
         Dockerfile::File(path) => (Some(path.to_string_lossy()), None),
         // Escaped, because Bake would interpolate the variables.
@@ -45,36 +112,42 @@ fn target(build: &ServiceBuild, all: &BTreeMap<String, ServiceBuild>, push: bool
                 options => format!("type={kind},{options}"),
             })
         });
-    let mut target = json!({
-        "context": build.remote_context.clone().unwrap_or_else(|| build.context.display().to_string()),
-        "contexts": contexts(build, all),
-        "dockerfile": file,
-        "dockerfile-inline": inline,
-        "args": build.args,
-        "labels": build.labels,
-        "tags": Vec::from_iter(build.tags.iter().chain([&build.image])),
-        "target": build.target,
-        "platforms": if build.platforms.is_empty() { build.platform.as_slice() } else { &build.platforms },
-        "cache-from": build.cache_from,
-        "cache-to": build.cache_to,
-        "secret": Vec::from_iter(build.secrets.keys().map(|id| format!("id={id}"))),
-        "ssh": build.ssh,
-        "network": build.network,
-        "extra-hosts": BTreeMap::from_iter(hosts),
-        "shm-size": build.shm_size.map(|bytes| bytes.to_string()),
-        "ulimits": Vec::from_iter(ulimits),
-        "entitlements": build.entitlements,
-        "attest": Vec::from_iter(attestations.into_iter().flatten()),
-        "no-cache": build.no_cache,
-        "no-cache-filter": build.no_cache_filter,
-        "pull": build.pull,
-        "output": [if push && build.is_named { "type=registry" } else { "type=docker" }],
-    });
-    if let Value::Object(fields) = &mut target {
-        fields
-            .retain(|_, value| ![json!(null), json!(false), json!([]), json!({})].contains(value));
+    Target {
+        context: build
+            .remote_context
+            .clone()
+            .unwrap_or_else(|| build.context.display().to_string()),
+        contexts: contexts(build, all),
+        dockerfile: file.map(String::from),
+        dockerfile_inline: inline,
+        args: &build.args,
+        labels: &build.labels,
+        tags: build.tags.iter().chain([&build.image]).collect(),
+        target: build.target.as_deref(),
+        platforms: if build.platforms.is_empty() {
+            build.platform.as_slice()
+        } else {
+            &build.platforms
+        },
+        cache_from: &build.cache_from,
+        cache_to: &build.cache_to,
+        secret: build.secrets.keys().map(|id| format!("id={id}")).collect(),
+        ssh: &build.ssh,
+        network: build.network.as_deref(),
+        extra_hosts: hosts.collect(),
+        shm_size: build.shm_size.map(|bytes| bytes.to_string()),
+        ulimits: ulimits.collect(),
+        entitlements: &build.entitlements,
+        attest: attestations.into_iter().flatten().collect(),
+        no_cache: build.no_cache,
+        no_cache_filter: &build.no_cache_filter,
+        pull: build.pull,
+        output: vec![if push && build.is_named {
+            "type=registry"
+        } else {
+            "type=docker"
+        }],
     }
-    target
 }
 
 /// Returns the named contexts, with other services' images replaced by their Bake targets.

@@ -11,8 +11,10 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::ValueEnum;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use wharfie_compose::{Canonical, Mapping, Project, Purpose, Resources, Steps, Tree};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::Table;
 
@@ -266,14 +268,24 @@ fn lines(items: impl IntoIterator<Item = String>) -> String {
     items.into_iter().map(|item| item + "\n").collect()
 }
 
+/// The fields of a variable that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VariableFields<'a> {
+    name: &'a str,
+    default_value: &'a str,
+    presence_value: &'a str,
+    required: bool,
+}
+
 /// Returns the variables as JSON objects indexed by name, with the same keys as Docker Compose.
 fn variables_json(project: &Project) -> Result<String, CliError> {
     let variables = project.variables.iter().map(|variable| {
-        let object = json!({
-            "Name": variable.name,
-            "DefaultValue": variable.default.as_deref().unwrap_or_default(),
-            "PresenceValue": variable.alternate.as_deref().unwrap_or_default(),
-            "Required": variable.required,
+        let object = sorted_json::to_value(&VariableFields {
+            name: &variable.name,
+            default_value: variable.default.as_deref().unwrap_or_default(),
+            presence_value: variable.alternate.as_deref().unwrap_or_default(),
+            required: variable.required,
         });
         (variable.name.clone(), object)
     });

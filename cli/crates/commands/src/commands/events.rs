@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::json;
+use serde::Serialize;
 use wharfie_api_types::docker::container::{PROJECT_LABEL, SERVICE_LABEL};
 use wharfie_api_types::docker::event::{Actor, EventMessage};
 use wharfie_client::url;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 
 use super::CommandResult;
@@ -86,10 +87,14 @@ impl Args {
         let attribute = |key: &str| attributes.get(key).cloned().unwrap_or_default();
         let (image, name) = (attribute("image"), attribute("name"));
         if self.json {
-            let object = json!({
-                "time": at.to_string(), "type": "container", "action": event.action, "id": id,
-                "service": service, "attributes": {"image": image, "name": name},
-                "position": event.position,
+            let object = sorted_json::to_value(&EventLine {
+                time: at.to_string(),
+                kind: "container",
+                action: &event.action,
+                id,
+                service,
+                attributes: EventAttributes { image, name },
+                position: &event.position,
             });
             output::stream_line(object.to_string());
         } else {
@@ -100,4 +105,23 @@ impl Args {
             ));
         }
     }
+}
+
+/// An event as `--json` prints it.
+#[derive(Serialize)]
+struct EventLine<'a> {
+    time: String,
+    #[serde(rename = "type")]
+    kind: &'a str,
+    action: &'a str,
+    id: &'a str,
+    service: &'a str,
+    attributes: EventAttributes,
+    position: &'a str,
+}
+
+#[derive(Serialize)]
+struct EventAttributes {
+    image: String,
+    name: String,
 }

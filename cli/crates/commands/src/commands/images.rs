@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::json;
+use serde::Serialize;
 use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::image::{ImageInspect, ImageSummary};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 use wharfie_output::{Table, decimal_size};
@@ -27,6 +28,20 @@ pub(crate) struct Args {
     format: RowFormat,
     /// Services to list [default: all]
     services: Vec<String>,
+}
+
+/// The fields of a container's image that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImageFields<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    container_name: &'a str,
+    repository: &'a str,
+    tag: &'a str,
+    platform: &'a str,
+    size: u64,
+    last_tag_time: Option<&'a str>,
 }
 
 impl Args {
@@ -89,10 +104,14 @@ impl Args {
             let created = image.map_or(0, |image| image.created);
             let details = details.get(container.image_id.as_str());
             let platform = details.map_or_else(String::new, ImageInspect::platform);
-            objects.push(json!({
-                "ID": container.image_id, "ContainerName": container.name(), "Repository": repository,
-                "Tag": tag, "Platform": platform, "Size": size,
-                "LastTagTime": details.map(|details| details.metadata.last_tag_time.as_str()),
+            objects.push(sorted_json::to_value(&ImageFields {
+                id: &container.image_id,
+                container_name: container.name(),
+                repository: &repository,
+                tag: &tag,
+                platform: &platform,
+                size,
+                last_tag_time: details.map(|details| details.metadata.last_tag_time.as_str()),
             }));
             table.row(vec![
                 container.name().to_owned(),

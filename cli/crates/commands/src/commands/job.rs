@@ -7,11 +7,13 @@ use std::time::Duration;
 use clap::Subcommand;
 use hyper::Method;
 use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::x::job::{JobRequested, JobSummary};
 use wharfie_client::{Client, escape};
 use wharfie_model::id::ContainerId;
 use wharfie_model::schedule::{JobOutcome, JobResult, JobRun, JobState};
+use wharfie_model::sorted_json;
 use wharfie_model::time::Timestamp;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
@@ -117,15 +119,27 @@ impl ListArgs {
     }
 }
 
+/// The fields of a job that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct JobFields<'a> {
+    project: &'a str,
+    service: &'a str,
+    schedule: String,
+    last_run: String,
+    outcome: String,
+    next_run: String,
+}
+
 fn row(summary: &JobSummary) -> Value {
     let job = &summary.job;
-    json!({
-        "Project": summary.stack,
-        "Service": summary.service,
-        "Schedule": job.schedule.to_string(),
-        "LastRun": last_run(job),
-        "Outcome": outcome(job),
-        "NextRun": next_run(job),
+    sorted_json::to_value(&JobFields {
+        project: &summary.stack,
+        service: &summary.service,
+        schedule: job.schedule.to_string(),
+        last_run: last_run(job),
+        outcome: outcome(job),
+        next_run: next_run(job),
     })
 }
 

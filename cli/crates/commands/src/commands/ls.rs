@@ -2,8 +2,10 @@
 
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::x::stack::StackSummary;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::Table;
 use wharfie_output::template::RowFormat;
@@ -86,8 +88,21 @@ impl Args {
     }
 }
 
+/// The fields of a stack that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StackFields<'a> {
+    name: &'a str,
+    status: String,
+    config_files: String,
+}
+
 fn object(stack: &StackSummary) -> Value {
-    json!({"Name": stack.name, "Status": status(stack), "ConfigFiles": stack.config_files.join(",")})
+    sorted_json::to_value(&StackFields {
+        name: &stack.name,
+        status: status(stack),
+        config_files: stack.config_files.join(","),
+    })
 }
 
 fn table(stacks: &[StackSummary]) -> String {

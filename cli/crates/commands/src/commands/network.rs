@@ -8,10 +8,12 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use hyper::Method;
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::config::{EndpointAddresses, EndpointConfig};
 use wharfie_api_types::docker::network::{NetworkConnect, NetworkDisconnect, NetworkInspect};
 use wharfie_client::escape;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
 use wharfie_output::timestamp;
@@ -97,18 +99,36 @@ fn id(network: &NetworkInspect, no_trunc: bool) -> &str {
     }
 }
 
+/// The fields of a network that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworkFields<'a> {
+    created_at: Option<String>,
+    driver: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    #[serde(rename = "IPv4")]
+    ipv4: String,
+    #[serde(rename = "IPv6")]
+    ipv6: String,
+    internal: String,
+    labels: String,
+    name: &'a str,
+    scope: &'a str,
+}
+
 fn row(network: &NetworkInspect, no_trunc: bool) -> Value {
     let created: Option<Timestamp> = network.created.parse().ok();
-    json!({
-        "CreatedAt": created.map(|created| timestamp(created.as_second())),
-        "Driver": network.driver,
-        "ID": id(network, no_trunc),
-        "IPv4": network.enable_ipv4.to_string(),
-        "IPv6": network.enable_ipv6.to_string(),
-        "Internal": network.internal.to_string(),
-        "Labels": label_list(&network.labels),
-        "Name": network.name,
-        "Scope": network.scope,
+    sorted_json::to_value(&NetworkFields {
+        created_at: created.map(|created| timestamp(created.as_second())),
+        driver: &network.driver,
+        id: id(network, no_trunc),
+        ipv4: network.enable_ipv4.to_string(),
+        ipv6: network.enable_ipv6.to_string(),
+        internal: network.internal.to_string(),
+        labels: label_list(&network.labels),
+        name: &network.name,
+        scope: &network.scope,
     })
 }
 

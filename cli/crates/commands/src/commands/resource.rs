@@ -7,9 +7,10 @@ use std::str::FromStr;
 use clap::ValueEnum;
 use hyper::Method;
 use serde::Serialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 use wharfie_client::{Client, escape, url};
 use wharfie_model::node::{Availability, Role};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 
@@ -51,7 +52,7 @@ pub(super) fn filters_parameter(filters: &[Filter]) -> String {
     for Filter { key, value } in filters {
         values.entry(key).or_default().push(value);
     }
-    json!(values).to_string()
+    sorted_json::to_value(&values).to_string()
 }
 
 /// Returns the API path of a list with these filters applied.

@@ -9,9 +9,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::secret::{SecretCreated, SecretInspect, SecretSpec};
 use wharfie_client::escape;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
 
@@ -70,13 +72,25 @@ enum Command {
     },
 }
 
+/// The fields of a secret or a config that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SecretFields<'a> {
+    created_at: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    labels: String,
+    name: &'a str,
+    updated_at: &'a str,
+}
+
 fn row(secret: &SecretInspect) -> Value {
-    json!({
-        "CreatedAt": secret.created_at,
-        "ID": secret.id,
-        "Labels": label_list(&secret.spec.labels),
-        "Name": secret.spec.name,
-        "UpdatedAt": secret.updated_at,
+    sorted_json::to_value(&SecretFields {
+        created_at: &secret.created_at,
+        id: &secret.id,
+        labels: label_list(&secret.spec.labels),
+        name: &secret.spec.name,
+        updated_at: &secret.updated_at,
     })
 }
 

@@ -8,10 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::future::join_all;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::stats::StatsResponse;
 use wharfie_client::{ApiError, Client};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::Table;
 use wharfie_output::template::RowFormat;
@@ -185,11 +187,37 @@ fn table(rows: &[Row]) -> String {
     table.render()
 }
 
+/// The fields of a container's resource usage that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct UsageFields<'a> {
+    #[serde(rename = "BlockIO")]
+    block_io: &'a str,
+    #[serde(rename = "CPUPerc")]
+    cpu_perc: &'a str,
+    container: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    mem_perc: &'a str,
+    mem_usage: &'a str,
+    name: &'a str,
+    #[serde(rename = "NetIO")]
+    net_io: &'a str,
+    #[serde(rename = "PIDs")]
+    pids: String,
+}
+
 fn object(row: &Row) -> Value {
     let usage = &row.usage;
-    json!({
-        "BlockIO": usage.blocks, "CPUPerc": usage.cpu, "Container": row.id, "ID": row.id,
-        "MemPerc": usage.memory_share, "MemUsage": usage.memory, "Name": row.name,
-        "NetIO": usage.network, "PIDs": usage.processes.to_string(),
+    sorted_json::to_value(&UsageFields {
+        block_io: &usage.blocks,
+        cpu_perc: &usage.cpu,
+        container: &row.id,
+        id: &row.id,
+        mem_perc: &usage.memory_share,
+        mem_usage: &usage.memory,
+        name: &row.name,
+        net_io: &usage.network,
+        pids: usage.processes.to_string(),
     })
 }

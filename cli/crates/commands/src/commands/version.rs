@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 use std::str::FromStr;
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::{FormatError, RowFormat, parse_inspect_format};
 
@@ -41,13 +43,34 @@ impl FromStr for VersionFormat {
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The output of `--format json`.
+#[derive(Serialize)]
+struct VersionOnly<'a> {
+    version: &'a str,
+}
+
+/// The fields that a template can print. `server` is the node's unmodified response.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VersionFields {
+    client: ClientFields,
+    server: Value,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ClientFields {
+    version: &'static str,
+    os: &'static str,
+}
+
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         match &self.format {
             _ if self.short => output::line(VERSION),
             VersionFormat::Pretty => output::line(format!("wharfie version {VERSION}")),
             VersionFormat::Rows(RowFormat::Json) => {
-                output::line(json!({ "version": VERSION }).to_string());
+                output::line(sorted_json::to_value(&VersionOnly { version: VERSION }).to_string());
             }
             VersionFormat::Rows(format) => {
                 let server = if format.has_field("Server") {
@@ -55,11 +78,11 @@ impl Args {
                 } else {
                     Value::Null
                 };
-                let client = json!({
-                    "Version": VERSION,
-                    "Os": std::env::consts::OS,
-                });
-                let row = json!({ "Client": client, "Server": server });
+                let client = ClientFields {
+                    version: VERSION,
+                    os: std::env::consts::OS,
+                };
+                let row = sorted_json::to_value(&VersionFields { client, server });
                 output::result(format.text(|| vec![row], String::new)?);
             }
         }

@@ -6,9 +6,11 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use hyper::Method;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList};
 use wharfie_client::{ApiError, Client, escape, url};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
 
@@ -88,18 +90,34 @@ enum Command {
 
 const TITLES: [(&str, &str); 1] = [("Name", "VOLUME NAME")];
 
+/// The fields of a volume that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeFields<'a> {
+    availability: &'a str,
+    driver: &'a str,
+    group: &'a str,
+    labels: String,
+    links: &'a str,
+    mountpoint: &'a str,
+    name: &'a str,
+    scope: &'a str,
+    size: &'a str,
+    status: &'a str,
+}
+
 fn row(volume: &VolumeInspect) -> Value {
-    json!({
-        "Availability": "N/A",
-        "Driver": volume.driver,
-        "Group": "N/A",
-        "Labels": volume.labels.as_ref().map_or_else(String::new, label_list),
-        "Links": "N/A",
-        "Mountpoint": volume.mountpoint,
-        "Name": volume.name,
-        "Scope": volume.scope,
-        "Size": "N/A",
-        "Status": "N/A",
+    sorted_json::to_value(&VolumeFields {
+        availability: "N/A",
+        driver: &volume.driver,
+        group: "N/A",
+        labels: volume.labels.as_ref().map_or_else(String::new, label_list),
+        links: "N/A",
+        mountpoint: &volume.mountpoint,
+        name: &volume.name,
+        scope: &volume.scope,
+        size: "N/A",
+        status: "N/A",
     })
 }
 

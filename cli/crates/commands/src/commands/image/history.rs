@@ -3,8 +3,10 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::image::HistoryEntry;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 use wharfie_output::{age, decimal_size, ellipsis, timestamp};
@@ -39,6 +41,19 @@ const FIELDS: [&str; 5] = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 /// Maximum number of characters shown for a step.
 const STEP_WIDTH: usize = 45;
 
+/// The fields of a step that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StepFields<'a> {
+    comment: &'a str,
+    created_at: String,
+    created_by: String,
+    created_since: String,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    size: String,
+}
+
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let path = image_path(&self.image, "history", self.platform.as_deref());
@@ -68,13 +83,13 @@ impl Args {
         } else {
             (timestamp(step.created), step.size.to_string())
         };
-        json!({
-            "Comment": step.comment,
-            "CreatedAt": timestamp(step.created),
-            "CreatedBy": created_by,
-            "CreatedSince": since,
-            "ID": id,
-            "Size": size,
+        sorted_json::to_value(&StepFields {
+            comment: &step.comment,
+            created_at: timestamp(step.created),
+            created_by,
+            created_since: since,
+            id,
+            size,
         })
     }
 }

@@ -3,8 +3,10 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::image::ImageSummary;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 use wharfie_output::{age, decimal_size, timestamp};
@@ -78,6 +80,24 @@ impl Args {
     }
 }
 
+/// The fields of an image that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImageFields<'a> {
+    containers: &'a str,
+    created_at: String,
+    created_since: String,
+    digest: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    repository: &'a str,
+    shared_size: &'a str,
+    size: &'a str,
+    tag: &'a str,
+    unique_size: &'a str,
+    virtual_size: &'a str,
+}
+
 fn rows(image: &ImageSummary, id: &str, now: Timestamp) -> Vec<Value> {
     let untagged = ["<none>:<none>".to_owned()];
     let names = if image.repo_tags.is_empty() {
@@ -91,18 +111,18 @@ fn rows(image: &ImageSummary, id: &str, now: Timestamp) -> Vec<Value> {
         let mut digests = digests.filter_map(|digest| digest.split_once('@'));
         let digest = digests.find(|(name, _)| *name == repository);
         let size = decimal_size(image.size);
-        json!({
-            "Containers": "N/A",
-            "CreatedAt": timestamp(image.created),
-            "CreatedSince": format!("{} ago", age(image.created, now)),
-            "Digest": digest.map_or("<none>", |(_, digest)| digest),
-            "ID": id,
-            "Repository": repository,
-            "SharedSize": "N/A",
-            "Size": size,
-            "Tag": tag,
-            "UniqueSize": "N/A",
-            "VirtualSize": size,
+        sorted_json::to_value(&ImageFields {
+            containers: "N/A",
+            created_at: timestamp(image.created),
+            created_since: format!("{} ago", age(image.created, now)),
+            digest: digest.map_or("<none>", |(_, digest)| digest),
+            id,
+            repository: &repository,
+            shared_size: "N/A",
+            size: &size,
+            tag: &tag,
+            unique_size: "N/A",
+            virtual_size: &size,
         })
     };
     names.iter().map(row).collect()

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::x::node::NodeView;
 use wharfie_client::Client;
 use wharfie_model::node::Role;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::Table;
 use wharfie_output::template::RowFormat;
@@ -135,14 +137,43 @@ impl Args {
     }
 }
 
+/// The fields of a node that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeFields<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    hostname: &'a str,
+    #[serde(rename = "Self")]
+    is_self: bool,
+    status: &'a str,
+    availability: &'a str,
+    manager_status: &'a str,
+    engine_version: &'a str,
+    #[serde(rename = "TLSStatus")]
+    tls_status: &'a str,
+    containers: usize,
+    status_reason: &'a str,
+    conditions: String,
+}
+
 fn row(node: &NodeView) -> Value {
-    json!({
-        "ID": node.id, "Hostname": node.hostname, "Self": node.is_self,
-        "Status": status(node.status), "Availability": availability(node.availability),
-        "ManagerStatus": manager_status(node), "EngineVersion": node.engine_version,
-        "TLSStatus": if node.needs_rotation { "Needs Rotation" } else { "Ready" },
-        "Containers": node.running, "StatusReason": node.status_reason,
-        "Conditions": node.condition_names(),
+    sorted_json::to_value(&NodeFields {
+        id: node.id.as_str(),
+        hostname: &node.hostname,
+        is_self: node.is_self,
+        status: status(node.status),
+        availability: availability(node.availability),
+        manager_status: manager_status(node),
+        engine_version: &node.engine_version,
+        tls_status: if node.needs_rotation {
+            "Needs Rotation"
+        } else {
+            "Ready"
+        },
+        containers: node.running,
+        status_reason: &node.status_reason,
+        conditions: node.condition_names(),
     })
 }
 
@@ -197,6 +228,8 @@ fn print_notes(nodes: &[NodeView]) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn node(json: Value) -> NodeView {

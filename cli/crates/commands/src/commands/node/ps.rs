@@ -3,9 +3,11 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::x::node::TaskView;
 use wharfie_client::{Client, escape};
+use wharfie_model::sorted_json;
 use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
@@ -36,6 +38,23 @@ pub(crate) struct Args {
 /// Maximum number of characters of a reason shown in the table.
 const REASON_WIDTH: usize = 60;
 
+/// The fields of a task that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TaskFields<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    image: &'a str,
+    node: &'a str,
+    desired_state: &'a str,
+    current_state: &'a str,
+    since: &'a str,
+    error: &'a str,
+    service: &'a str,
+    project: &'a str,
+}
+
 impl Args {
     pub(super) async fn run(self, client: &Client) -> CommandResult {
         let mut tasks = Vec::new();
@@ -63,11 +82,17 @@ impl Args {
     }
 
     fn row(&self, task: &TaskView) -> Value {
-        json!({
-            "ID": self.id(task), "Name": task.name, "Image": task.image, "Node": task.node,
-            "DesiredState": desired(task.desired), "CurrentState": current_state(task),
-            "Since": task.since, "Error": error(task), "Service": task.service,
-            "Project": task.stack.as_deref().unwrap_or_default(),
+        sorted_json::to_value(&TaskFields {
+            id: self.id(task),
+            name: &task.name,
+            image: &task.image,
+            node: &task.node,
+            desired_state: desired(task.desired),
+            current_state: current_state(task),
+            since: &task.since,
+            error: error(task),
+            service: &task.service,
+            project: task.stack.as_deref().unwrap_or_default(),
         })
     }
 

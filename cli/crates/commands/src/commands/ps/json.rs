@@ -1,12 +1,53 @@
 //! A container's JSON object in `ps --format json`, with Compose's keys.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::container::{ContainerSummary, PROJECT_LABEL, Port};
+use wharfie_model::sorted_json;
 use wharfie_output::{age, timestamp};
 
 use crate::commands::resource::{label_list, short_id};
 use crate::docker::container_size;
+
+/// The fields of a container that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ContainerFields<'a> {
+    command: String,
+    created_at: String,
+    exit_code: i32,
+    health: &'a str,
+    #[serde(rename = "ID")]
+    id: &'a str,
+    image: &'a str,
+    labels: String,
+    local_volumes: String,
+    mounts: String,
+    name: &'a str,
+    names: &'a str,
+    networks: String,
+    node: &'a str,
+    ports: String,
+    project: &'a str,
+    publishers: Vec<Publisher<'a>>,
+    running_for: String,
+    service: &'a str,
+    size: String,
+    state: &'a str,
+    status: &'a str,
+}
+
+/// A port of a container.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Publisher<'a> {
+    #[serde(rename = "URL")]
+    url: &'a str,
+    target_port: u16,
+    published_port: u16,
+    protocol: &'a str,
+}
 
 pub(in crate::commands) fn object(container: &ContainerSummary, no_trunc: bool) -> Value {
     let id = if no_trunc {
@@ -36,38 +77,42 @@ pub(in crate::commands) fn object(container: &ContainerSummary, no_trunc: bool) 
         .iter()
         .filter(|mount| mount.driver == "local")
         .count();
-    json!({
-        "Command": super::command(container, no_trunc),
-        "CreatedAt": timestamp(container.created),
-        "ExitCode": exit_code(&container.status),
-        "Health": health(&container.status),
-        "ID": id,
-        "Image": container.image,
-        "Labels": label_list(&container.labels),
-        "LocalVolumes": local_volumes.to_string(),
-        "Mounts": mounts.join(","),
-        "Name": container.name(),
-        "Names": container.name(),
-        "Networks": networks.join(","),
-        "Node": container.node_name(),
-        "Ports": super::ports::format_ports(&container.ports),
-        "Project": container.label(PROJECT_LABEL),
-        "Publishers": container.ports.iter().map(publisher).collect::<Vec<_>>(),
-        "RunningFor": format!("{} ago", age(container.created, Timestamp::now())),
-        "Service": container.service(),
-        "Size": container_size(container),
-        "State": if container.is_stale() { "unknown" } else { &container.state },
-        "Status": container.status,
+    sorted_json::to_value(&ContainerFields {
+        command: super::command(container, no_trunc),
+        created_at: timestamp(container.created),
+        exit_code: exit_code(&container.status),
+        health: health(&container.status),
+        id,
+        image: &container.image,
+        labels: label_list(&container.labels),
+        local_volumes: local_volumes.to_string(),
+        mounts: mounts.join(","),
+        name: container.name(),
+        names: container.name(),
+        networks: networks.join(","),
+        node: container.node_name(),
+        ports: super::ports::format_ports(&container.ports),
+        project: container.label(PROJECT_LABEL),
+        publishers: container.ports.iter().map(publisher).collect(),
+        running_for: format!("{} ago", age(container.created, Timestamp::now())),
+        service: container.service(),
+        size: container_size(container),
+        state: if container.is_stale() {
+            "unknown"
+        } else {
+            &container.state
+        },
+        status: &container.status,
     })
 }
 
-fn publisher(port: &Port) -> Value {
-    json!({
-        "URL": port.ip,
-        "TargetPort": port.private_port,
-        "PublishedPort": port.public_port,
-        "Protocol": port.protocol,
-    })
+fn publisher(port: &Port) -> Publisher<'_> {
+    Publisher {
+        url: &port.ip,
+        target_port: port.private_port,
+        published_port: port.public_port,
+        protocol: &port.protocol,
+    }
 }
 
 /// Parses the exit code from `Exited (3) 2 minutes ago`. The API's list does not include it

@@ -6,9 +6,11 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::x::history::{ContainerSeries, HistoryAnswer, Point};
 use wharfie_client::{Client, url};
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 use wharfie_output::{Table, binary_size, decimal_size};
@@ -136,10 +138,34 @@ fn table(rows: &[Row], has_several_nodes: bool) -> String {
     table.render()
 }
 
+/// The fields of a container's past usage that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HistoryFields<'a> {
+    name: &'a str,
+    service: &'a str,
+    node: &'a str,
+    #[serde(rename = "CPUPerc")]
+    cpu_perc: &'a str,
+    #[serde(rename = "CPUMax")]
+    cpu_max: &'a str,
+    mem_max: &'a str,
+    #[serde(rename = "NetIO")]
+    net_io: &'a str,
+    #[serde(rename = "BlockIO")]
+    block_io: &'a str,
+}
+
 fn object(row: &Row) -> Value {
-    json!({
-        "Name": row.name, "Service": row.service, "Node": row.node, "CPUPerc": row.cpu,
-        "CPUMax": row.highest_cpu, "MemMax": row.memory, "NetIO": row.network, "BlockIO": row.blocks,
+    sorted_json::to_value(&HistoryFields {
+        name: &row.name,
+        service: &row.service,
+        node: &row.node,
+        cpu_perc: &row.cpu,
+        cpu_max: &row.highest_cpu,
+        mem_max: &row.memory,
+        net_io: &row.network,
+        block_io: &row.blocks,
     })
 }
 

@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::image::ImageSummary;
 use wharfie_api_types::docker::usage::{CacheRecord, DiskUsage};
 use wharfie_api_types::docker::volume::VolumeInspect;
+use wharfie_model::sorted_json;
 use wharfie_output as output;
 use wharfie_output::template::RowFormat;
 use wharfie_output::{Table, age, decimal_size, decimal_sum, ellipsis};
@@ -99,6 +101,18 @@ fn written(container: &ContainerSummary) -> u64 {
     container.size_rw.unwrap_or(0)
 }
 
+/// The fields of a summary row that `--format` can print.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SummaryFields<'a> {
+    #[serde(rename = "Type")]
+    kind: &'a str,
+    total_count: String,
+    active: String,
+    size: String,
+    reclaimable: String,
+}
+
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let usage: DiskUsage = match context.existing_node().await? {
@@ -111,12 +125,12 @@ impl Args {
         }
         let rows = summary_rows(&usage);
         let object = |row: &SummaryRow| {
-            json!({
-                "Type": row.name,
-                "TotalCount": row.total.to_string(),
-                "Active": row.active.to_string(),
-                "Size": decimal_sum(row.size),
-                "Reclaimable": row.reclaimable(),
+            sorted_json::to_value(&SummaryFields {
+                kind: row.name,
+                total_count: row.total.to_string(),
+                active: row.active.to_string(),
+                size: decimal_sum(row.size),
+                reclaimable: row.reclaimable(),
             })
         };
         let objects = || rows.iter().map(object).collect::<Vec<Value>>();
