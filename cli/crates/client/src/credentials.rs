@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use docker_credential::DockerCredential;
-use serde_json::{Value, json};
+use serde::Serialize;
+use wharfie_api_types::docker::system::AuthConfig;
+use wharfie_model::sorted_json;
 
 /// Docker Hub's key in `config.json`.
 pub const DOCKER_HUB: &str = "https://index.docker.io/v1/";
@@ -18,33 +20,36 @@ pub const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 /// credentials. Returns `None` if there are no credentials for any of the images.
 pub fn for_images<'a>(images: impl Iterator<Item = &'a str>) -> Option<String> {
     let registries: BTreeSet<&str> = images.map(registry).collect();
-    let logins: BTreeMap<&str, Value> = registries
+    let logins: BTreeMap<&str, AuthConfig> = registries
         .into_iter()
         .filter_map(|registry| Some((registry, login(registry)?)))
         .collect();
-    (!logins.is_empty()).then(|| encode(&json!(logins)))
+    (!logins.is_empty()).then(|| encode(&logins))
 }
 
 /// Returns the `X-Registry-Auth` header for one image, or `{}` if there are no credentials.
 pub fn for_image(image: &str) -> String {
-    encode(&login(registry(image)).unwrap_or_else(|| json!({})))
+    encode(&login(registry(image)).unwrap_or_default())
 }
 
 /// Returns the credentials for a registry, or `None` if there are none or a credential helper
 /// fails. The registry then decides whether to allow an anonymous request.
-fn login(registry: &str) -> Option<Value> {
+fn login(registry: &str) -> Option<AuthConfig> {
+    let mut login = AuthConfig {
+        server_address: registry.to_owned(),
+        ..AuthConfig::default()
+    };
     match docker_credential::get_credential(registry).ok()? {
-        DockerCredential::IdentityToken(token) => {
-            Some(json!({"identitytoken": token, "serveraddress": registry}))
-        }
+        DockerCredential::IdentityToken(token) => login.identity_token = token,
         DockerCredential::UsernamePassword(username, password) => {
-            Some(json!({"username": username, "password": password, "serveraddress": registry}))
+            (login.username, login.password) = (username, password);
         }
     }
+    Some(login)
 }
 
-fn encode(value: &Value) -> String {
-    URL_SAFE.encode(value.to_string())
+fn encode(header: &impl Serialize) -> String {
+    URL_SAFE.encode(sorted_json::to_vec(header))
 }
 
 /// Returns an image's registry: its first component if that looks like a host, otherwise Docker

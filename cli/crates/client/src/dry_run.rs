@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use hyper::Method;
 use hyper::body::Bytes;
 use percent_encoding::percent_decode_str;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::inspect::ContainerInspect;
@@ -81,7 +82,7 @@ impl Precondition {
             Self::None => None,
             Self::Exists(paths) => {
                 for path in paths {
-                    client.look_up::<Value>(path).await?;
+                    client.look_up::<IgnoredAny>(path).await?;
                 }
                 None
             }
@@ -91,7 +92,7 @@ impl Precondition {
                 (container.state.running).then(|| format!("container `{name}` is running"))
             }
             Self::UnusedVolume { path, name } => {
-                client.look_up::<Value>(path).await?;
+                client.look_up::<IgnoredAny>(path).await?;
                 let filters = Value::from_iter([("volume", vec![name.as_str()])]).to_string();
                 let path = url("/containers/json", &[("all", "1"), ("filters", &filters)]);
                 let users: Vec<ContainerSummary> = client.look_up(&path).await?;

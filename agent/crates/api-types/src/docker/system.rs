@@ -199,13 +199,15 @@ pub struct Commit {
     pub expected: String,
 }
 
-/// The body of `POST /auth`.
+/// Registry credentials: the body of `POST /auth`, and the content of the `X-Registry-Auth` header.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthConfig {
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub username: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub password: String,
-    #[serde(rename = "serveraddress")]
+    #[serde(rename = "serveraddress", skip_serializing_if = "String::is_empty")]
     pub server_address: String,
     #[serde(rename = "identitytoken", skip_serializing_if = "String::is_empty")]
     pub identity_token: String,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use hyper::Method;
-use wharfie_api_types::docker::image::ImageInspect;
+use wharfie_api_types::docker::image::{ImageInspect, ImageSummary};
 use wharfie_client::{Client, url};
 use wharfie_output as output;
 
@@ -185,9 +185,8 @@ impl Destination {
 
 /// Returns the IDs of the images in the store.
 pub(crate) async fn stored_images(client: &Client) -> Result<Vec<String>, CliError> {
-    let images: Vec<serde_json::Value> = client.get("/images/json?all=1").await?;
-    let ids = images.iter().filter_map(|image| image["Id"].as_str());
-    Ok(ids.map(str::to_owned).collect())
+    let images: Vec<ImageSummary> = client.get("/images/json?all=1").await?;
+    Ok(images.into_iter().map(|image| image.id).collect())
 }
 
 /// Removes built images that the user did not ask to keep in the store. The build cache keeps their
@@ -198,10 +197,8 @@ pub(crate) async fn stored_images(client: &Client) -> Result<Vec<String>, CliErr
 pub(crate) async fn remove(client: &Client, built: &Built, before: &[String]) {
     for image in built.images.iter().filter(|id| !before.contains(id)) {
         let path = format!("/images/{image}");
-        let details = client
-            .get::<serde_json::Value>(&format!("{path}/json"))
-            .await;
-        if details.is_ok_and(|details| details["RepoTags"][0].is_null()) {
+        let details = client.get::<ImageInspect>(&format!("{path}/json")).await;
+        if details.is_ok_and(|details| details.repo_tags.is_empty()) {
             // A container may be using the image by now.
             let _ = client.call(Method::DELETE, &path).await;
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures::future::try_join_all;
-use wharfie_build_input::BuildRequest;
-use wharfie_build_input::TemporaryContext;
+use serde::de::IgnoredAny;
+use wharfie_build_input::{BuildRequest, TemporaryContext};
 use wharfie_client::{Client, escape};
 use wharfie_compose::{Dockerfile, Project, ServiceBuild};
 use wharfie_model::container::Resources;
@@ -238,7 +238,7 @@ pub(crate) async fn build_for(
 pub(crate) async fn is_here(client: &Client, image: &str) -> Result<bool, CliError> {
     let name: Vec<String> = image.split('/').map(escape).collect();
     let path = format!("/images/{}/json", name.join("/"));
-    let image = client.get_optional::<serde_json::Value>(&path).await?;
+    let image = client.get_optional::<IgnoredAny>(&path).await?;
     Ok(image.is_some())
 }
 

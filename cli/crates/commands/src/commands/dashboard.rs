@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ratatui::DefaultTerminal;
+use serde::de::IgnoredAny;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -53,7 +54,7 @@ impl Args {
         }
         let client = context.node().await?;
         // Only managers have data to show. The error lists which nodes are managers.
-        let _: Vec<serde_json::Value> = client.get("/x/nodes").await?;
+        let _: Vec<IgnoredAny> = client.get("/x/nodes").await?;
         // Only token-authenticated addresses have sessions.
         let rights: Option<SessionRights> = client.get_optional(SESSION_PATH).await?;
         let mut terminal = ratatui::try_init()?;

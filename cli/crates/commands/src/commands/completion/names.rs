@@ -5,8 +5,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::Value;
 use wharfie_api_types::docker::container::ContainerSummary;
+use wharfie_api_types::docker::image::ImageSummary;
+use wharfie_api_types::docker::network::NetworkInspect;
+use wharfie_api_types::docker::secret::SecretInspect;
+use wharfie_api_types::docker::volume::VolumeList;
+use wharfie_api_types::x::node::NodeView;
+use wharfie_api_types::x::stack::StackSummary;
 use wharfie_client::{Client, Endpoint};
 use wharfie_compose::Remote;
 
@@ -66,25 +71,40 @@ async fn services_of_project(client: &Client, context: &Context) -> Option<Vec<S
 }
 
 async fn names_of_node(client: &Client, kind: NameKind) -> Option<Vec<String>> {
-    // The API path, the list in the response, and the field with each entry's name or names.
-    let (path, list, name) = match kind {
-        NameKind::Container => ("/containers/json?all=1", "", "/Names"),
-        NameKind::Image => ("/images/json", "", "/RepoTags"),
-        NameKind::Network => ("/networks", "", "/Name"),
-        NameKind::Node => ("/x/nodes", "", "/hostname"),
-        NameKind::Secret => ("/secrets", "", "/Spec/Name"),
-        NameKind::Stack => ("/x/stacks", "", "/name"),
-        NameKind::Volume => ("/volumes", "/Volumes", "/Name"),
+    let names = match kind {
+        NameKind::Container => {
+            let all: Vec<ContainerSummary> = client.get("/containers/json?all=1").await.ok()?;
+            let names = all.iter().flat_map(|container| &container.names);
+            // Container names begin with a slash.
+            names
+                .map(|name| name.trim_start_matches('/').to_owned())
+                .collect()
+        }
+        NameKind::Image => {
+            let all: Vec<ImageSummary> = client.get("/images/json").await.ok()?;
+            all.into_iter().flat_map(|image| image.repo_tags).collect()
+        }
+        NameKind::Network => {
+            let all: Vec<NetworkInspect> = client.get("/networks").await.ok()?;
+            all.into_iter().map(|network| network.name).collect()
+        }
+        NameKind::Node => {
+            let all: Vec<NodeView> = client.get("/x/nodes").await.ok()?;
+            all.into_iter().map(|node| node.hostname).collect()
+        }
+        NameKind::Secret => {
+            let all: Vec<SecretInspect> = client.get("/secrets").await.ok()?;
+            all.into_iter().map(|secret| secret.spec.name).collect()
+        }
+        NameKind::Stack => {
+            let all: Vec<StackSummary> = client.get("/x/stacks").await.ok()?;
+            all.into_iter().map(|stack| stack.name).collect()
+        }
+        NameKind::Volume => {
+            let all: VolumeList = client.get("/volumes").await.ok()?;
+            all.volumes.into_iter().map(|volume| volume.name).collect()
+        }
         NameKind::Service => return None,
     };
-    let answer: Value = client.get(path).await.ok()?;
-    let entries = answer.pointer(list)?.as_array()?.iter();
-    let values = entries.filter_map(|entry| entry.pointer(name));
-    let texts = values.flat_map(|value| match value {
-        Value::Array(names) => names.iter().filter_map(Value::as_str).collect(),
-        value => Vec::from_iter(value.as_str()),
-    });
-    // Container names begin with a slash.
-    let names = texts.map(|text| text.trim_start_matches('/').to_owned());
-    Some(names.collect())
+    Some(names)
 }

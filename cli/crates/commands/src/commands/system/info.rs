@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
+use serde::Deserialize as _;
 use serde_json::Value;
+use wharfie_api_types::docker::system::SystemInfo;
 use wharfie_output as output;
 use wharfie_output::decimal_size;
 use wharfie_output::template::{RowFormat, parse_inspect_format};
@@ -17,34 +19,11 @@ pub(super) struct Args {
     format: Option<RowFormat>,
 }
 
-/// The title of each line, and the JSON pointer to its value.
-const LINES: [(&str, &str); 19] = [
-    ("Containers", "/Containers"),
-    (" Running", "/ContainersRunning"),
-    (" Stopped", "/ContainersStopped"),
-    ("Images", "/Images"),
-    ("Product", "/ProductLicense"),
-    ("Server Version", "/ServerVersion"),
-    ("Storage Driver", "/Driver"),
-    ("Logging Driver", "/LoggingDriver"),
-    ("Cgroup Version", "/CgroupVersion"),
-    ("Swarm", "/Swarm/LocalNodeState"),
-    ("Security Options", "/SecurityOptions"),
-    ("Kernel Version", "/KernelVersion"),
-    ("Operating System", "/OperatingSystem"),
-    ("Architecture", "/Architecture"),
-    ("CPUs", "/NCPU"),
-    ("Name", "/Name"),
-    ("ID", "/ID"),
-    ("Data Root", "/DockerRootDir"),
-    ("Labels", "/Labels"),
-];
-
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
         let info: Value = context.client().await?.get("/info").await?;
         match &self.format {
-            None | Some(RowFormat::Table) => print(&info),
+            None | Some(RowFormat::Table) => print(SystemInfo::deserialize(&info)?),
             Some(RowFormat::Json) => output::line(info.to_string()),
             Some(RowFormat::Lines(template) | RowFormat::TableOf(template)) => {
                 output::line(template.line(&info)?);
@@ -54,29 +33,35 @@ impl Args {
     }
 }
 
-fn print(info: &Value) {
-    for (title, pointer) in LINES {
-        if let Some(value) = info
-            .pointer(pointer)
-            .map(text)
-            .filter(|text| !text.is_empty())
-        {
+fn print(info: SystemInfo) {
+    let lines = [
+        ("Containers", info.containers.to_string()),
+        (" Running", info.containers_running.to_string()),
+        (" Stopped", info.containers_stopped.to_string()),
+        ("Images", info.images.to_string()),
+        ("Product", info.product_license),
+        ("Server Version", info.server_version),
+        ("Storage Driver", info.driver),
+        ("Logging Driver", info.logging_driver),
+        ("Cgroup Version", info.cgroup_version),
+        ("Swarm", info.swarm.local_node_state),
+        ("Security Options", info.security_options.join(", ")),
+        ("Kernel Version", info.kernel_version),
+        ("Operating System", info.operating_system),
+        ("Architecture", info.architecture),
+        ("CPUs", info.cpus.to_string()),
+        ("Name", info.name),
+        ("ID", info.id),
+        ("Data Root", info.docker_root_dir),
+        ("Labels", info.labels.join(", ")),
+        ("Total Memory", decimal_size(info.mem_total)),
+    ];
+    for (title, value) in lines {
+        if !value.is_empty() {
             output::line(format!("{title}: {value}"));
         }
     }
-    if let Some(bytes) = info["MemTotal"].as_u64() {
-        output::line(format!("Total Memory: {}", decimal_size(bytes)));
-    }
-    for warning in info["Warnings"].as_array().into_iter().flatten() {
-        output::note(format!("warning: {}", text(warning)));
-    }
-}
-
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(", "),
-        Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+    for warning in info.warnings.into_iter().flatten() {
+        output::note(format!("warning: {warning}"));
     }
 }
