@@ -20,6 +20,7 @@ pub mod image;
 pub mod inspect;
 pub mod network;
 pub mod node;
+pub mod path_stat;
 pub mod progress;
 pub mod secret;
 pub mod service;

@@ -3,6 +3,8 @@
 //!
 //! The files themselves are read and written by [`files`](wharfie_runtime::files).
 
+mod stat;
+
 use std::io;
 
 use base64::Engine as _;
@@ -14,9 +16,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use wharfie_api_types::docker::container::FileChange;
+use wharfie_api_types::docker::path_stat::PathStat;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::pack::{self, EntryNames, MountContents};
-use wharfie_archive::path::{ContainerPath, PathStat};
+use wharfie_archive::path::ContainerPath;
 use wharfie_archive::unpack::{self, UnpackError};
 use wharfie_model::id::ContainerId;
 use wharfie_sys::body::Body;
@@ -140,7 +143,7 @@ async fn path_stat(
     let original_path = path.original.clone();
     context
         .containers
-        .with_root(id, move |root| path.stat(root))
+        .with_root(id, move |root| stat::stat(&path, root))
         .await?
         .map_err(|errno| path_error(errno, &original_path, id))
 }

@@ -28,8 +28,8 @@ use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_client::{Client, body_of, url};
 use wharfie_output as output;
 
+use self::endpoint::ContainerFile;
 pub(super) use self::endpoint::CopyEndpoint;
-use self::endpoint::PathStat;
 use self::pack::{Ownership, Symlinks};
 use super::CommandResult;
 use crate::docker;
@@ -216,19 +216,19 @@ impl CopyOptions {
         from: &CopyEndpoint,
         path: &str,
     ) -> Result<(), CliError> {
-        let stat = PathStat::follow(client, &container.id, path).await?;
+        let file = ContainerFile::follow(client, &container.id, path).await?;
         if client.is_dry_run() {
             if let CopyEndpoint::Local(source) = from {
-                endpoint::resolve_target(source, path, stat.as_ref())?;
+                endpoint::resolve_target(source, path, file.as_ref())?;
                 check_readable(Path::new(source))?;
             }
             output::would(format!("copy {from} to {}:{path}", container.name));
             return Ok(());
         }
         let CopyEndpoint::Local(source) = from else {
-            return match stat {
-                Some(stat) if stat.is_directory() => {
-                    self.upload(client, container, &stat.path, body_of(tokio::io::stdin()))
+            return match file {
+                Some(file) if file.stat.is_directory() => {
+                    self.upload(client, container, &file.path, body_of(tokio::io::stdin()))
                         .await
                 }
                 _ => Err(
@@ -237,7 +237,7 @@ impl CopyOptions {
                 ),
             };
         };
-        let (directory, name) = endpoint::resolve_target(source, path, stat.as_ref())?;
+        let (directory, name) = endpoint::resolve_target(source, path, file.as_ref())?;
         let (reader, writer) = tokio::io::duplex(PIPE_LEN);
         let writer = SyncIoBridge::new(writer);
         let (source, ownership) = (PathBuf::from(source), self.ownership());
@@ -294,7 +294,7 @@ async fn follow_link(
     link: &str,
     to: &CopyEndpoint,
 ) -> Result<(String, CopyEndpoint), CliError> {
-    let Some(target) = PathStat::follow(client, &container.id, link).await? else {
+    let Some(target) = ContainerFile::follow(client, &container.id, link).await? else {
         let name = &container.name;
         return Err(CliError::new(format!(
             "Could not find the file {link} in container {name}"
@@ -309,7 +309,7 @@ async fn follow_link(
     let to = CopyEndpoint::Local(copy.display().to_string());
     if !copy.is_dir() {
         Ok((target.path, to))
-    } else if target.is_directory() && !copy.is_symlink() {
+    } else if target.stat.is_directory() && !copy.is_symlink() {
         Ok((format!("{}/.", target.path), to))
     } else {
         Err(CliError::new(format!("cannot overwrite {to} with {link}")))

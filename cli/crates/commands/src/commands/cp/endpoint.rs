@@ -10,8 +10,8 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
-use serde::Deserialize;
 use thiserror::Error;
+use wharfie_api_types::docker::path_stat::PathStat;
 use wharfie_client::{ApiError, Client, url};
 
 use crate::error::CliError;
@@ -61,22 +61,14 @@ impl fmt::Display for CopyEndpoint {
 /// (path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
 
-/// Bits of Go's `os.FileMode`.
-const GO_DIRECTORY: u32 = 1 << 31;
-const GO_SYMLINK: u32 = 1 << 27;
-const GO_DEVICE: u32 = 1 << 26;
-
-/// Docker's `ContainerPathStat`: the state of a path in a container.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct PathStat {
-    mode: u32,
-    pub(super) link_target: String,
-    #[serde(skip)]
+/// A file that exists in a container.
+#[derive(Clone, Debug)]
+pub(super) struct ContainerFile {
     pub(super) path: String,
+    pub(super) stat: PathStat,
 }
 
-impl PathStat {
+impl ContainerFile {
     /// Returns `None` if the path does not exist.
     pub(super) async fn fetch(
         client: &Client,
@@ -96,13 +88,13 @@ impl PathStat {
             .get("x-docker-container-path-stat")
             .and_then(|header| STANDARD.decode(header).ok())
             .unwrap_or_default();
-        let stat: Self = serde_json::from_slice(&json).map_err(|source| ApiError::Answer {
+        let stat = serde_json::from_slice(&json).map_err(|source| ApiError::Answer {
             path: archive,
             source,
         })?;
         Ok(Some(Self {
             path: path.to_owned(),
-            ..stat
+            stat,
         }))
     }
 
@@ -115,21 +107,13 @@ impl PathStat {
         let mut path = path.to_owned();
         for _ in 0..MAX_SYMLINKS {
             match Self::fetch(client, container, &path).await? {
-                Some(stat) if stat.is_symlink() => path = stat.link_target,
+                Some(file) if file.stat.is_symlink() => path = file.stat.link_target,
                 other => return Ok(other),
             }
         }
         Err(CliError::new(format!(
             "too many levels of symbolic links at {path}"
         )))
-    }
-
-    pub(super) fn is_directory(&self) -> bool {
-        self.mode & GO_DIRECTORY != 0
-    }
-
-    pub(super) fn is_symlink(&self) -> bool {
-        self.mode & GO_SYMLINK != 0
     }
 }
 
@@ -158,20 +142,20 @@ pub(super) fn selects_content(path: &str) -> bool {
 pub(super) fn resolve_target(
     source: &str,
     path: &str,
-    existing: Option<&PathStat>,
+    existing: Option<&ContainerFile>,
 ) -> Result<(String, PathBuf), CopyTargetError> {
     let is_directory = Path::new(source).is_dir();
     match existing {
-        Some(stat) if stat.is_directory() && selects_content(source) => {
-            Ok((stat.path.clone(), PathBuf::from(".")))
+        Some(file) if file.stat.is_directory() && selects_content(source) => {
+            Ok((file.path.clone(), PathBuf::from(".")))
         }
-        Some(stat) if stat.is_directory() => {
+        Some(file) if file.stat.is_directory() => {
             let absolute = std::path::absolute(source).ok();
             let name = absolute.as_deref().and_then(Path::file_name);
             let name = name.ok_or_else(|| CopyTargetError::Nameless(source.to_owned()))?;
-            Ok((stat.path.clone(), PathBuf::from(name)))
+            Ok((file.path.clone(), PathBuf::from(name)))
         }
-        Some(stat) if stat.mode & GO_DEVICE != 0 => Err(CopyTargetError::Device(path.to_owned())),
+        Some(file) if file.stat.is_device() => Err(CopyTargetError::Device(path.to_owned())),
         Some(_) if is_directory => Err(CopyTargetError::DirectoryOverFile {
             path: path.to_owned(),
             source_path: source.to_owned(),
@@ -180,7 +164,7 @@ pub(super) fn resolve_target(
             Err(CopyTargetError::NoDirectory(path.to_owned()))
         }
         other => {
-            let path = other.map_or(path, |stat| stat.path.as_str());
+            let path = other.map_or(path, |file| file.path.as_str());
             let nameless = || CopyTargetError::Nameless(path.to_owned());
             let name = Path::new(path).file_name().ok_or_else(nameless)?;
             let parent = Path::new(path).parent().unwrap_or(Path::new(""));
@@ -218,14 +202,20 @@ mod tests {
     /// `existing` is `d` for a directory, `f` for a file, `-` for nothing.
     #[track_caller]
     fn check_target(source: &str, path: &str, existing: &str, expected: &str) {
-        let mode = if existing == "d" { GO_DIRECTORY } else { 0 };
+        let mode = if existing == "d" {
+            PathStat::DIRECTORY
+        } else {
+            0
+        };
         let stat = PathStat {
             mode,
-            path: path.to_owned(),
             ..PathStat::default()
         };
-        let stat = (existing != "-").then_some(stat);
-        let target = match resolve_target(source, path, stat.as_ref()) {
+        let file = (existing != "-").then(|| ContainerFile {
+            path: path.to_owned(),
+            stat,
+        });
+        let target = match resolve_target(source, path, file.as_ref()) {
             Ok((directory, name)) => format!("{} in {directory}", name.display()),
             Err(error) => error.to_string(),
         };
