@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use wharfie_api_types::docker::inspect::ContainerState;
 
 /// Timeout for anything that a test waits for. It is far longer than needed, since the machine may
 /// be busy.
@@ -460,6 +461,14 @@ impl Host {
             )
             .succeeds();
         serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran}"))
+    }
+
+    /// Returns the state of a container, which must exist.
+    #[track_caller]
+    pub(crate) fn state(&self, container: &str) -> ContainerState {
+        let described = self.inspect(container);
+        let state = serde_json::from_value(described["State"].clone());
+        state.unwrap_or_else(|error| panic!("{error}: {described}"))
     }
 
     /// Runs a shell command in a service's container.

@@ -5,20 +5,22 @@ use std::process::Child;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::json;
+use scheduler::status::StackStatus;
 
 use super::TestProject;
 use super::fake_node::FakeNode;
+use super::stack::accepted;
 
 fn project() -> (TestProject, FakeNode) {
     let project = TestProject::with("name: shop\nservices: {web: {image: img}}\n");
     let status = |revision: u64| {
-        format!(
-            "{}\n",
-            json!({ "name": "shop", "revision": revision, "services": [], "networks": [] })
-        )
+        let status = StackStatus {
+            name: "shop".to_owned(),
+            revision,
+            ..StackStatus::default()
+        };
+        serde_json::to_string(&status).unwrap() + "\n"
     };
-    let accepted = |revision: u64| vec![json!({ "revision": revision }).to_string()];
     let node = FakeNode::start(
         &project.socket(),
         vec![

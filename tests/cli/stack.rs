@@ -2,6 +2,7 @@
 
 use insta::assert_snapshot;
 use serde_json::{Value, json};
+use wharfie_api_types::x::stack::Accepted;
 
 use super::TestProject;
 use super::fake_node::FakeNode;
@@ -50,8 +51,12 @@ fn stack_status(revision: u64, services: &[Value], networks: &[&str]) -> String 
 }
 
 /// Returns the response to a request that changes the stack.
-fn accepted(revision: u64) -> Vec<String> {
-    vec![json!({ "revision": revision }).to_string()]
+pub(super) fn accepted(revision: u64) -> Vec<String> {
+    let accepted = Accepted {
+        revision,
+        ..Accepted::default()
+    };
+    vec![serde_json::to_string(&accepted).unwrap()]
 }
 
 fn empty_stack() -> String {

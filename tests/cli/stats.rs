@@ -1,7 +1,9 @@
 //! `stats --since` against a fake node.
 
 use insta::assert_snapshot;
-use serde_json::json;
+use wharfie_api_types::x::history::{
+    ContainerSeries, HistoryAnswer, NodeHistory, NodeSeries, Point,
+};
 
 use super::TestProject;
 use super::fake_node::FakeNode;
@@ -11,38 +13,44 @@ fn historical_stats_have_a_row_per_container_and_name_unresponsive_nodes() {
     let project = TestProject::with("name: shop\nservices: {web: {image: img}}\n");
     // Ten minutes ago, in steps of 25 seconds.
     let since = 1_766_278_390;
-    let point = |step: u64, cpu: u64| json!([since + 25 * step, [cpu, 0, 0, 0, 0, 0]]);
-    let series = |name: &str, total: [u64; 6], highest: u64, points: Vec<serde_json::Value>| {
-        json!({
-            "name": format!("shop-{name}-1"), "stack": "shop", "service": name, "total": total,
-            "highest_cpu_millis": highest, "points": points,
-        })
+    let point = |step: u64, cpu: u64| Point(since + 25 * step, [cpu, 0, 0, 0, 0, 0].into());
+    let series = |name: &str, total: [u64; 6], highest: u64, points: Vec<Point>| ContainerSeries {
+        name: format!("shop-{name}-1"),
+        stack: "shop".to_owned(),
+        service: name.to_owned(),
+        total: total.into(),
+        highest_cpu_millis: highest,
+        points,
     };
-    let answer = json!({
-        "step": 25,
-        "silent_nodes": [],
-        "nodes": [{
-            "name": "here", "cpu_millis": 4000, "memory": 1, "points": [],
-            "containers": [
-                series("db", [0, 1 << 20, 0, 0, 0, 0], 0, vec![point(1, 0)]),
-                series(
-                    "web",
-                    [250, 64 << 20, 1500, 20, 0, 4100],
-                    1500,
-                    vec![point(2, 10), point(5, 1000), point(6, 500)],
-                ),
-            ],
-        }],
-    });
-    let mut alone = answer.clone();
-    alone["nodes"][0]["containers"] = json!([]);
-    alone["silent_nodes"] = json!(["there"]);
+    let history = |containers: Vec<ContainerSeries>, silent_nodes: Vec<String>| {
+        let points = Vec::new();
+        let nodes = vec![NodeHistory {
+            name: "here".to_owned(),
+            cpu_millis: 4000,
+            memory: 1,
+            series: NodeSeries { points, containers },
+        }];
+        serde_json::to_string(&HistoryAnswer {
+            step: 25,
+            nodes,
+            silent_nodes,
+        })
+        .unwrap()
+    };
+    let containers = vec![
+        series("db", [0, 1 << 20, 0, 0, 0, 0], 0, vec![point(1, 0)]),
+        series(
+            "web",
+            [250, 64 << 20, 1500, 20, 0, 4100],
+            1500,
+            vec![point(2, 10), point(5, 1000), point(6, 500)],
+        ),
+    ];
+    let answer = history(containers, Vec::new());
+    let alone = history(Vec::new(), vec!["there".to_owned()]);
     let node = FakeNode::start(
         &project.socket(),
-        vec![(
-            "GET /x/history",
-            vec![answer.to_string(), answer.to_string(), alone.to_string()],
-        )],
+        vec![("GET /x/history", vec![answer.clone(), answer, alone])],
     );
     let at = format!("--since {since}");
     assert_snapshot!(project.run(&format!("stats {at} web db")), @"

@@ -45,7 +45,7 @@ fn ctrl_c_stops_the_stack_and_keeps_its_containers() {
     interrupt(&up);
     lines.read_to_string(&mut said).unwrap();
     assert_eq!(up.wait().unwrap().code(), Some(130), "{said}");
-    assert_eq!(host.inspect("app-good-1")["State"]["Status"], "exited");
+    assert_eq!(host.state("app-good-1").status, "exited");
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
@@ -58,7 +58,7 @@ fn an_attached_up_exits_with_the_code_of_the_named_service() {
     );
     let ran = host.compose("app", &file, "up --exit-code-from test");
     ran.fails_with(9).says("tested");
-    assert_eq!(host.inspect("app-good-1")["State"]["Status"], "exited");
+    assert_eq!(host.state("app-good-1").status, "exited");
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
@@ -181,7 +181,7 @@ fn an_attached_up_reruns_a_completed_service_and_exits_with_it() {
         host.compose("app", &file, "up test")
             .succeeds()
             .says("tested");
-        assert_eq!(host.inspect("app-good-1")["State"]["Status"], "running");
+        assert_eq!(host.state("app-good-1").status, "running");
     }
     std::fs::write(host.path("app/fail"), "").unwrap();
     (host.compose("app", &file, "up --exit-code-from test")).fails_with(1);

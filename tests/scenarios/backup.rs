@@ -219,7 +219,7 @@ fn backups_are_made_regularly_while_hooks_keep_the_container_running() {
         let found = is_kept.then(|| newest.clone());
         found.ok_or_else(|| ran.to_string())
     });
-    let started = host.inspect("app-writer-1")["State"]["StartedAt"].clone();
+    let started = host.state("app-writer-1").started_at;
     eventually("newer ones take its place", || {
         let is_gone = !first.exists();
         is_gone
@@ -228,7 +228,7 @@ fn backups_are_made_regularly_while_hooks_keep_the_container_running() {
     });
     let verified = host.wharfie_with(&["cluster", "restore", "--verify", text(&copy)]);
     verified.succeeds().says("Volumes: app_data");
-    let now = host.inspect("app-writer-1")["State"]["StartedAt"].clone();
+    let now = host.state("app-writer-1").started_at;
     assert_eq!(now, started, "it was never stopped");
     let failing = file.replace("'echo before >/data/state'", "'echo locked; exit 3'");
     host.compose("app", &failing, "up -d").succeeds();
@@ -290,7 +290,7 @@ fn a_project_of_another_engine_is_taken_over_with_a_plan_first() {
 
     host.wharfie("-p app pause db").succeeds();
     host.wharfie_with(&backup).succeeds();
-    assert_eq!(host.inspect("app-db-1")["State"]["Paused"], true);
+    assert!(host.state("app-db-1").paused);
     host.wharfie("-p app unpause db").succeeds();
     for host in [&host, &docker] {
         host.wharfie("-p app down -v").succeeds();

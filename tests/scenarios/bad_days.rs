@@ -133,7 +133,7 @@ fn on_a_full_disk_down_works_and_a_pull_fails_with_a_clear_error() {
     // A node that is restarted on the full disk keeps working.
     host.kill_agent();
     host.start_agent();
-    assert_eq!(host.inspect("app-web-1")["State"]["Status"], "running");
+    assert_eq!(host.state("app-web-1").status, "running");
     host.wharfie("-p app down").succeeds();
     host.shell(&format!("umount --lazy {}", data.display()))
         .succeeds();

@@ -1,5 +1,7 @@
 //! Tests rotating the certificate authority of a running cluster.
 
+use wharfie_api_types::x::cluster::CaView;
+
 use crate::support::cluster::{Cluster, Role, SeenNode, secs};
 
 /// Returns the CA digest that the join tokens pin.
@@ -26,9 +28,8 @@ fn is_done(cluster: &Cluster, by: usize) {
             "curl -sf --max-time 30 --unix-socket {} http://node/x/cluster/ca",
             socket.display()
         ));
-        let view: serde_json::Value =
-            serde_json::from_str(&ran.stdout).map_err(|error| error.to_string())?;
-        (view["rotating"] == false)
+        let view: CaView = serde_json::from_str(&ran.stdout).map_err(|error| error.to_string())?;
+        (!view.rotating)
             .then_some(())
             .ok_or_else(|| format!("{ran}\n{}", cluster.host(by).agent_log()))
     });

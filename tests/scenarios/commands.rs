@@ -21,10 +21,7 @@ fn ids(host: &Host, words: &str) -> BTreeSet<String> {
 }
 
 fn status(host: &Host, container: &str) -> String {
-    host.inspect(container)["State"]["Status"]
-        .as_str()
-        .unwrap()
-        .to_owned()
+    host.state(container).status
 }
 
 #[test]
@@ -37,16 +34,16 @@ fn stop_start_restart_and_kill_act_on_the_named_service_alone() {
         (status(&host, "app-web-1"), status(&host, "app-db-1")),
         ("exited".into(), "running".into())
     );
-    assert_eq!(host.inspect("app-web-1")["State"]["ExitCode"], 143);
+    assert_eq!(host.state("app-web-1").exit_code, 143);
     host.wharfie("-p app start web").succeeds();
     assert_eq!(ids(&host, ""), before, "the same container runs again");
-    let pid = |host: &Host| host.inspect("app-web-1")["State"]["Pid"].clone();
+    let pid = |host: &Host| host.state("app-web-1").pid;
     let first = pid(&host);
     host.wharfie("-p app restart web").succeeds();
     assert_ne!(pid(&host), first);
     assert_eq!(ids(&host, ""), before);
     host.wharfie("-p app kill web").succeeds();
-    assert_eq!(host.inspect("app-web-1")["State"]["ExitCode"], 137);
+    assert_eq!(host.state("app-web-1").exit_code, 137);
     assert_eq!(status(&host, "app-db-1"), "running");
     host.compose("app", &two(), "up -d").succeeds();
     assert_eq!(status(&host, "app-web-1"), "running");
@@ -219,7 +216,7 @@ fn a_run_leaves_nothing_with_rm_and_keeps_its_container_without() {
         "exit 9",
     ])
     .fails_with(9);
-    assert_eq!(host.inspect("kept")["State"]["ExitCode"], 9);
+    assert_eq!(host.state("kept").exit_code, 9);
     host.compose("app", &two(), "down --remove-orphans")
         .succeeds();
     host.leaves_nothing();

@@ -27,7 +27,7 @@ fn begin(host: &Host, file: &str, words: &str) -> Child {
         .unwrap()
 }
 
-fn until_ended(pid: &serde_json::Value) {
+fn until_ended(pid: u32) {
     eventually("it has ended", || {
         if !std::path::Path::new(&format!("/proc/{pid}")).exists() {
             Ok(())
@@ -51,11 +51,11 @@ fn a_container_that_exited_while_the_node_was_down_keeps_its_code_and_log() {
         "services:\n  keeps:\n{SLEEP}  ends:\n    image: busybox:1.35\n    command: sh -c 'echo first; while ! test -e /go; do sleep 0.05; done; echo last; exit 7'\n"
     );
     host.compose("app", &file, "up -d").succeeds();
-    let kept = host.inspect("app-keeps-1")["State"]["Pid"].clone();
-    let pid = host.inspect("app-ends-1")["State"]["Pid"].clone();
+    let kept = host.state("app-keeps-1").pid;
+    let pid = host.state("app-ends-1").pid;
     host.kill_agent();
     host.shell(&format!("touch /proc/{pid}/root/go")).succeeds();
-    until_ended(&pid);
+    until_ended(pid);
     host.start_agent();
     let state = eventually(
         "its end is known",
@@ -66,7 +66,7 @@ fn a_container_that_exited_while_the_node_was_down_keeps_its_code_and_log() {
     );
     assert_eq!(state["ExitCode"], 7);
     assert_eq!(host.logs("app", "ends"), "first\nlast\n");
-    assert_eq!(host.inspect("app-keeps-1")["State"]["Pid"], kept);
+    assert_eq!(host.state("app-keeps-1").pid, kept);
     assert_eq!(host.inspect("app-keeps-1")["RestartCount"], 0);
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
@@ -77,7 +77,7 @@ fn a_node_survives_one_damaged_key_file() {
     let mut host = Host::new();
     host.compose("app", &format!("services:\n  web:\n{SLEEP}"), "up -d")
         .succeeds();
-    let pid = host.inspect("app-web-1")["State"]["Pid"].clone();
+    let pid = host.state("app-web-1").pid;
     let key = std::fs::read(host.path("data/node.key")).unwrap();
     for (name, length) in [
         ("key", None),
@@ -93,7 +93,7 @@ fn a_node_survives_one_damaged_key_file() {
         }
         host.start_agent();
         assert_eq!(std::fs::read(&file).unwrap(), key, "{name} {length:?}");
-        assert_eq!(host.inspect("app-web-1")["State"]["Pid"], pid);
+        assert_eq!(host.state("app-web-1").pid, pid);
     }
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
@@ -104,7 +104,7 @@ fn a_host_that_lost_its_node_id_is_the_same_node_again() {
     let mut host = Host::new();
     host.compose("app", &format!("services:\n  web:\n{SLEEP}"), "up -d")
         .succeeds();
-    let pid = host.inspect("app-web-1")["State"]["Pid"].clone();
+    let pid = host.state("app-web-1").pid;
     let file = host.path("data/node-id");
     let id = std::fs::read_to_string(&file).unwrap();
     for damage in [None, Some("")] {
@@ -115,7 +115,7 @@ fn a_host_that_lost_its_node_id_is_the_same_node_again() {
         }
         host.start_agent();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), id, "{damage:?}");
-        assert_eq!(host.inspect("app-web-1")["State"]["Pid"], pid);
+        assert_eq!(host.state("app-web-1").pid, pid);
     }
     // The same in a cluster, where the certificate holds the node id.
     host.wharfie("cluster init --advertise-addr 127.0.0.1")
@@ -252,7 +252,7 @@ fn two_nodes_cannot_share_a_data_root_but_coexist_with_separate_ones() {
         on_second(words).succeeds();
     }
     assert_eq!(
-        host.inspect("app-web-1")["State"]["Status"],
+        host.state("app-web-1").status,
         "running",
         "the first node's goes on"
     );
@@ -272,10 +272,10 @@ fn a_restart_policy_survives_a_crash() {
     let mut host = Host::new();
     let file = "services:\n  web:\n    image: busybox:1.35\n    restart: always\n    command: sh -c 'while ! test -e /go; do sleep 0.05; done; rm /go; exit 1'\n    stop_signal: SIGKILL\n";
     host.compose("app", file, "up -d").succeeds();
-    let pid = host.inspect("app-web-1")["State"]["Pid"].clone();
+    let pid = host.state("app-web-1").pid;
     host.kill_agent();
     host.shell(&format!("touch /proc/{pid}/root/go")).succeeds();
-    until_ended(&pid);
+    until_ended(pid);
     host.start_agent();
     eventually("it runs again", || match host.inspect("app-web-1") {
         it if it["State"]["Status"] == "running" && it["RestartCount"] == 1 => Ok(()),

@@ -28,8 +28,8 @@ fn damage(host: &mut Host, patterns: &[&str]) {
     host.start_agent();
 }
 
-fn pid(host: &Host) -> serde_json::Value {
-    host.inspect("app-web-1")["State"]["Pid"].clone()
+fn pid(host: &Host) -> u32 {
+    host.state("app-web-1").pid
 }
 
 #[track_caller]

@@ -77,7 +77,7 @@ fn a_dry_run_names_the_changes_and_makes_none() {
             "secret ls -q",
             "exec -T db ls /data",
         ];
-        let started = host.inspect("app-web-1")["State"]["StartedAt"].clone();
+        let started = host.state("app-web-1").started_at;
         (lists.map(|list| run(list).succeeds().stdout), started)
     };
     let before = objects();

@@ -80,7 +80,7 @@ fn run_and_an_attached_up_do_not_wait_for_a_dependency_that_is_unhealthy() {
         let ran = host.compose("app", &file, words).fails_with(1);
         ran.says("container app-db-1 is unhealthy");
     }
-    assert_eq!(host.inspect("app-db-1")["State"]["Status"], "running");
+    assert_eq!(host.state("app-db-1").status, "running");
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
@@ -464,7 +464,7 @@ fn a_dependent_comes_back_from_a_restart_although_another_dependency_is_gone() {
     host.compose("app", &file, "up -d").succeeds();
     host.wharfie("-p app rm -f migrate").succeeds();
     host.wharfie("-p app restart db").succeeds();
-    assert_eq!(host.inspect("app-web-1")["State"]["Status"], "running");
+    assert_eq!(host.state("app-web-1").status, "running");
 }
 
 /// A database with a volume that stops only when the test lets it.

@@ -33,7 +33,7 @@ fn no_deps_and_pull_leave_the_stored_definition_alone() {
         .says("which is not running");
     host.compose("app", &file(2), "up -d").succeeds();
 
-    let started = || host.inspect("app-app-1")["State"]["StartedAt"].clone();
+    let started = || host.state("app-app-1").started_at;
     let before = started();
     host.compose("app", &file(2), "restart db").succeeds();
     assert_ne!(started(), before, "`restart: true` still applies");
@@ -64,7 +64,7 @@ fn one_off_and_attached_containers_exit_when_they_do_in_docker_compose() {
     compose("up -d --remove-orphans --dry-run db").says("container exited  remove");
     compose("up -d --remove-orphans db");
     host.wharfie("container inspect exited").fails_with(1);
-    assert_eq!(host.inspect("shell")["State"]["Running"], true);
+    assert!(host.state("shell").running);
     compose("down -t 0");
     host.leaves_nothing();
 }

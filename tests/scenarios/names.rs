@@ -82,7 +82,7 @@ fn names_resolve_while_the_node_is_down() {
     let mut host = Host::new();
     let file = format!("services:\n  web:\n{SLEEP}  db:\n{SLEEP}");
     host.compose("app", &file, "up -d").succeeds();
-    let pid = host.inspect("app-db-1")["State"]["Pid"].clone();
+    let pid = host.state("app-db-1").pid;
     // Avoid an exec, which would wait for the node as well.
     let ask = |host: &Host| {
         host.shell(&format!(
@@ -102,7 +102,7 @@ fn names_resolve_while_the_node_is_down() {
         ran => Err(ran.to_string()),
     });
     assert_eq!(
-        host.inspect("app-db-1")["State"]["Pid"],
+        host.state("app-db-1").pid,
         pid,
         "the container was left alone"
     );

@@ -297,7 +297,7 @@ fn an_internal_network_has_no_way_out_through_the_ingress_or_the_userland_proxy(
             .as_str()
             .unwrap()
     };
-    let pid = &host.inspect("app-inside-1")["State"]["Pid"];
+    let pid = host.state("app-inside-1").pid;
     let from_inside = |arguments: &str| {
         host.shell(&format!(
             "nsenter --net=/proc/{pid}/ns/net curl -sSf --max-time 2 {arguments}"

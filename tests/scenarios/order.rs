@@ -94,8 +94,8 @@ services:
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    assert_eq!(host.inspect("app-migrate-1")["State"]["ExitCode"], 0);
-    assert_eq!(host.inspect("app-app-1")["State"]["Status"], "running");
+    assert_eq!(host.state("app-migrate-1").exit_code, 0);
+    assert_eq!(host.state("app-app-1").status, "running");
     host.compose("app", file, "down").succeeds();
     host.leaves_nothing();
 }

@@ -128,7 +128,7 @@ fn a_network_that_others_use_outlives_its_project() {
         host.shell(&line).succeeds();
     };
     call("POST", "outside/restart?t=0");
-    assert_eq!(host.inspect("outside")["State"]["Status"], "running");
+    assert_eq!(host.state("outside").status, "running");
     call("DELETE", "outside?force=1");
     down().never_says("was not removed");
     host.leaves_nothing();

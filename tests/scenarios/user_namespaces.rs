@@ -57,7 +57,7 @@ fn container_root_is_unprivileged_on_the_host() {
             .trim()
             .to_owned()
     };
-    let pid = &host.inspect("app-web-1")["State"]["Pid"];
+    let pid = host.state("app-web-1").pid;
     host.shell(&format!("grep -P '^Uid:\\t0' /proc/{pid}/status"))
         .fails_with(1);
     assert_eq!(inside("web", "echo $(id -u) $(hostname)"), "0 front");
