@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 use wharfie_model::container::{HealthTest, Healthcheck};
-pub use wharfie_model::image::ExecutionParameters;
+pub use wharfie_model::execution::ExecutionParameters;
 use wharfie_model::quantity::plural;
 
 use super::digest::{Digest, DigestError};

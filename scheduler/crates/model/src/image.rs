@@ -1,11 +1,7 @@
-//! The image that a service's image name was resolved to, an image's settings for its containers,
-//! and the registry of an image name.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! The image that a service's image name was resolved to, and the registry of an image name.
 
 use serde::{Deserialize, Serialize};
 
-use super::container::Healthcheck;
 use super::time::Timestamp;
 
 /// The exact image that all containers of one version of a service run, on every node and even if the
@@ -27,32 +23,6 @@ pub struct ResolvedImage {
     pub pin: ImagePin,
     /// The time of the first deployment with this result. A node's own image takes precedence only if it is newer.
     pub since: Timestamp,
-}
-
-/// The image's settings for its containers (`config` in the OCI specification). A container's own spec wins.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct ExecutionParameters {
-    /// `user`, `uid`, `user:group` or `uid:gid`; empty means root.
-    pub user: String,
-    /// `KEY=VALUE`.
-    pub env: Vec<String>,
-    pub entrypoint: Option<Vec<String>>,
-    pub cmd: Option<Vec<String>>,
-    /// The working directory; empty means `/`.
-    pub working_dir: String,
-    /// `80/tcp`.
-    pub exposed_ports: BTreeSet<String>,
-    /// Paths at which containers get an anonymous volume.
-    pub volumes: BTreeSet<String>,
-    pub labels: BTreeMap<String, String>,
-    /// `SIGTERM`, `15`.
-    pub stop_signal: Option<String>,
-    pub healthcheck: Option<Healthcheck>,
-    /// For the shell form of `RUN` and of health checks; `["/bin/sh", "-c"]` when absent.
-    pub shell: Option<Vec<String>>,
-    pub on_build: Vec<String>,
 }
 
 /// Returns the registry of an image name: the first component if it cannot be part of a path (it

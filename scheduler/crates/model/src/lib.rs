@@ -27,6 +27,7 @@ pub mod data;
 pub mod dependency;
 pub mod deployment;
 pub mod device_request;
+pub mod execution;
 pub mod go_template;
 pub mod http_route;
 pub mod id;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wharfie_model::container::ContainerDefaults;
-use wharfie_model::image::ExecutionParameters;
+use wharfie_model::execution::ExecutionParameters;
 use wharfie_model::task::ProbeResult;
 
 /// The details of a container that are not in the cluster's state.
