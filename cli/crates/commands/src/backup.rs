@@ -23,7 +23,7 @@ use wharfie_output as output;
 
 pub(crate) use self::running::RunningBefore;
 use crate::commands::login::{Echo, read_line};
-use crate::disk::link_target;
+use crate::download::link_target;
 use crate::error::{CliError, INTERRUPTED};
 use crate::exec_session::termination_signal;
 

@@ -1,6 +1,7 @@
 //! Saves the body of a response, such as an image archive.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use http_body_util::BodyExt as _;
@@ -11,7 +12,6 @@ use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use wharfie_client::Client;
 
-use crate::disk;
 use crate::error::CliError;
 
 /// Writes the body of a response to a file or to standard output.
@@ -33,7 +33,7 @@ pub(crate) async fn download(
         return write_body(body, device).await;
     }
     // As in Docker, a failure keeps the previous file and leaves no partial new one.
-    let target = std::path::absolute(disk::link_target(file)?)?;
+    let target = std::path::absolute(link_target(file)?)?;
     let directory = target.parent().unwrap_or(&target);
     let temporary = NamedTempFile::new_in(directory).with_context(cannot_create)?;
     let (partial, path) = temporary.into_parts();
@@ -49,4 +49,14 @@ async fn write_body(mut body: Incoming, mut out: impl AsyncWrite + Unpin) -> Res
     }
     out.flush().await?;
     Ok(())
+}
+
+/// Returns the path to replace when writing a file: the target of a symbolic link, otherwise the
+/// path itself.
+pub(crate) fn link_target(path: &Path) -> io::Result<PathBuf> {
+    if path.is_symlink() {
+        path.canonicalize()
+    } else {
+        Ok(path.to_owned())
+    }
 }

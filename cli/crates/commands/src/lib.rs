@@ -4,7 +4,6 @@
 //! |---|---|
 //! | [`cli`], [`args`], [`tls`], [`commands`] | parses the command line; each command has a file |
 //! | [`project`] | finds the Compose files, variables and name of a project |
-//! | [`disk`], [`remote`] | reads Compose files, and fetches remote ones |
 //! | [`docker`], [`nodes`], [`download`] | requests that several commands send to the node |
 //! | [`plan`], [`deploy`], [`converge`], [`progress`] | previews a change, requests it, waits until it is done, shows its progress |
 //! | [`build`], [`docker_config`] | builds images, and stores registry logins |
@@ -36,7 +35,6 @@ mod commands;
 mod converge;
 mod daemon;
 mod deploy;
-mod disk;
 mod docker;
 mod docker_config;
 mod download;
@@ -47,7 +45,6 @@ mod nodes;
 mod plan;
 mod progress;
 mod project;
-mod remote;
 mod settings;
 mod systemd;
 mod tls;

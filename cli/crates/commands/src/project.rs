@@ -23,16 +23,16 @@ use wharfie_compose::{
     FetchError, Files, Lints, LoadOptions, Project, Purpose, Remote, Resources, Source, Steps,
     discover, dotenv, render_warnings,
 };
+use wharfie_compose_files::disk::{self, Disk};
+use wharfie_compose_files::remote;
 use wharfie_output as output;
 use wharfie_syntax::diagnostic::Color;
 use wharfie_syntax::diagnostic::Diagnostic;
 use wharfie_syntax::source_url::redact_urls;
 
 use crate::args::{Ansi, Global, ProgressMode};
-use crate::disk::{self, Disk};
 use crate::error::CliError;
 use crate::progress::Progress;
-use crate::remote;
 use crate::settings::{NodePaths, SOCKET};
 use crate::systemd;
 

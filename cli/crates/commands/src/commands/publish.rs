@@ -21,6 +21,9 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 use wharfie_compose::{Project, Purpose, Resources, Steps};
+use wharfie_compose_files::remote::artifact::{
+    COMPOSE_FILE, EMPTY_CONFIG, ENV_FILE, ENV_FILE_KEY, FILE_KEY, FILE_NAME, PROJECT,
+};
 use wharfie_image::artifact::{self, ArtifactType, OciVersion, Part};
 use wharfie_image::{Credentials, Digest, Reference, RegistryHosts};
 use wharfie_output as output;
@@ -33,9 +36,6 @@ use crate::build::services::is_here;
 use crate::deploy;
 use crate::error::CliError;
 use crate::project::{Context, Warnings};
-use crate::remote::artifact::{
-    COMPOSE_FILE, EMPTY_CONFIG, ENV_FILE, ENV_FILE_KEY, FILE_KEY, FILE_NAME, PROJECT,
-};
 
 /// Name of the override file with digests, the same as in Docker Compose.
 const DIGESTS_NAME: &str = "image-digests.yaml";

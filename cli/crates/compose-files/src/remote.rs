@@ -10,7 +10,7 @@
 //! branch or tag is resolved every time. `COMPOSE_EXPERIMENTAL_GIT_REMOTE=0` and
 //! `COMPOSE_EXPERIMENTAL_OCI_REMOTE=0` disable fetching.
 
-pub(crate) mod artifact;
+pub mod artifact;
 mod git;
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub(crate) fn fetch(
 
 /// Returns whether the directory belongs to a project from a registry, which contains only Compose
 /// files and env files.
-pub(crate) fn is_of_artifact(path: &Path, environment: &BTreeMap<String, String>) -> bool {
+pub fn is_of_artifact(path: &Path, environment: &BTreeMap<String, String>) -> bool {
     let cache = cache_directory(environment);
     cache.is_some_and(|cache| path.starts_with(cache.join("oci")))
 }

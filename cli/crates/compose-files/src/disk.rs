@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
@@ -23,7 +23,7 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 /// is renamed while it resolves `..`.
 const OPEN_TRIES: usize = 32;
 
-pub(crate) struct Disk {
+pub struct Disk {
     environment: BTreeMap<String, String>,
     insecure_registries: Vec<String>,
     /// Cached results of this command's fetches, so that a branch cannot change between them.
@@ -33,10 +33,7 @@ pub(crate) struct Disk {
 impl Disk {
     /// Creates a reader. `environment` configures the cache directory and which remotes are
     /// allowed.
-    pub(crate) fn new(
-        environment: BTreeMap<String, String>,
-        insecure_registries: Vec<String>,
-    ) -> Self {
+    pub fn new(environment: BTreeMap<String, String>, insecure_registries: Vec<String>) -> Self {
         Self {
             environment,
             insecure_registries,
@@ -46,7 +43,7 @@ impl Disk {
 
     /// Fails if the path is in a fetched directory and escapes it. Fetched files never change, so
     /// the result also holds for files that a build opens later.
-    pub(crate) fn check_confined(&self, path: &Path) -> io::Result<()> {
+    pub fn check_confined(&self, path: &Path) -> io::Result<()> {
         match self.open_fetched(path, OFlag::O_PATH) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -120,7 +117,7 @@ fn open_beneath(root: &Path, path: &Path, flags: OFlag) -> io::Result<File> {
 }
 
 /// Reads everything up to the size limit.
-pub(crate) fn read(source: impl Read) -> io::Result<Vec<u8>> {
+fn read(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
@@ -131,19 +128,9 @@ pub(crate) fn read(source: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Reads UTF-8 text up to the size limit.
-pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
+pub fn read_text(source: impl Read) -> io::Result<String> {
     let not_text = |_| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8");
     String::from_utf8(read(source)?).map_err(not_text)
-}
-
-/// Returns the path to replace when writing a file: the target of a symbolic link, otherwise the
-/// path itself.
-pub(crate) fn link_target(path: &Path) -> io::Result<PathBuf> {
-    if path.is_symlink() {
-        path.canonicalize()
-    } else {
-        Ok(path.to_owned())
-    }
 }
 
 #[cfg(test)]

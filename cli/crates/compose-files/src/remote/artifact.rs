@@ -15,19 +15,19 @@ use wharfie_image::{Credentials, Reference, RegistryHosts};
 
 use super::{StagingDirectory, error, io_error};
 
-pub(crate) const PROJECT: &str = "application/vnd.docker.compose.project";
+pub const PROJECT: &str = "application/vnd.docker.compose.project";
 /// Config media type of projects that were published before registries supported artifact types.
-pub(crate) const EMPTY_CONFIG: &str = "application/vnd.docker.compose.config.empty.v1+json";
-pub(crate) const COMPOSE_FILE: &str = "application/vnd.docker.compose.file+yaml";
-pub(crate) const ENV_FILE: &str = "application/vnd.docker.compose.envfile";
+pub const EMPTY_CONFIG: &str = "application/vnd.docker.compose.config.empty.v1+json";
+pub const COMPOSE_FILE: &str = "application/vnd.docker.compose.file+yaml";
+pub const ENV_FILE: &str = "application/vnd.docker.compose.envfile";
 
 /// The annotation with the name of a Compose file.
-pub(crate) const FILE_KEY: &str = "com.docker.compose.file";
+pub const FILE_KEY: &str = "com.docker.compose.file";
 /// The annotation that marks a file that other files extend.
 const EXTENDS_KEY: &str = "com.docker.compose.extends";
-pub(crate) const ENV_FILE_KEY: &str = "com.docker.compose.envfile";
+pub const ENV_FILE_KEY: &str = "com.docker.compose.envfile";
 
-pub(crate) const FILE_NAME: &str = "compose.yaml";
+pub const FILE_NAME: &str = "compose.yaml";
 
 pub(super) async fn fetch(
     text: &str,

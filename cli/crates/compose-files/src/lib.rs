@@ -1,0 +1,24 @@
+//! Gives the Compose loader its files: from the disk, from Git repositories and from registries.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`disk`] | reads local and fetched files |
+//! | [`remote`] | fetches files into the user's cache |
+//!
+//! This crate never parses a Compose file, and never lets a fetched project read outside its directory.
+//!
+//! # Example
+//!
+//! This example shows the size limit, which stops the read of an endless file.
+//!
+//! ```
+//! use std::io;
+//!
+//! let error = wharfie_compose_files::disk::read_text(io::repeat(b' ')).unwrap_err();
+//!
+//! assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+//! ```
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod disk;
+pub mod remote;
