@@ -27,7 +27,8 @@ pub use http::given_certificate;
 pub use labels::labels;
 pub(crate) use overlay::spans_nodes;
 pub(crate) use placeholders::container_data;
-pub use placeholders::{filled_container, filled_for_slot};
+pub use placeholders::filled_container;
+pub(crate) use placeholders::filled_for_slot;
 pub use published::{Backend, ServedRoute, served_routes};
 pub(crate) use published::{ingress_networks, is_published};
 

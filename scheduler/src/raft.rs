@@ -306,7 +306,7 @@ impl Raft {
     }
 
     /// Returns whether there are other members. Without any, the node needs no ticks.
-    pub fn has_peers(&self) -> bool {
+    pub(crate) fn has_peers(&self) -> bool {
         let members = self.members();
         !members.is_only_voter(self.id()) || !members.learners.is_empty()
     }
@@ -316,7 +316,7 @@ impl Raft {
     /// # Errors
     ///
     /// Returns [`RaftError::Propose`] if this member is not the leader, or too much is uncommitted.
-    pub fn propose(&mut self, data: Vec<u8>) -> Result<(), RaftError> {
+    pub(crate) fn propose(&mut self, data: Vec<u8>) -> Result<(), RaftError> {
         let propose = |source| RaftError::Propose { source };
         if !self.is_leader() {
             // The `raft` crate would forward it without a reply.
@@ -332,7 +332,7 @@ impl Raft {
     /// # Errors
     ///
     /// Returns [`RaftError::Propose`] if this member is not the leader, or another change is in flight.
-    pub fn propose_members(&mut self, change: &membership::Change) -> Result<(), RaftError> {
+    pub(crate) fn propose_members(&mut self, change: &membership::Change) -> Result<(), RaftError> {
         let propose = |source| RaftError::Propose { source };
         if !self.is_leader() || self.node.raft.has_pending_conf() {
             return Err(propose(::raft::Error::ProposalDropped));
@@ -350,7 +350,7 @@ impl Raft {
 
     /// Returns whether a leadership transfer is in progress, during which the leader rejects
     /// proposals.
-    pub fn is_transferring(&self) -> bool {
+    pub(crate) fn is_transferring(&self) -> bool {
         self.node.raft.lead_transferee.is_some()
     }
 
@@ -394,7 +394,7 @@ impl Raft {
     }
 
     /// Reports the result of sending a snapshot.
-    pub fn report_snapshot(&mut self, member: u64, delivery: SnapshotDelivery) {
+    pub(crate) fn report_snapshot(&mut self, member: u64, delivery: SnapshotDelivery) {
         let status = match delivery {
             SnapshotDelivery::Done => SnapshotStatus::Finish,
             SnapshotDelivery::Failed => SnapshotStatus::Failure,
@@ -404,12 +404,12 @@ impl Raft {
 
     /// Returns whether a member is so far behind that it needs a snapshot. If so, call
     /// [`Raft::provide_snapshot`].
-    pub fn needs_snapshot(&self) -> bool {
+    pub(crate) fn needs_snapshot(&self) -> bool {
         self.is_leader() && self.node.store().needs_snapshot()
     }
 
     /// Provides the state as of the last drained entry, for members that are far behind.
-    pub fn provide_snapshot(&mut self, index: u64, state: Vec<u8>) {
+    pub(crate) fn provide_snapshot(&mut self, index: u64, state: Vec<u8>) {
         self.node.mut_store().provide_snapshot(index, state);
     }
 
@@ -449,7 +449,7 @@ impl Raft {
     }
 
     /// Drops old entries: the state up to `index` is in a snapshot on disk.
-    pub fn compact(&mut self, index: u64, keep: Keep) {
+    pub(crate) fn compact(&mut self, index: u64, keep: Keep) {
         let keep = if self.has_peers() {
             keep
         } else {
@@ -460,7 +460,7 @@ impl Raft {
 
     /// Returns the metadata for a snapshot of the state as of this entry, which is the last one
     /// drained.
-    pub fn snapshot_meta(&self, index: u64) -> SnapshotMeta {
+    pub(crate) fn snapshot_meta(&self, index: u64) -> SnapshotMeta {
         self.node.store().snapshot_meta(index)
     }
 

@@ -160,7 +160,7 @@ impl State {
     }
 
     /// Returns whether [`State::stack_services`] is non-empty.
-    pub fn has_stack_services(&self, stack: &str) -> bool {
+    pub(crate) fn has_stack_services(&self, stack: &str) -> bool {
         self.index.names(stack).is_some()
     }
 
@@ -174,7 +174,7 @@ impl State {
 
     /// Returns the services that a decision may have to change. All others are settled: each slot
     /// has one placed and running container of the current version.
-    pub fn unsettled_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+    pub(crate) fn unsettled_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.unsettled();
         ids.filter_map(|id| self.services.get(id))
     }
@@ -191,19 +191,19 @@ impl State {
     }
 
     /// Returns the services with placement constraints.
-    pub fn constrained_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+    pub(crate) fn constrained_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.constrained();
         ids.filter_map(|id| self.services.get(id))
     }
 
     /// Returns the services with an update that is in progress or paused.
-    pub fn unfinished_services(&self) -> impl Iterator<Item = &Arc<Service>> {
+    pub(crate) fn unfinished_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.unfinished();
         ids.filter_map(|id| self.services.get(id))
     }
 
     /// Returns the nodes that are down or drained, and removed nodes that still have tasks.
-    pub fn unavailable_nodes(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn unavailable_nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.index.unavailable()
     }
 
@@ -231,7 +231,7 @@ impl State {
     }
 
     /// Returns a service's tasks as a table.
-    pub fn tasks_of(&self, id: &ServiceId) -> &Table<TaskId, Task> {
+    pub(crate) fn tasks_of(&self, id: &ServiceId) -> &Table<TaskId, Task> {
         &self.index.service(id).tasks
     }
 
@@ -503,7 +503,7 @@ impl State {
 }
 
 /// Returns whether the task's node has, or may have, any part of its container.
-pub fn is_on_node(task: &Task) -> bool {
+pub(crate) fn is_on_node(task: &Task) -> bool {
     task.node.is_some() && task.status.state >= TaskState::Assigned
 }
 

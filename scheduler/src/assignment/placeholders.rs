@@ -30,7 +30,7 @@ pub fn filled_container(state: &State, spec: &ServiceSpec, task: &Task) -> Arc<C
 
 /// Returns the definition of a replica that has no task yet. Strings that refer to the node are
 /// left unexpanded, and ids are empty.
-pub fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc<ContainerSpec> {
+pub(crate) fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc<ContainerSpec> {
     if !has_templates(&spec.container) {
         return spec.container.clone();
     }

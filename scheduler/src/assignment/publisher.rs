@@ -48,7 +48,7 @@ impl AssignmentPublisher {
 
     /// Publishes a new state. Returns the nodes with a new assignment. `dirty` covers all changes since the
     /// last call.
-    pub fn pending_updates(&mut self, state: &State, dirty: DirtyNodes) -> BTreeSet<NodeId> {
+    pub(crate) fn pending_updates(&mut self, state: &State, dirty: DirtyNodes) -> BTreeSet<NodeId> {
         let before = self.published_assignments.source.clone();
         let known = self.published_assignments.generations.clone();
         let mut updated = if self.has_published && !dirty.all {

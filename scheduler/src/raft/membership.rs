@@ -86,7 +86,7 @@ impl Members {
     }
 
     /// Returns whether no other member votes.
-    pub fn is_only_voter(&self, id: u64) -> bool {
+    pub(crate) fn is_only_voter(&self, id: u64) -> bool {
         self.voters == [id] && !self.is_joint()
     }
 
@@ -223,7 +223,7 @@ fn is_useful_size(voters: usize, wanted: usize) -> bool {
 /// Returns whether the group keeps its quorum without `leaving`. A majority of the remaining voters
 /// must be reachable, and so must a majority of the current voters, since both must commit the
 /// change.
-pub fn keeps_quorum_without(
+pub(crate) fn keeps_quorum_without(
     voters: &BTreeSet<u64>,
     reachable: &BTreeSet<u64>,
     leaving: &BTreeSet<u64>,

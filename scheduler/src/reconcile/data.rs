@@ -89,7 +89,7 @@ pub fn requirements(
 }
 
 /// Like [`requirements`], but omits lost data.
-pub fn remaining_requirements(
+pub(crate) fn remaining_requirements(
     state: &State,
     service: &Service,
     spec: &ServiceSpec,
@@ -149,7 +149,7 @@ fn each_requirement(
 }
 
 /// Returns the data that a container has on its node, directly or through `volumes_from`.
-pub fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
+pub(crate) fn held_by(state: &State, task: &Task) -> BTreeSet<Data> {
     held_within(state, task, MAX_SHARING_DEPTH)
 }
 
@@ -234,7 +234,7 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
 
 /// Returns whether the container has anonymous volumes that its successor needs. Each run of a job
 /// starts with new ones.
-pub fn keeps_anonymous_volumes(service: &Service, task: &Task) -> bool {
+pub(crate) fn keeps_anonymous_volumes(service: &Service, task: &Task) -> bool {
     task.status.anonymous_volumes && task.desired != DesiredState::Remove && !service.is_job()
 }
 

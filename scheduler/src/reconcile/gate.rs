@@ -194,7 +194,7 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 
 /// Returns whether an update or a rollback may replace running containers now. Until then they are
 /// alone in their slots, and are restarted and moved as usual.
-pub fn of_update(state: &State, service: &Service) -> Gate {
+pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
     let is_updating = matches!(
         service.rollout.phase,
         RolloutPhase::Updating | RolloutPhase::RollingBack
@@ -228,7 +228,7 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
 }
 
 /// Returns the result for one task, which may ignore some or all of the dependencies.
-pub fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
+pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
     let conditions = gate_with(state, service, Needs::of(service, task));
     match task.waits_for {
         WaitsFor::Dependencies => with_wave(state, service, task, conditions),

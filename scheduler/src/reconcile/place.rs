@@ -396,7 +396,7 @@ fn lacks(
 /// # Errors
 ///
 /// Returns [`Unschedulable`] if no node can be eligible.
-pub fn evaluate_nodes(
+pub(crate) fn evaluate_nodes(
     state: &State,
     service: &Service,
 ) -> Result<Vec<(NodeId, Option<IneligibleReason>)>, Unschedulable> {

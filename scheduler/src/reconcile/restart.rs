@@ -153,14 +153,14 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
 }
 
 /// Returns the previous run of a container that its policy has restarted.
-pub fn run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
+pub(crate) fn run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
     let runs = state.container_tasks(&task.container);
     let before = runs.filter(|run| run.id < task.id && task.restarts > 0);
     before.max_by(|a, b| a.id.cmp(&b.id))
 }
 
 /// Returns a container's previous run, if its own exit or its health check caused the restart.
-pub fn failed_run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
+pub(crate) fn failed_run_before<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Task>> {
     run_before(state, task).filter(|run| {
         let was_stopped =
             run.status.state == TaskState::Shutdown && run.stopped_as_unhealthy.is_none();
@@ -178,7 +178,7 @@ pub struct PendingRestart {
 
 /// Returns the next attempt, if the container has its node and is waiting for the backoff to
 /// expire.
-pub fn pending_restart(state: &State, task: &Task) -> Option<PendingRestart> {
+pub(crate) fn pending_restart(state: &State, task: &Task) -> Option<PendingRestart> {
     let is_placed = (TaskState::Assigned..=TaskState::Ready).contains(&task.status.state);
     let is_waiting = is_placed
         && task.desired == DesiredState::Running

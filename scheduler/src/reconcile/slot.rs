@@ -104,7 +104,7 @@ pub fn is_one_shot(state: &State, service: &Service) -> bool {
 
 /// Returns whether the service's work is done when it exits with code 0: a job, or a
 /// [one-shot](is_one_shot).
-pub fn runs_once(state: &State, service: &Service) -> bool {
+pub(crate) fn runs_once(state: &State, service: &Service) -> bool {
     service.is_job() || is_one_shot(state, service)
 }
 
@@ -287,7 +287,7 @@ pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
 }
 
 /// Adds the next run of a container at a user's request.
-pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
+pub(crate) fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason: &str) {
     rerun(
         draft,
         task,
@@ -299,7 +299,7 @@ pub fn run_again(draft: &mut Draft<'_>, task: &Task, waits_for: WaitsFor, reason
 
 /// Returns whether a container that is not being removed needs a new run in order to start: a run
 /// that is stopping cannot be resumed.
-pub fn has_ended_or_is_stopping(task: &Task) -> bool {
+pub(crate) fn has_ended_or_is_stopping(task: &Task) -> bool {
     match task.desired {
         DesiredState::Ready | DesiredState::Running => task.status.state.is_terminal(),
         DesiredState::Shutdown => true,
@@ -356,7 +356,11 @@ pub(crate) fn dismiss(
 
 /// Returns the container that a service-wide command applies to. During an update, that is the new
 /// container.
-pub fn for_command<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Arc<Task>> {
+pub(crate) fn for_command<'a>(
+    state: &'a State,
+    service: &Service,
+    slot: u32,
+) -> Option<&'a Arc<Task>> {
     if service.rollout.has_ended() {
         current(state, service, slot)
     } else {
@@ -374,7 +378,7 @@ pub fn is_kept(state: &State, service: &Service, task: &Task) -> bool {
 
 /// Returns whether another run may follow this one: it is the [`last`] in its slot, or [`is_kept`].
 /// All other containers are being replaced.
-pub fn may_run_again(state: &State, service: &Service, task: &Task) -> bool {
+pub(crate) fn may_run_again(state: &State, service: &Service, task: &Task) -> bool {
     last(state, service, task.slot).is_some_and(|last| last.id == task.id)
         || is_kept(state, service, task)
 }
@@ -461,7 +465,7 @@ pub fn last<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a Ar
 }
 
 /// Returns the [`last`] run in each slot of a service.
-pub fn last_tasks<'a>(
+pub(crate) fn last_tasks<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a Arc<Task>> {
@@ -471,7 +475,7 @@ pub fn last_tasks<'a>(
 
 /// Returns whether this is its container's latest run. An earlier run says nothing about its
 /// container.
-pub fn is_latest_run(state: &State, task: &Task) -> bool {
+pub(crate) fn is_latest_run(state: &State, task: &Task) -> bool {
     (state.container(&task.container)).is_some_and(|run| run.id == task.id)
 }
 

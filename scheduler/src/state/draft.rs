@@ -47,14 +47,14 @@ impl<'a> Draft<'a> {
 
     /// Sets the nodes whose heartbeats are late: they get no new tasks.
     #[must_use]
-    pub fn with_suspects(mut self, suspects: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn with_suspects(mut self, suspects: BTreeSet<NodeId>) -> Self {
         self.suspects = suspects;
         self
     }
 
     /// Sets the current voters.
     #[must_use]
-    pub fn with_voters(mut self, voters: Voters) -> Self {
+    pub(crate) fn with_voters(mut self, voters: Voters) -> Self {
         self.voters = voters;
         self
     }
@@ -92,7 +92,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Keeps only the last version of a row that was written several times.
-    pub fn into_changes(self) -> Vec<Change> {
+    pub(crate) fn into_changes(self) -> Vec<Change> {
         let mut last_rows: IndexMap<TaskId, usize> = IndexMap::new();
         for (number, change) in self.changes.iter().enumerate() {
             if let Change::SetTask(row) = change {
@@ -143,7 +143,12 @@ impl<'a> Draft<'a> {
     }
 
     /// Raises the desired state of a task. The desired state never moves backward.
-    pub fn desire(&mut self, task: &Task, desired: DesiredState, stop: Option<&StopRequest>) {
+    pub(crate) fn desire(
+        &mut self,
+        task: &Task,
+        desired: DesiredState,
+        stop: Option<&StopRequest>,
+    ) {
         if task.desired < desired {
             let change = Change::Desire(task.id.clone(), desired, stop.cloned());
             self.push(change);
@@ -152,7 +157,12 @@ impl<'a> Draft<'a> {
 
     /// Drains and then stops a task whose clients continue with other containers, or with its next
     /// run.
-    pub fn retire(&mut self, task: &Task, desired: DesiredState, stop: Option<&StopRequest>) {
+    pub(crate) fn retire(
+        &mut self,
+        task: &Task,
+        desired: DesiredState,
+        stop: Option<&StopRequest>,
+    ) {
         let service = self.state.service_of(task);
         let stop = StopRequest {
             drain: service.map(|service| service.drain_timeout()),
@@ -162,7 +172,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Sets the reason why a task is still pending.
-    pub fn set_pending_reason(&mut self, task: &Task, reason: impl Into<String>) {
+    pub(crate) fn set_pending_reason(&mut self, task: &Task, reason: impl Into<String>) {
         let reason = reason.into();
         if task.status.state == TaskState::Pending && task.status.reason == reason {
             return;
@@ -174,12 +184,12 @@ impl<'a> Draft<'a> {
         self.push(Change::Observe(task.id.clone(), Box::new(status)));
     }
 
-    pub fn set_task(&mut self, task: Task) {
+    pub(crate) fn set_task(&mut self, task: Task) {
         self.push(Change::SetTask(Arc::new(task)));
     }
 
     /// Returns the start of a rollout phase that begins with this decision.
-    pub fn phase_start(&self) -> PhaseStart {
+    pub(crate) fn phase_start(&self) -> PhaseStart {
         PhaseStart {
             at: self.now,
             tasks_before: self.state.tasks_created,
@@ -187,7 +197,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Generates a task id. It starts with the number of tasks, so ids sort in creation order.
-    pub fn task_id(&mut self) -> TaskId {
+    pub(crate) fn task_id(&mut self) -> TaskId {
         let number = self.state.tasks_created + 1;
         let chance = self.ids.hex();
         TaskId::new(format!("{number:010x}{}", &chance[..15]))

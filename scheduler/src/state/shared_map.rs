@@ -184,7 +184,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     /// Returns the value for a key, inserting the default if it is missing.
-    pub fn get_or_default(&mut self, key: &K) -> &mut V
+    pub(crate) fn get_or_default(&mut self, key: &K) -> &mut V
     where
         V: Default,
     {

@@ -58,7 +58,7 @@ impl FileVersion {
     }
 
     /// Blocks until a further change would give the file another version.
-    pub fn wait_until_settled(&self) {
+    pub(crate) fn wait_until_settled(&self) {
         if let Ok(left) = self.settles_at().duration_since(SystemTime::now())
             // Otherwise the file's timestamp is in the future.
             && left <= COARSE_TICK

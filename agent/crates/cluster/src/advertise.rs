@@ -57,7 +57,7 @@ impl AddressOptions {
 
     /// Returns the listen address for a node that advertises the given address. As in Swarm,
     /// `0.0.0.0` also covers IPv6.
-    pub fn listen_for(&self, advertise: IpAddr) -> SocketAddr {
+    pub(crate) fn listen_for(&self, advertise: IpAddr) -> SocketAddr {
         if self.listen.ip().is_unspecified() && advertise.is_ipv6() {
             return SocketAddr::from((Ipv6Addr::UNSPECIFIED, self.listen.port()));
         }
@@ -103,7 +103,7 @@ impl AddressOptions {
     /// # Errors
     ///
     /// As [`Self::resolve`].
-    pub fn resolve_for_join(&self, local: IpAddr) -> Result<SocketAddr, ClusterError> {
+    pub(crate) fn resolve_for_join(&self, local: IpAddr) -> Result<SocketAddr, ClusterError> {
         if self.advertise.is_none() && self.listen.ip().is_unspecified() {
             return Ok(SocketAddr::new(local, self.listen.port()));
         }
@@ -173,7 +173,7 @@ fn is_link_local(address: &IpAddr) -> bool {
 /// # Errors
 ///
 /// Returns [`ClusterError`] if there is none, or a name cannot be resolved.
-pub async fn resolve_managers(names: &[String]) -> Result<Vec<SocketAddr>, ClusterError> {
+pub(crate) async fn resolve_managers(names: &[String]) -> Result<Vec<SocketAddr>, ClusterError> {
     let mut managers = Vec::new();
     for name in names {
         if let Ok(AdvertiseOption::Address(address, port)) = parse_option(name) {

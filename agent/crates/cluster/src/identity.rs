@@ -30,12 +30,10 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Role;
 
-pub use self::ca::{
-    Request, handover, new_ca, new_cluster_id, new_secret, public_key_of, request, sign,
-    sign_server,
-};
+pub use self::ca::{Request, handover, new_ca, new_secret, request, sign, sign_server};
+pub(crate) use self::ca::{new_cluster_id, public_key_of};
 pub use self::certificate::{NodeCertificate, subject_and_key};
-pub use self::cross_signing::{cross_sign, import_ca};
+pub(crate) use self::cross_signing::{cross_sign, import_ca};
 pub use self::error::IdentityError;
 pub use self::store::{IdentityStoreError, Store};
 pub(crate) use self::tls::{Pin, joining_client, server_name};
@@ -167,7 +165,7 @@ impl Identity {
 /// # Errors
 ///
 /// Returns [`IdentityError::Create`] if the system has no random numbers.
-pub fn new_key() -> Result<KeyPair, IdentityError> {
+pub(crate) fn new_key() -> Result<KeyPair, IdentityError> {
     Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
 }
 

@@ -215,7 +215,7 @@ pub async fn force_new_cluster(config: &ManagerConfig) -> Result<(), ManagerErro
 /// # Errors
 ///
 /// Returns [`ManagerError`] if the directory cannot be written.
-pub fn write_first_snapshot(
+pub(crate) fn write_first_snapshot(
     dir: &Path,
     node: &NodeId,
     key: &NodeKey,
@@ -308,7 +308,7 @@ impl ManagerHandle {
     ///
     /// Same as [`Self::command`]. After [`CommandError::NotLeader`], [`CommandError::Stale`] and
     /// [`CommandError::CommitTimeout`], the caller must resend the command to learn the outcome.
-    pub async fn command_with_id(
+    pub(crate) async fn command_with_id(
         &self,
         id: RequestId,
         command: Command,
@@ -381,7 +381,7 @@ impl ManagerHandle {
     }
 
     /// Returns a receiver that is notified when a new assignment for the given node is published.
-    pub fn assignment_changes(&self, node: &NodeId) -> watch::Receiver<()> {
+    pub(crate) fn assignment_changes(&self, node: &NodeId) -> watch::Receiver<()> {
         self.assignment_changes.subscribe(node)
     }
 

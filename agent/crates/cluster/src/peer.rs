@@ -38,9 +38,8 @@ pub use admission::{Admission, AdmissionError};
 pub use client::{JoinClient, Peers};
 pub use error::PeerError;
 pub(crate) use exchange::with_json;
-pub use exchange::{
-    BodyError, ErrorBody, answer, caller_address, parse_json, post, read_json, refuse,
-};
+pub use exchange::{BodyError, ErrorBody, answer, post, read_json, refuse};
+pub(crate) use exchange::{caller_address, parse_json};
 pub use router::{Handler, OpenHandler, RequiredRole, Router};
 pub use server::{ListenError, PeerService, bind, serve};
 
@@ -110,7 +109,8 @@ impl PeerAddress {
 /// A connection after an HTTP upgrade.
 pub type UpgradedStream = TokioIo<hyper::upgrade::Upgraded>;
 
-pub use server::{Upgrading, accept_upgrade};
+pub use server::Upgrading;
+pub(crate) use server::accept_upgrade;
 
 #[cfg(test)]
 mod tests;

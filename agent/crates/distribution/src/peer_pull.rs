@@ -114,7 +114,7 @@ impl PeerImages {
     /// # Errors
     ///
     /// Returns [`ImageError::NoSuchImage`] if the image was not pushed to a manager.
-    pub async fn resolve_hosted(&self, name: &Reference) -> Result<RemoteImage, ImageError> {
+    pub(crate) async fn resolve_hosted(&self, name: &Reference) -> Result<RemoteImage, ImageError> {
         let newest = self.newest(&name.canonical()).await;
         let remote = newest.and_then(|image| {
             Some(RemoteImage {

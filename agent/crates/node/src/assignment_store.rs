@@ -154,7 +154,7 @@ impl AssignmentStore {
     /// # Errors
     ///
     /// Returns [`AssignmentStoreError::Io`]. The previous file is left intact.
-    pub fn write_offline_restarts(
+    pub(crate) fn write_offline_restarts(
         &self,
         restarts: &OfflineRestarts,
     ) -> Result<(), AssignmentStoreError> {

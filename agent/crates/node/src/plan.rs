@@ -605,7 +605,7 @@ fn stop_timeout(request: Option<&StopRequest>, grace: Duration) -> Option<Durati
 }
 
 /// Returns whether the container should be killed, without hooks or a grace period.
-pub fn is_kill(request: Option<&StopRequest>) -> bool {
+pub(crate) fn is_kill(request: Option<&StopRequest>) -> bool {
     let signal = request.and_then(|request| request.signal.as_deref());
     let number = signal.and_then(notation::signal::parse);
     number == Some(libc::SIGKILL)

@@ -115,7 +115,7 @@ impl CapabilitySet {
     /// Returns [`UnknownCapability`], with the nearest known name.
     ///
     /// Source: moby `daemon/pkg/oci/caps`, `TweakCapabilities`.
-    pub fn tweaked(add: &[String], drop: &[String]) -> Result<Self, UnknownCapability> {
+    pub(crate) fn tweaked(add: &[String], drop: &[String]) -> Result<Self, UnknownCapability> {
         let (add, drop) = (CapabilityNames::parse(add)?, CapabilityNames::parse(drop)?);
         let set = if add.all {
             Self::ALL.0 & !drop.set
@@ -172,12 +172,12 @@ impl CapabilitySet {
     }
 
     /// Converts the set to its OCI configuration form: names with `CAP_`.
-    pub fn to_oci(self) -> Vec<String> {
+    pub(crate) fn to_oci(self) -> Vec<String> {
         self.names().map(|name| format!("CAP_{name}")).collect()
     }
 
     /// Converts a set from its OCI configuration form.
-    pub fn from_oci(names: &[String]) -> Self {
+    pub(crate) fn from_oci(names: &[String]) -> Self {
         Self(
             names
                 .iter()

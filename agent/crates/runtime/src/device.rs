@@ -61,7 +61,7 @@ pub enum DeviceError {
 impl Permissions {
     pub const MKNOD: Self = Self(1);
     pub const READ: Self = Self(2);
-    pub const WRITE: Self = Self(4);
+    pub(crate) const WRITE: Self = Self(4);
     pub const ALL: Self = Self(7);
 
     /// Parses a set of `r`, `w` and `m`, each at most once.
@@ -161,7 +161,7 @@ impl DeviceRule {
     /// # Errors
     ///
     /// Returns [`DeviceError::Permissions`] for letters other than `r`, `w` and `m`.
-    pub fn from_oci(rule: &LinuxDeviceCgroup) -> Result<Self, DeviceError> {
+    pub(crate) fn from_oci(rule: &LinuxDeviceCgroup) -> Result<Self, DeviceError> {
         Ok(Self {
             access: if rule.allow {
                 DeviceAccess::Allow
@@ -178,7 +178,7 @@ impl DeviceRule {
         })
     }
 
-    pub fn to_oci(self) -> LinuxDeviceCgroup {
+    pub(crate) fn to_oci(self) -> LinuxDeviceCgroup {
         LinuxDeviceCgroup {
             allow: self.access == DeviceAccess::Allow,
             kind: self.kind,
@@ -190,7 +190,7 @@ impl DeviceRule {
 
     /// Returns the line to write to cgroup v1's `devices.allow` or `devices.deny`. `access` selects
     /// the file.
-    pub fn v1_line(&self) -> String {
+    pub(crate) fn v1_line(&self) -> String {
         let number = |number: Option<u32>| number.map_or_else(|| "*".to_owned(), |n| n.to_string());
         let kind = match self.kind {
             // The kernel ignores the numbers and permissions after `a`.
@@ -213,7 +213,7 @@ impl DeviceRule {
 /// is not.
 ///
 /// Source: moby `daemon/pkg/oci/defaults.go` and runc's `AllowedDevices`.
-pub fn default_rules() -> Vec<DeviceRule> {
+pub(crate) fn default_rules() -> Vec<DeviceRule> {
     let char_device = |major, minor, permissions| DeviceRule {
         access: DeviceAccess::Allow,
         kind: DeviceKind::Char,

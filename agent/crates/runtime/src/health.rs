@@ -22,7 +22,7 @@ use wharfie_model::time::Timestamp;
 const MAX_KEPT_PROBES: usize = 5;
 
 /// Maximum length of probe output that is kept, as in Docker.
-pub const MAX_PROBE_OUTPUT_BYTES: usize = 4096;
+pub(crate) const MAX_PROBE_OUTPUT_BYTES: usize = 4096;
 
 /// A health check with a value for each setting.
 #[derive(Clone, Debug, PartialEq, Eq)]

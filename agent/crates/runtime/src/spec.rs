@@ -34,7 +34,8 @@ pub use command::normalize_path;
 pub use defaults::{effective_healthcheck, effective_user, parse_signal, stop_grace, stop_signal};
 pub(super) use mounts::{BINDABLE_PROC_FILES, LINK};
 pub use remap::remap_users;
-pub use resources::{changeable_limits, kernel_dependent_resources, own_open_files};
+pub(crate) use resources::kernel_dependent_resources;
+pub use resources::{changeable_limits, own_open_files};
 
 /// The image's settings for its containers.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -40,7 +40,7 @@ impl ResolvedUser {
     /// Returns the groups for setgroups(2), including the primary group. A program that changes its
     /// group must remain a member, so that permissions denied to that group stay denied
     /// (CVE-2022-36109).
-    pub fn all_gids(&self) -> Vec<u32> {
+    pub(crate) fn all_gids(&self) -> Vec<u32> {
         let mut all = self.groups.clone();
         let at = all.partition_point(|group| *group < self.gid);
         all.insert(at, self.gid);

@@ -88,14 +88,14 @@ pub fn check_project_name(name: &str) -> Result<(), ProjectNameError> {
 }
 
 /// Removes all characters that a project name cannot have; the result may be empty.
-pub fn normalize_project_name(name: &str) -> String {
+pub(crate) fn normalize_project_name(name: &str) -> String {
     let is_allowed = |c: &char| matches!(c, 'a'..='z' | '0'..='9' | '_' | '-');
     let name: String = name.to_lowercase().chars().filter(is_allowed).collect();
     name.trim_start_matches(['_', '-']).to_owned()
 }
 
 /// Returns the project name derived from a directory name.
-pub fn default_project_name(directory: &Path) -> String {
+pub(crate) fn default_project_name(directory: &Path) -> String {
     let name = directory.file_name().unwrap_or_default();
     normalize_project_name(&name.to_string_lossy())
 }

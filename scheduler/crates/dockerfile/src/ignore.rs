@@ -116,7 +116,7 @@ impl Patterns {
     }
 
     /// Returns whether any pattern re-includes files.
-    pub fn brings_back(&self) -> bool {
+    pub(crate) fn brings_back(&self) -> bool {
         self.patterns.iter().any(|pattern| pattern.negated)
     }
 

@@ -25,7 +25,7 @@ pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// Docker Compose label that holds a container's service.
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
 /// Docker Compose label that holds a container's dependencies: `db:service_started:false,…`.
-pub const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
+pub(crate) const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
 /// `docker stack` label that holds a resource's stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 

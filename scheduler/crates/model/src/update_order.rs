@@ -115,7 +115,7 @@ impl Service {
 
 impl ServiceSpec {
     /// Returns whether the definition allows the new container to serve before the old one stops.
-    pub fn may_start_first(&self) -> bool {
+    pub(crate) fn may_start_first(&self) -> bool {
         match &self.update {
             Some(update) => update.order == UpdateOrder::StartFirst,
             None => self.container_name.is_none() && shared_resource(self).is_none(),

@@ -66,7 +66,7 @@ fn standalone_aliases<'a>(service: &'a Service, network: &str) -> &'a [String] {
 }
 
 /// Records the addresses of a container that is being removed or renamed, unless it has a successor.
-pub fn record_container(draft: &mut Draft<'_>, task: &Task) {
+pub(crate) fn record_container(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
     let last = state.slots(&task.service).get(&task.slot);
     let Some(service) = state.service_of(task) else {

@@ -19,7 +19,7 @@ use crate::reconcile::slot;
 use crate::state::{Draft, State};
 
 /// Gives a prepared container that is about to start the former addresses of its slot or its name.
-pub fn before_start(draft: &mut Draft<'_>, task: &Task) {
+pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
     let (Some(service), Some(task)) = (state.service_of(task), state.tasks.get(&task.id)) else {
         return;

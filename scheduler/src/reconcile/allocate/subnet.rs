@@ -38,7 +38,7 @@ pub fn choose(state: &State, name: &str) -> Option<Ipv4Net> {
 }
 
 /// Returns Docker's usual subnet for the `bridge` network, or another one if it is in use.
-pub fn choose_for_bridge(state: &State) -> Option<Ipv4Net> {
+pub(crate) fn choose_for_bridge(state: &State) -> Option<Ipv4Net> {
     let usual = Ipv4Net::new(Ipv4Addr::new(172, 17, 0, 0), 16).ok()?;
     let taken = taken(state);
     if !pools(state).is_empty() || overlaps_any(usual.into(), &taken) {
@@ -49,7 +49,7 @@ pub fn choose_for_bridge(state: &State) -> Option<Ipv4Net> {
 
 /// Returns the subnet of the network's leases, or otherwise one of the cluster's 65536 IPv6
 /// subnets, derived from the network's id.
-pub fn choose_ipv6(state: &State, network: &NetworkId, name: &str) -> Option<Ipv6Net> {
+pub(crate) fn choose_ipv6(state: &State, network: &NetworkId, name: &str) -> Option<Ipv6Net> {
     // Ids are random, and the first network exists as long as the cluster.
     let first = state.network_named(FIRST).map(|network| &network.id);
     let cluster = Sha256::digest(first.unwrap_or(network).as_str());

@@ -77,7 +77,7 @@ impl AvoidedNodes {
 
     /// Adds the nodes on which a version of a service is likely to fail again.
     #[must_use]
-    pub fn with_failures(
+    pub(crate) fn with_failures(
         mut self,
         state: &State,
         service: &Service,

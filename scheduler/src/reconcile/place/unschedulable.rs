@@ -27,7 +27,7 @@ pub fn is_refusal(reason: &str) -> bool {
 }
 
 /// Returns whether a pending task is only waiting for a backup, restore or move of its volume.
-pub fn is_waiting_for_copy(reason: &str) -> bool {
+pub(crate) fn is_waiting_for_copy(reason: &str) -> bool {
     reason.ends_with(COPIED)
 }
 

@@ -10,7 +10,7 @@ use super::go::{is_zero, null_is_default, without_nulls};
 /// Labels by which Docker Compose, its tools and wharfie find the resources of a project.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
-pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
+pub(crate) const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
 /// An entry of `GET /containers/json`.

@@ -84,7 +84,7 @@ pub fn handover(key: &KeyPair, successor: &KeyPair) -> Result<Vec<u8>, IdentityE
 }
 
 /// Returns a key's digest, as stored in the node's row.
-pub fn public_key_of(key: &KeyPair) -> String {
+pub(crate) fn public_key_of(key: &KeyPair) -> String {
     key_digest(&key.subject_public_key_info())
 }
 
@@ -111,7 +111,7 @@ impl Request {
     }
 
     /// Returns whether this is a [`handover`] to the other request's key.
-    pub fn hands_over_to(&self, successor: &Self) -> bool {
+    pub(crate) fn hands_over_to(&self, successor: &Self) -> bool {
         let name = self.0.params.distinguished_name.get(&DnType::CommonName);
         name == Some(&successor.public_key().into())
     }
@@ -194,7 +194,7 @@ pub fn sign_server(
 }
 
 /// Returns 25 random letters and digits, like Swarm.
-pub fn new_cluster_id() -> String {
+pub(crate) fn new_cluster_id() -> String {
     token::base36(&rand::random::<[u8; 16]>(), token::SECRET_DIGITS)
 }
 

@@ -33,7 +33,7 @@ const MAX_CROSS_SIGNED: usize = 4;
 ///
 /// Returns [`IdentityError`] if the CA cannot sign certificates, is not currently valid, or does
 /// not match the key.
-pub fn import_ca(
+pub(crate) fn import_ca(
     certificate: &str,
     private_key: &str,
     now: SystemTime,
@@ -85,7 +85,7 @@ pub fn import_ca(
 /// # Errors
 ///
 /// Returns [`IdentityError`] if one of them is invalid.
-pub fn cross_sign(
+pub(crate) fn cross_sign(
     old: &CertificateAuthority,
     new: CertificateAuthority,
 ) -> Result<CertificateAuthority, IdentityError> {

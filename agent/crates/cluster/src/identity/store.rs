@@ -130,7 +130,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns [`IdentityStoreError`] if the key can neither be read nor written.
-    pub fn joining_key(&self) -> Result<KeyPair, IdentityStoreError> {
+    pub(crate) fn joining_key(&self) -> Result<KeyPair, IdentityStoreError> {
         let path = self.dir.join(JOINING_KEY_FILE);
         let invalid = |source| IdentityStoreError::Identity {
             path: path.clone(),
@@ -154,7 +154,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns [`IdentityStoreError`] if they cannot be written.
-    pub fn save_managers(
+    pub(crate) fn save_managers(
         &self,
         managers: &[(NodeId, SocketAddr)],
     ) -> Result<(), IdentityStoreError> {

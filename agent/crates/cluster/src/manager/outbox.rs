@@ -43,7 +43,7 @@ impl TransportFeedback {
     }
 
     /// Reports the outcome of a message that [carries a snapshot](codec::carries_snapshot).
-    pub fn snapshot_sent(&self, delivery: SnapshotDelivery) {
+    pub(crate) fn snapshot_sent(&self, delivery: SnapshotDelivery) {
         let _ = self.input_tx.send(Input::SnapshotSent {
             member: self.member,
             delivery,

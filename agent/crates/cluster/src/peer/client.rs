@@ -72,7 +72,7 @@ impl Peers {
     }
 
     /// Returns when a node has refused this node's certificate since the last call.
-    pub async fn certificate_refused(&self) {
+    pub(crate) async fn certificate_refused(&self) {
         self.certificate_refused.notified().await;
     }
 
@@ -188,7 +188,7 @@ impl Peers {
     }
 
     /// Returns whether the node completes a TLS handshake at this address.
-    pub async fn is_at(&self, to: &PeerAddress) -> bool {
+    pub(crate) async fn is_at(&self, to: &PeerAddress) -> bool {
         match self.identity() {
             Ok(identity) => self.connect(to, &identity).await.is_ok(),
             Err(_) => false,

@@ -64,7 +64,7 @@ pub enum PeerError {
 
 impl PeerError {
     /// Returns whether the peer responded that the cluster has removed this node.
-    pub fn is_removal(&self) -> bool {
+    pub(crate) fn is_removal(&self) -> bool {
         matches!(self, Self::Refused { message, .. } if *message == AdmissionError::Removed.to_string())
     }
 }

@@ -72,7 +72,7 @@ pub(super) fn set_caller_address(request: &mut Request<Body>, address: SocketAdd
 }
 
 /// Returns the address that the caller of an upgrade advertises.
-pub fn caller_address<T>(request: &Request<T>) -> Option<SocketAddr> {
+pub(crate) fn caller_address<T>(request: &Request<T>) -> Option<SocketAddr> {
     let value = request.headers().get(CALLER_ADDRESS)?;
     value.to_str().ok()?.parse().ok()
 }
@@ -126,7 +126,7 @@ pub(super) async fn read_unauthenticated(body: Incoming) -> Result<Bytes, Respon
 /// # Errors
 ///
 /// Returns [`BodyError::Invalid`] if the body is not the JSON of a `T`.
-pub fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
+pub(crate) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, BodyError> {
     serde_json::from_slice(body).map_err(BodyError::Invalid)
 }
 

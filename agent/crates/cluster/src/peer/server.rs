@@ -289,7 +289,9 @@ async fn close_on_role_change(
 
 /// Accepts the server side of [`Peers::upgrade`](super::Peers::upgrade). Returns the pending stream
 /// and the response, or `None` if the caller did not request an upgrade.
-pub fn accept_upgrade(request: &mut Request<Incoming>) -> Option<(Upgrading, Response<Body>)> {
+pub(crate) fn accept_upgrade(
+    request: &mut Request<Incoming>,
+) -> Option<(Upgrading, Response<Body>)> {
     let protocol = request.headers().get(UPGRADE)?.clone();
     let upgrading = Upgrading(hyper::upgrade::on(request));
     let mut response = Response::new(Body::empty());

@@ -20,7 +20,7 @@ pub struct LeaderInfo {
 }
 
 /// Returns `None` if the node gets a session, else the only frame that it gets.
-pub fn check_hello(hello: &Hello, caller: &NodeId, info: &LeaderInfo) -> Option<ToNode> {
+pub(crate) fn check_hello(hello: &Hello, caller: &NodeId, info: &LeaderInfo) -> Option<ToNode> {
     let refused = |reason: String| Some(ToNode::refused(reason));
     if hello.node != *caller {
         return refused(format!(

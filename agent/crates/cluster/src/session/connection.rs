@@ -55,7 +55,7 @@ impl Drop for AbortOnDrop {
 
 impl<Out, In> Connection<Out, In> {
     /// Returns the time of the last received chunk, or `None` for an in-process connection.
-    pub fn last_received(&self) -> Option<Instant> {
+    pub(crate) fn last_received(&self) -> Option<Instant> {
         self.last_received_rx.as_ref().map(|last| *last.borrow())
     }
 
@@ -71,7 +71,7 @@ impl<Out, In> Connection<Out, In> {
 }
 
 /// Returns both ends of a connection within this process.
-pub fn in_process<A, B>() -> (Connection<A, B>, Connection<B, A>) {
+pub(crate) fn in_process<A, B>() -> (Connection<A, B>, Connection<B, A>) {
     let (first_tx, first_rx) = mpsc::channel(FRAME_QUEUE_LEN);
     let (second_tx, second_rx) = mpsc::channel(FRAME_QUEUE_LEN);
     (
@@ -81,7 +81,7 @@ pub fn in_process<A, B>() -> (Connection<A, B>, Connection<B, A>) {
 }
 
 /// Returns this side's end of a connection over a stream.
-pub fn over_stream<S, Out, In>(stream: S) -> Connection<Out, In>
+pub(crate) fn over_stream<S, Out, In>(stream: S) -> Connection<Out, In>
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
     Out: Serialize + Send + 'static,

@@ -12,11 +12,11 @@
 use thiserror::Error;
 
 /// Maximum payload of one chunk, which takes 13 ms on a 10 Mbit/s link.
-pub const MAX_CHUNK_BYTES: usize = 16 * 1024;
+pub(crate) const MAX_CHUNK_BYTES: usize = 16 * 1024;
 /// Size of the header before each chunk.
-pub const HEADER_BYTES: usize = 5;
+pub(crate) const HEADER_BYTES: usize = 5;
 /// The largest frame: an assignment of thousands of containers with their secrets.
-pub const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
 
 const BULK: u8 = 1;
 const LAST: u8 = 2;
@@ -108,7 +108,7 @@ impl FrameSplitter {
     }
 
     /// Returns the next chunk with its header, or `None` if both lanes are free.
-    pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn next_chunk(&mut self) -> Option<Vec<u8>> {
         let (partial, lane) = if self.urgent.is_pending {
             (&mut self.urgent, 0)
         } else if self.bulk.is_pending {

@@ -47,7 +47,7 @@ impl LeaderSearch {
     }
 
     /// Replaces the known managers. An empty list is ignored: the node must have one to ask.
-    pub fn set_managers(&mut self, managers: Vec<PeerAddress>) {
+    pub(crate) fn set_managers(&mut self, managers: Vec<PeerAddress>) {
         if !managers.is_empty() {
             self.managers = managers;
         }
@@ -63,7 +63,7 @@ impl LeaderSearch {
     /// Moves the manager that another one named as the leader to the front. Returns `false` if it
     /// was already contacted in this round, so that two managers that name each other are not
     /// contacted more often than the others.
-    pub fn prefer(&mut self, leader: PeerAddress) -> bool {
+    pub(crate) fn prefer(&mut self, leader: PeerAddress) -> bool {
         if self.asked.contains(&leader) {
             return false;
         }

@@ -46,18 +46,18 @@ impl SimulatedHost {
         )
     }
 
-    pub fn refuse_image(&self, image: &str, reason: &str) {
+    pub(crate) fn refuse_image(&self, image: &str, reason: &str) {
         self.script()
             .missing_images
             .insert(image.to_owned(), reason.to_owned());
     }
 
-    pub fn never_finish_image(&self, image: &str) {
+    pub(crate) fn never_finish_image(&self, image: &str) {
         self.script().endless_images.push(image.to_owned());
     }
 
     /// Blocks all starts until the guard is dropped.
-    pub async fn hold_starts(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn hold_starts(&self) -> OwnedMutexGuard<()> {
         self.start_gate.clone().lock_owned().await
     }
 
@@ -93,7 +93,7 @@ impl SimulatedHost {
     }
 
     /// Simulates a container whose interfaces are gone.
-    pub async fn lose_interfaces(&self, container: &str) {
+    pub(crate) async fn lose_interfaces(&self, container: &str) {
         let event = HostEvent::InterfacesMissing {
             container: ContainerId::new(container),
             networks: BTreeSet::new(),

@@ -127,7 +127,7 @@ impl LogWriter {
     }
 
     /// Frees the memory that a burst of output needed. The next burst reallocates it.
-    pub fn release_memory(&mut self) {
+    pub(crate) fn release_memory(&mut self) {
         self.buffer.shrink_to_fit();
         for line in &mut self.unfinished {
             line.shrink_to_fit();

@@ -113,7 +113,7 @@ pub fn changeable_limits(
 }
 
 /// Converts only the limits that not all kernels support.
-pub fn kernel_dependent_resources(
+pub(crate) fn kernel_dependent_resources(
     limits: &Resources,
     disks: &[DiskLimit],
 ) -> Result<LinuxResources, SpecError> {
