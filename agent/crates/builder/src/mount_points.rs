@@ -25,9 +25,10 @@ pub(super) fn remove<'a>(
     targets: impl Iterator<Item = &'a str>,
 ) -> io::Result<()> {
     let root = Root::of_host(changes)?;
-    let mut paths: Vec<PathBuf> = targets
-        .flat_map(|target| created_paths(layers, &normalize_path(target)))
-        .collect();
+    let mut paths = Vec::new();
+    for target in targets {
+        paths.extend(created_paths(layers, &normalize_path(target))?);
+    }
     paths.sort();
     // Children come before their parents.
     for path in paths.iter().rev() {
@@ -37,20 +38,23 @@ pub(super) fn remove<'a>(
 }
 
 /// Returns the paths that had to be created for a mount target, with the image's symlinks resolved.
-fn created_paths(layers: &[PathBuf], target: &Path) -> Vec<PathBuf> {
-    let resolve = |ancestor: &Path| {
-        let found = locate(layers, ancestor).into_iter().next()?;
-        let existing = (layers.iter()).find_map(|layer| found.strip_prefix(layer).ok())?;
-        Some((existing.to_owned(), target.strip_prefix(ancestor).ok()?))
-    };
-    let (existing, missing) = (target.ancestors().find_map(resolve))
-        .unwrap_or_else(|| (PathBuf::new(), target.strip_prefix("/").unwrap_or(target)));
+fn created_paths(layers: &[PathBuf], target: &Path) -> io::Result<Vec<PathBuf>> {
+    let (mut existing, mut missing) = (PathBuf::new(), target.strip_prefix("/").unwrap_or(target));
+    for ancestor in target.ancestors() {
+        if let Some(found) = locate(layers, ancestor)?.first()
+            && let Some(resolved) = (layers.iter()).find_map(|layer| found.strip_prefix(layer).ok())
+            && let Ok(rest) = target.strip_prefix(ancestor)
+        {
+            (existing, missing) = (resolved.to_owned(), rest);
+            break;
+        }
+    }
     let mut path = Path::new("/").join(existing);
     let extend = |name: &OsStr| {
         path.push(name);
         path.clone()
     };
-    missing.iter().map(extend).collect()
+    Ok(missing.iter().map(extend).collect())
 }
 
 fn remove_if_empty(root: &Root, path: &Path) -> nix::Result<()> {

@@ -524,7 +524,10 @@ async fn files(
         }
         None => Vec::new(),
     };
-    let found = layers::locate(&below, Path::new(path));
+    let found = layers::locate(&below, Path::new(path)).map_err(|cause| FileError::Read {
+        path: path.to_owned(),
+        cause,
+    })?;
     if found.is_empty() {
         return Err(FileError::NotFound(path.to_owned()).into());
     }

@@ -47,7 +47,7 @@ fn remove_if_unchanged(
     metadata: &Metadata,
     below: &[PathBuf],
 ) -> io::Result<bool> {
-    let is_unchanged = match look_up(below, name) {
+    let is_unchanged = match look_up(below, name)? {
         // A whiteout that hides nothing.
         None => metadata.file_type().is_char_device() && metadata.rdev() == 0,
         Some(OverlayEntry::Directory(merged)) => match merged.first() {

@@ -39,12 +39,12 @@ pub(super) fn remove(changes: &Path, layers: &[PathBuf]) -> io::Result<()> {
             let (path, kind) = (entry.path(), entry.file_type()?);
             let lower = || look_up(&below, &entry.file_name());
             if kind.is_socket() {
-                remove_socket(&directory, &path, lower())?;
+                remove_socket(&directory, &path, lower()?)?;
                 continue;
             }
             remove_attributes(&path)?;
             if kind.is_dir() {
-                let merged = match lower() {
+                let merged = match lower()? {
                     Some(OverlayEntry::Directory(merged)) if !is_opaque(&path) => merged,
                     Some(_) | None => Vec::new(),
                 };
@@ -98,7 +98,7 @@ mod tests {
         let layers = [upper.path().to_owned(), lower.path().to_owned()];
         remove(upper.path(), &layers[1..]).unwrap();
         assert!(!path("new").exists());
-        assert!(look_up(&layers, &"replaced".into()).is_none());
+        assert!(look_up(&layers, &"replaced".into()).unwrap().is_none());
         assert_eq!(xattr::get(path("file"), "trusted.removed").unwrap(), None);
         assert!(xattr::get(path("file"), "user.kept").unwrap().is_some());
     }

@@ -266,7 +266,7 @@ impl LinuxHost {
                     is_copy = copy.is_some();
                     if copy.is_none() {
                         check_not_vanished(run, path).await?;
-                        let of_image = layers::locate(layers, Path::new(&mount.target));
+                        let of_image = layers::locate(layers, Path::new(&mount.target))?;
                         let is_file = of_image.first().is_some_and(|part| part.is_file());
                         bind_source(Path::new(path), *create, &mount.target, is_file).await?;
                     }

@@ -216,7 +216,7 @@ impl LinuxHost {
                 path.display()
             )));
         }
-        let parts = layers::locate(&layers, path);
+        let parts = layers::locate(&layers, path)?;
         match parts.as_slice() {
             [] => Err(error(format!(
                 "image {name} has nothing at `{}`",

@@ -184,7 +184,7 @@ pub(super) fn inherit_etc(
     layers: &[PathBuf],
     purpose: Purpose,
 ) -> io::Result<()> {
-    let Some(OverlayEntry::Directory(merged)) = look_up(layers, &"etc".into()) else {
+    let Some(OverlayEntry::Directory(merged)) = look_up(layers, &"etc".into())? else {
         return Ok(());
     };
     let upper = directory.join("upper");

@@ -12,7 +12,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
-use std::io::Read;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
@@ -31,9 +31,9 @@ const MAX_BYTES: u64 = 16 << 20;
 ///
 /// Returns `None` if it does not exist or is larger than 16 MiB.
 pub(super) fn read(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<u8>>, ReadError> {
-    let found = find(layers, path).filter(|(_, metadata)| metadata.len() <= MAX_BYTES);
-    let Some((file, _)) = found else {
-        return Ok(None);
+    let file = match walk(layers, path).map_err(|error| ReadError::new(path, error))? {
+        Some(OverlayEntry::File(file, metadata)) if metadata.len() <= MAX_BYTES => file,
+        Some(_) | None => return Ok(None),
     };
     let mut bytes = Vec::new();
     let read = fs::File::open(&file).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
@@ -43,12 +43,16 @@ pub(super) fn read(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<u8>>, R
 
 /// Returns the directories that an overlay of `layers` (uppermost first) merges at `path`, or the
 /// single file at that path. The result is empty if neither exists.
-pub fn locate(layers: &[PathBuf], path: &Path) -> Vec<PathBuf> {
-    match walk(layers, path) {
+///
+/// # Errors
+///
+/// Fails if a layer cannot be read.
+pub fn locate(layers: &[PathBuf], path: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(match walk(layers, path)? {
         Some(OverlayEntry::Directory(merged)) => merged,
         Some(OverlayEntry::File(file, _)) => vec![file],
         Some(OverlayEntry::Link(_) | OverlayEntry::Special(_)) | None => Vec::new(),
-    }
+    })
 }
 
 /// One component of a path in the overlay.
@@ -62,14 +66,7 @@ pub enum OverlayEntry {
     Special(PathBuf),
 }
 
-fn find(layers: &[PathBuf], path: &Path) -> Option<(PathBuf, Metadata)> {
-    match walk(layers, path)? {
-        OverlayEntry::File(file, metadata) => Some((file, metadata)),
-        OverlayEntry::Directory(_) | OverlayEntry::Link(_) | OverlayEntry::Special(_) => None,
-    }
-}
-
-fn walk(layers: &[PathBuf], path: &Path) -> Option<OverlayEntry> {
+fn walk(layers: &[PathBuf], path: &Path) -> io::Result<Option<OverlayEntry>> {
     // The merged directories from the root down to the current one, so that `..` is a pop.
     let mut stack = vec![layers.to_vec()];
     let mut todo = components(path);
@@ -83,24 +80,21 @@ fn walk(layers: &[PathBuf], path: &Path) -> Option<OverlayEntry> {
             });
             continue;
         };
-        match look_up(stack.last()?, &name)? {
-            OverlayEntry::Directory(merged) => stack.push(merged),
-            OverlayEntry::File(file, metadata) => {
-                return todo
-                    .is_empty()
-                    .then_some(OverlayEntry::File(file, metadata));
-            }
-            OverlayEntry::Special(_) => return None,
-            OverlayEntry::Link(link) => {
+        let current = stack.last().map_or(layers, Vec::as_slice);
+        match look_up(current, &name)? {
+            Some(OverlayEntry::Directory(merged)) => stack.push(merged),
+            Some(file @ OverlayEntry::File(..)) => return Ok(todo.is_empty().then_some(file)),
+            Some(OverlayEntry::Special(_)) | None => return Ok(None),
+            Some(OverlayEntry::Link(link)) => {
                 links += 1;
                 if links > MAX_LINKS {
-                    return None;
+                    return Ok(None);
                 }
-                todo.extend(components(&fs::read_link(link).ok()?));
+                todo.extend(components(&fs::read_link(link)?));
             }
         }
     }
-    stack.pop().map(OverlayEntry::Directory)
+    Ok(stack.pop().map(OverlayEntry::Directory))
 }
 
 enum PathStep {
@@ -123,12 +117,26 @@ fn components(path: &Path) -> Vec<PathStep> {
 }
 
 /// Finds a name in merged directories, as overlayfs does.
-pub fn look_up(merged: &[PathBuf], name: &OsString) -> Option<OverlayEntry> {
+///
+/// # Errors
+///
+/// Fails if a layer cannot be read.
+pub fn look_up(merged: &[PathBuf], name: &OsString) -> io::Result<Option<OverlayEntry>> {
     let mut directories = Vec::new();
     for directory in merged {
         let path = directory.join(name);
-        let Ok(metadata) = fs::symlink_metadata(&path) else {
-            continue;
+        let metadata = match fs::symlink_metadata(&path) {
+            Ok(metadata) => metadata,
+            // No file has a name that is too long.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::InvalidFilename
+                ) =>
+            {
+                continue;
+            }
+            Err(error) => return Err(error),
         };
         let kind = metadata.file_type();
         if kind.is_dir() {
@@ -145,15 +153,15 @@ pub fn look_up(merged: &[PathBuf], name: &OsString) -> Option<OverlayEntry> {
         if !directories.is_empty() || whiteout {
             break;
         }
-        return Some(if kind.is_symlink() {
+        return Ok(Some(if kind.is_symlink() {
             OverlayEntry::Link(path)
         } else if kind.is_file() {
             OverlayEntry::File(path, metadata)
         } else {
             OverlayEntry::Special(path)
-        });
+        }));
     }
-    (!directories.is_empty()).then_some(OverlayEntry::Directory(directories))
+    Ok((!directories.is_empty()).then_some(OverlayEntry::Directory(directories)))
 }
 
 /// Returns whether the directory hides directories of the same name in lower layers.

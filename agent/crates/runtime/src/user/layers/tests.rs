@@ -92,3 +92,14 @@ fn stops_at_symlink_loops() {
 fn reads_only_regular_files() {
     check(&["a/etc/passwd/x=1"], "/etc/passwd", None);
 }
+
+#[test]
+fn an_unreadable_layer_does_not_expose_the_file_of_a_lower_layer() {
+    let directory = tempfile::tempdir().unwrap();
+    let layers = ["upper", "lower"].map(|name| directory.path().join(name));
+    symlink("upper", &layers[0]).unwrap();
+    fs::create_dir(&layers[1]).unwrap();
+    fs::write(layers[1].join("passwd"), "old").unwrap();
+    assert!(read(&layers, Path::new("/passwd")).is_err());
+    assert!(locate(&layers, Path::new("/passwd")).is_err());
+}
