@@ -23,8 +23,8 @@ use super::host_network;
 /// The time limit for one command. It is enough for a large repository over a slow connection.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The conditions under which `git` runs.
-#[derive(Clone, Debug, Default)]
+/// The conditions under which `git` runs. It has no `Debug`, because the environment holds credentials.
+#[derive(Clone, Default)]
 pub struct Git {
     /// The work tree, or `None` for commands that need no repository.
     pub directory: Option<PathBuf>,
