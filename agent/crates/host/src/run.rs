@@ -285,7 +285,8 @@ impl LinuxHost {
                 None => self.connect(run, pid).await?,
             };
         }
-        let defaults = match self.image(run).await {
+        let own = self.own_image(id).await?;
+        let defaults = match own.map_or_else(|| self.image_of_spec(run), Ok) {
             Ok(image) => Self::image_defaults(&image),
             // A missing image does not affect the running container.
             Err(error) => {
@@ -357,15 +358,15 @@ impl LinuxHost {
     /// Returns the image that the container was prepared from, even if its name now refers to
     /// another image.
     async fn image(&self, run: &Run) -> Result<Arc<Image>, OpError> {
-        let found = match self.own_image(&run.task.container).await? {
-            Some(image) => return Ok(image),
-            // The container's record is damaged.
-            None => match &run.task.spec.pin {
-                Some(pin) => self.drivers.images.resolve(&pin.id),
-                None => self.drivers.images.resolve(&run.task.spec.image),
-            },
-        };
-        found.map_err(OpError::from)
+        let own = self.own_image(&run.task.container).await?;
+        own.map_or_else(|| self.image_of_spec(run), Ok)
+    }
+
+    /// Returns the image that the task names, for a container whose record is damaged.
+    fn image_of_spec(&self, run: &Run) -> Result<Arc<Image>, OpError> {
+        let spec = &run.task.spec;
+        let name = spec.pin.as_ref().map_or(&spec.image, |pin| &pin.id);
+        Ok(self.drivers.images.resolve(name)?)
     }
 
     /// Returns the image of a previously prepared container, if the image still exists.
