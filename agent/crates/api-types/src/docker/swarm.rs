@@ -106,7 +106,7 @@ pub struct SwarmSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Orchestration {
-    pub task_history_retention_limit: usize,
+    pub task_history_retention_limit: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -110,7 +110,7 @@ pub(super) fn settings(cluster: &Cluster) -> SwarmSpec {
     SwarmSpec {
         name: "default".into(),
         orchestration: Orchestration {
-            task_history_retention_limit: FORMER_TASKS_PER_SLOT + 1,
+            task_history_retention_limit: FORMER_TASKS_PER_SLOT as i64 + 1,
         },
         raft: RaftConfig {
             snapshot_interval,
