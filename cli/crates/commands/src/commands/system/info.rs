@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use serde::Deserialize as _;
 use serde_json::Value;
+use wharfie_api_types::docker::drop_nulls;
 use wharfie_api_types::docker::system::SystemInfo;
 use wharfie_output as output;
 use wharfie_output::decimal_size;
@@ -21,9 +22,12 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) async fn run(self, context: &Context) -> CommandResult {
-        let info: Value = context.client().await?.get("/info").await?;
+        let mut info: Value = context.client().await?.get("/info").await?;
         match &self.format {
-            None | Some(RowFormat::Table) => print(SystemInfo::deserialize(&info)?),
+            None | Some(RowFormat::Table) => {
+                drop_nulls(&mut info);
+                print(SystemInfo::deserialize(&info)?);
+            }
             Some(RowFormat::Json) => output::line(info.to_string()),
             Some(RowFormat::Lines(template) | RowFormat::TableOf(template)) => {
                 output::line(template.line(&info)?);
