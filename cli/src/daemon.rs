@@ -68,7 +68,7 @@ async fn run(options: DaemonOptions) -> Result<(), CliError> {
     daemon::log::start(log_level, log_format, &config.data_root)?;
     for name in overridden {
         output::note(format!(
-            "warning: --{name} overrides the value of the settings file"
+            "warning: --{name} overrides the value in the settings file"
         ));
     }
     let shutdown = CancellationToken::new();

@@ -60,7 +60,7 @@ fn commands_that_need_containers_fail() {
 #[test]
 fn a_named_node_must_respond() {
     let expected = "--- stderr
-error: cannot connect to the wharfie daemon at unix:///nope/w.sock (No such file or directory (os error 2)). Is the node running?
+error: cannot connect to the wharfie daemon at unix:///nope/w.sock (No such file or directory (os error 2)). Is the daemon running?
 hint: Start it with `wharfie agent --host unix:///nope/w.sock`, or select another node with --host or WHARFIE_HOST.
 --- exit 1
 ";

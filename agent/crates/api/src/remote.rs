@@ -114,7 +114,7 @@ pub(super) async fn serve(
         let (tls, socket) = (tls.clone(), socket.clone());
         async move {
             if let Err(error) = pass_on(stream, permit, &tls, &socket).await {
-                tracing::info!(%client, %error, "a remote client's connection has failed");
+                tracing::info!(%client, %error, "remote client connection failed");
             }
         }
         .boxed()

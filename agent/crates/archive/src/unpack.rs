@@ -326,7 +326,7 @@ fn set_destination(root: &Root, destination: &Path, entry: &TarEntry) -> Result<
 /// Returns the path for a name in the archive. Even an absolute name is relative to the
 /// destination.
 fn entry_path(destination: &Path, name: &[u8], entry: &TarEntry) -> Result<PathBuf, UnpackError> {
-    let parts = components(name).ok_or_else(|| refusal(entry, "has `..` in a name"))?;
+    let parts = components(name).ok_or_else(|| refusal(entry, "has a path that contains `..`"))?;
     let mut path = destination.to_owned();
     path.extend(parts.into_iter().map(OsStr::from_bytes));
     Ok(path)

@@ -75,7 +75,7 @@ pub type Body = BoxBody<Bytes, io::Error>;
 /// The error for a request that got no usable response.
 #[derive(Debug, Error)]
 pub enum ApiError {
-    #[error("cannot connect to the wharfie daemon at {endpoint} ({cause}). Is the node running?")]
+    #[error("cannot connect to the wharfie daemon at {endpoint} ({cause}). Is the daemon running?")]
     Unreachable {
         endpoint: Endpoint,
         cause: io::Error,

@@ -202,7 +202,7 @@ impl Checker<'_> {
             let names: Vec<_> = values.iter().map(|value| format!("`{value}`")).collect();
             match names.as_slice() {
                 [only] => format!("write {only}"),
-                _ => format!("write one of {}", names.join(", ")),
+                _ => format!("use one of {}", names.join(", ")),
             }
         };
         if is_unsupported(text.as_str()) {

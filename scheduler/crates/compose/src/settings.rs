@@ -468,7 +468,7 @@ impl Reader<'_> {
             match text.parse() {
                 Ok(value) => values.push(value),
                 Err(_) => {
-                    let title = format!("an item of `{name}` must be {expected}, not `{text}`");
+                    let title = format!("each entry of `{name}` must be {expected}, not `{text}`");
                     self.problems.error(item.span, title);
                 }
             }
@@ -655,7 +655,7 @@ impl Reader<'_> {
                 Ok(network) => networks.push(network),
                 Err(_) => {
                     let title = format!(
-                        "an item of `metrics-allow` must be an address or a network such as 192.0.2.0/24, not `{text}`"
+                        "each entry of `metrics-allow` must be an address or a network such as 192.0.2.0/24, not `{text}`"
                     );
                     self.problems.error(item.span, title);
                 }
@@ -993,7 +993,7 @@ mod tests {
             "metrics-addr: here\nmetrics-allow: [there]\nwebhooks: [{}, {url: 'http://x', filters: [kind=die, event]}]",
             &[
                 "`metrics-addr` must be an address and a port, not `here`",
-                "an item of `metrics-allow` must be an address or a network such as 192.0.2.0/24, not `there`",
+                "each entry of `metrics-allow` must be an address or a network such as 192.0.2.0/24, not `there`",
                 "the `url` of a webhook must be a URL, not ``",
                 "`kind=die` is not a valid event filter",
                 "`event` is not a valid event filter",
@@ -1008,7 +1008,7 @@ mod tests {
             &[
                 "unknown key `registry-mirror` at the top level",
                 "`mtu` must be a number of bytes from 68 to 65535",
-                "an item of `dns` must be an address such as 192.0.2.53, not `here`",
+                "each entry of `dns` must be an address such as 192.0.2.53, not `here`",
                 "`mirror.example.org` is not a registry URL",
                 "`max-size` must be a size such as `10m`, not `big`",
                 "unknown log option `tag`",

@@ -213,10 +213,13 @@ fn whiteouts_are_converted_for_overlayfs() {
 
 #[test]
 fn nothing_outside_the_layer_is_ever_touched() {
-    check("f ../x 1", "the layer's entry `../x` has `..` in a name");
+    check(
+        "f ../x 1",
+        "the layer's entry `../x` has a path that contains `..`",
+    );
     check(
         "f a/../../x 1",
-        "the layer's entry `a/../../x` has `..` in a name",
+        "the layer's entry `a/../../x` has a path that contains `..`",
     );
     // A link that points outside resolves to the same name inside, where nothing exists.
     check(
@@ -233,15 +236,15 @@ fn nothing_outside_the_layer_is_ever_touched() {
     check("l x OUT\nd x/", "x dir 750");
     check(
         "h x OUT/secret",
-        "the layer's entry `x` is a hard link to a file that the layer does not have",
+        "the layer's entry `x` is a hard link to a file that is not in the layer",
     );
     check(
         "h x ../outside/secret",
-        "the layer's entry `../outside/secret` has `..` in a name",
+        "the layer's entry `../outside/secret` has a path that contains `..`",
     );
     check(
         "l d OUT\nh x d/secret",
-        "the layer's entry `x` is a hard link to a file that the layer does not have",
+        "the layer's entry `x` is a hard link to a file that is not in the layer",
     );
     check(
         "l d OUT\nf d/.wh.secret",

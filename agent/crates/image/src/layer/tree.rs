@@ -240,7 +240,7 @@ impl Tree {
         match linked {
             Err(Errno::ENOENT) => Err(LayerError::entry(
                 &entry.name,
-                "is a hard link to a file that the layer does not have",
+                "is a hard link to a file that is not in the layer",
             )),
             other => other.map_err(|error| LayerError::unpack(&entry.name, error)),
         }
@@ -281,8 +281,8 @@ pub(crate) fn inherit_ownership(
 
 /// Splits a name into its parts. An absolute name starts at the layer's root, as in Docker.
 fn parts(name: &[u8]) -> Result<Vec<&[u8]>, LayerError> {
-    let parts =
-        create::components(name).ok_or_else(|| LayerError::entry(name, "has `..` in a name"))?;
+    let parts = create::components(name)
+        .ok_or_else(|| LayerError::entry(name, "has a path that contains `..`"))?;
     if parts.len() > MAX_DEPTH {
         return Err(LayerError::entry(name, TOO_DEEP));
     }

@@ -60,7 +60,7 @@ impl Stop {
         let data_root = options.data_root.clone();
         daemon.stop_containers(options, grace).await?;
         output::line(format!(
-            "The daemon and its containers are stopped. Images, volumes and the state stay in {}.",
+            "The daemon and its containers are stopped. Images, volumes and state remain in {}.",
             data_root.display()
         ));
         Ok(ExitCode::SUCCESS)

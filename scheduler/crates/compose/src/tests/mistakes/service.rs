@@ -519,7 +519,7 @@ fn volumes() {
     4 |     volumes: [{type: folder, target: /x}]
       |                      ^^^^^^
       |
-    help: write one of `volume`, `bind`, `tmpfs`, `image`
+    help: use one of `volume`, `bind`, `tmpfs`, `image`
     ");
 }
 
@@ -671,7 +671,7 @@ fn conflicting_amounts() {
     4 |     deploy: {mode: everywhere}
       |                    ^^^^^^^^^^
       |
-    help: write one of `replicated`, `global`, `replicated-job`, `global-job`
+    help: use one of `replicated`, `global`, `replicated-job`, `global-job`
     ");
     assert_snapshot!(web("deploy: {update_config: {order: start_first}}"), @"
     error: `deploy.update_config.order` of service `web` cannot be `start_first`
