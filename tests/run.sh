@@ -18,7 +18,7 @@ limit=${WHARFIE_TESTS_LIMIT:-4500}
 began=$(date +%s)
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # Scenarios mostly wait: for health checks, grace periods and elections.
-export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 2))}"
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}"
 export NEXTEST_TEST_THREADS="$RUST_TEST_THREADS"
 mkdir -p target
 # Two runs in one checkout have a log each.
