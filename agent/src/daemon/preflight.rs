@@ -65,7 +65,7 @@ impl HostCapabilities {
 }
 
 /// Returns the missing features without which no container can run.
-pub(crate) fn missing_required(host: &HostCapabilities) -> Vec<MissingFeature> {
+pub fn missing_required(host: &HostCapabilities) -> Vec<MissingFeature> {
     let mut missing = Vec::new();
     if let Some((major, minor)) = host.kernel.filter(|kernel| *kernel < MIN_KERNEL) {
         let (min_major, min_minor) = MIN_KERNEL;
@@ -114,7 +114,7 @@ pub(crate) fn missing_required(host: &HostCapabilities) -> Vec<MissingFeature> {
 
 /// Returns the missing features without which containers still run, but ignore some of their
 /// limits.
-pub(crate) fn missing_optional(host: &HostCapabilities) -> Vec<MissingFeature> {
+pub fn missing_optional(host: &HostCapabilities) -> Vec<MissingFeature> {
     let Some(controllers) = &host.controllers else {
         return Vec::new();
     };

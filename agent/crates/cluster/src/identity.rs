@@ -30,8 +30,10 @@ use serde::{Deserialize, Serialize};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Role;
 
-pub use self::ca::{Request, handover, new_ca, new_secret, request, sign, sign_server};
-pub(crate) use self::ca::{new_cluster_id, public_key_of};
+pub(crate) use self::ca::public_key_of;
+pub use self::ca::{
+    Request, handover, new_ca, new_cluster_id, new_secret, request, sign, sign_server,
+};
 pub use self::certificate::{NodeCertificate, subject_and_key};
 pub(crate) use self::cross_signing::{cross_sign, import_ca};
 pub use self::error::IdentityError;

@@ -115,7 +115,7 @@ impl CapabilitySet {
     /// Returns [`UnknownCapability`], with the nearest known name.
     ///
     /// Source: moby `daemon/pkg/oci/caps`, `TweakCapabilities`.
-    pub(crate) fn tweaked(add: &[String], drop: &[String]) -> Result<Self, UnknownCapability> {
+    pub fn tweaked(add: &[String], drop: &[String]) -> Result<Self, UnknownCapability> {
         let (add, drop) = (CapabilityNames::parse(add)?, CapabilityNames::parse(drop)?);
         let set = if add.all {
             Self::ALL.0 & !drop.set

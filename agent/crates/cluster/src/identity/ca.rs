@@ -194,7 +194,7 @@ pub fn sign_server(
 }
 
 /// Returns 25 random letters and digits, like Swarm.
-pub(crate) fn new_cluster_id() -> String {
+pub fn new_cluster_id() -> String {
     token::base36(&rand::random::<[u8; 16]>(), token::SECRET_DIGITS)
 }
 
