@@ -32,38 +32,6 @@ bounded() {
     timeout --signal=KILL "$left" "$@"
 }
 
-install_missing() {
-    wanted="gcc libc6-dev nftables iptables iproute2 procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip"
-    missing=
-    for package in $wanted; do
-        dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing="$missing $package"
-    done
-    [ -n "$missing" ] || return 0
-    bounded apt-get update -q
-    # shellcheck disable=SC2086 # a list of words
-    DEBIAN_FRONTEND=noninteractive bounded apt-get -o DPkg::Lock::Timeout=300 install -y -q --no-install-recommends $missing
-}
-
-# What the tests compare our reading of Compose files with.
-fetch_docker_compose() {
-    folder=target/docker-compose
-    [ ! -x "$folder/compose_go-2.40.3/src/compose/docker-compose" ] || return 0
-    bounded python3 -m pip download -q --no-deps -d "$folder" compose-go==2.40.3
-    bounded tar -xzf "$folder/compose_go-2.40.3.tar.gz" -C "$folder"
-}
-
-# Docker's own command, which tests use on the node's socket. Debian 13 has it in a package of its own.
-fetch_docker_cli() {
-    folder=target/docker-cli
-    [ ! -x "$folder/usr/bin/docker" ] || return 0
-    mkdir -p "$folder"
-    for package in docker-cli docker.io; do
-        (cd "$folder" && bounded apt-get -o APT::Sandbox::User=root download -q "$package") || continue
-        bounded dpkg-deb -x "$folder/$package"_*.deb "$folder"
-        break
-    done
-}
-
 # The shell is the namespace's process 1, which reaps what the tests orphan: it must not become cargo.
 run_tests() {
     bounded unshare --pid --fork --kill-child --mount-proc \
@@ -86,11 +54,7 @@ failures() {
     ' "$log"
 }
 
-install_missing
-[ -n "${DOCKER_COMPOSE:-}" ] || fetch_docker_compose
-[ -n "${DOCKER_CLI:-}" ] || fetch_docker_cli
-mkdir -p target/images
-WHARFIE_IMPORT=no bounded flock target/images/lock examples/images.sh
+bounded tests/install.sh
 
 code=$log.code
 { run_tests "$@" 2>&1 && echo 0 >"$code" || echo $? >"$code"; } | tee "$log"

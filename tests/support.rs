@@ -7,8 +7,14 @@
 
 #[path = "support/cluster.rs"]
 pub(crate) mod cluster;
+#[path = "support/docker.rs"]
+pub(crate) mod docker;
 #[path = "support/load.rs"]
 pub(crate) mod load;
+#[path = "support/random.rs"]
+pub(crate) mod random;
+#[path = "support/soak.rs"]
+pub(crate) mod soak;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -600,7 +606,7 @@ fn anchor() -> Child {
     anchor
 }
 
-fn finish(command: &mut Command, words: &str) -> Ran {
+pub(crate) fn finish(command: &mut Command, words: &str) -> Ran {
     let Output {
         status,
         stdout,

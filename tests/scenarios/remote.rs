@@ -87,7 +87,7 @@ fn clients_with_a_certificate_work_from_other_machines() {
     let warning = "cannot load the changed TLS files";
     assert_eq!(log.matches(warning).count(), 1, "{log}");
 
-    let docker = root().join("target/docker-cli/usr/bin/docker");
+    let docker = root().join("target/docker/usr/bin/docker");
     let docker = std::env::var("DOCKER_CLI").unwrap_or(docker.display().to_string());
     host.shell(&format!(
         "echo typed | {with_certificate} {docker} run -i --rm busybox:1.35 cat"

@@ -33,7 +33,7 @@ networks: {front: {}}
 "#;
 
 fn program() -> String {
-    let fetched = root().join("target/docker-cli/usr/bin/docker");
+    let fetched = root().join("target/docker/usr/bin/docker");
     std::env::var("DOCKER_CLI").unwrap_or(fetched.display().to_string())
 }
 

@@ -24,6 +24,7 @@ mod machine;
 mod manager;
 mod node;
 mod node_loss;
+#[path = "../support/random.rs"]
 mod random;
 mod update_availability;
 mod world;

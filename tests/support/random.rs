@@ -1,4 +1,7 @@
-//! Seeded random numbers.
+//! Seeded random numbers. A seed produces the same numbers in every release, so that a failure can
+//! be reproduced.
+
+#![allow(dead_code, reason = "no test program needs all of it")]
 
 /// splitmix64 (Steele, Lea, Flood, 2014): small, fast, and good enough to choose faults.
 #[derive(Clone, Debug)]
@@ -24,6 +27,11 @@ impl Random {
 
     pub(crate) fn index(&mut self, count: usize) -> usize {
         (self.number() % count.max(1) as u64) as usize
+    }
+
+    /// Returns one of the items, of which there must be at least one.
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.index(items.len())]
     }
 
     /// Returns true with this probability.

@@ -1,0 +1,6 @@
+//! Runs generated input with wharfie and with Docker, and compares what a user can observe.
+
+#![allow(clippy::unwrap_used, clippy::print_stderr)]
+
+#[path = "../support.rs"]
+mod support;

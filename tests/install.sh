@@ -1,0 +1,54 @@
+#!/bin/sh
+# Installs what the tests need. Needs root on Debian 12 or 13. `tests/run.sh` and `cargo xtask soak` run it.
+#
+# Docker is unpacked into target/docker instead of being installed, because its package would start a service and
+# change the machine's firewall. Docker Compose comes from conda-forge. Without micromamba, the tests that need it are
+# skipped, and say so.
+set -eu
+cd "$(dirname "$0")/.."
+
+[ "$(id -u)" = 0 ] || { echo "tests/install.sh: installing packages needs root" >&2; exit 1; }
+
+install_packages() {
+    wanted="gcc libc6-dev nftables iptables iproute2 procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip libdevmapper1.02.1"
+    missing=
+    for package in $wanted; do
+        dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing="$missing $package"
+    done
+    [ -n "$missing" ] || return 0
+    apt-get update -q
+    # shellcheck disable=SC2086 # a list of words
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install -y -q --no-install-recommends $missing
+}
+
+unpack_docker() {
+    folder=target/docker
+    [ ! -e "$folder/complete" ] || return 0
+    mkdir -p "$folder"
+    packages="docker.io containerd tini"
+    # Debian 13 has the client in a package of its own.
+    ! apt-cache show docker-cli 2>/dev/null | grep -q '^Package:' || packages="$packages docker-cli"
+    for package in $packages; do
+        (cd "$folder" && apt-get -o APT::Sandbox::User=root download -q "$package")
+        dpkg-deb -x "$folder/$package"_*.deb "$folder"
+        rm "$folder/$package"_*.deb
+    done
+    ln -sf tini-static "$folder/usr/bin/docker-init"
+    touch "$folder/complete"
+}
+
+install_docker_compose() {
+    folder=$PWD/target/conda
+    [ ! -x "$folder/bin/docker-compose" ] || return 0
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge docker-compose=5.5.1
+    else
+        echo "tests/install.sh: micromamba is not installed, so the tests that need Docker Compose are skipped" >&2
+    fi
+}
+
+install_packages
+unpack_docker
+[ -n "${DOCKER_COMPOSE:-}" ] || install_docker_compose
+mkdir -p target/images
+WHARFIE_IMPORT=no flock target/images/lock examples/images.sh
