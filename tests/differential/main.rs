@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod intended;
+mod probe;
 #[path = "../support.rs"]
 mod support;
