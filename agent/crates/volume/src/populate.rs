@@ -4,6 +4,9 @@
 //! namespace. Files are copied through directory descriptors, never by paths that the image
 //! controls, so its links cannot reach host files.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,8 +18,8 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, ResolveFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::stat::{Mode, SFlag, fstat};
-use wharfie_archive::create::{Child, Properties, set_xattr};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
+use wharfie_archive::create::{Child, PRIVATE, Properties, set_xattr};
 use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
 use wharfie_archive::{copy_with_holes, walk};
@@ -101,7 +104,13 @@ fn copy_from_image(
         Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(()),
         Err(errno) => return Err(errno.into()),
     };
-    copy_directory(source, open(data, directory, Mode::empty())?, 0)
+    let target = open(data, directory, Mode::empty())?;
+    let mut copy = TreeCopy {
+        root: target.try_clone()?,
+        directory: PathBuf::from("."),
+        first_links: HashMap::new(),
+    };
+    copy.copy_directory(source, target, 0)
 }
 
 enum Merged<'a> {
@@ -165,39 +174,84 @@ fn mount_overlay(mount_point: &Path, layers: &[&Path]) -> io::Result<()> {
     Ok(())
 }
 
-fn copy_directory(source: OwnedFd, target: OwnedFd, depth: u32) -> io::Result<()> {
-    if depth > MAX_DEPTH {
-        return Err(io::Error::other("directories are nested too deeply"));
-    }
-    let properties = Properties::of_file(&fstat(&source)?);
-    for name in walk::names(source.try_clone()?)? {
-        let name = name.as_bytes();
-        copy_entry(Child::new(&source, name), Child::new(&target, name), depth)?;
-    }
-    copy_metadata(&source.into(), &target.into(), &properties)
+/// A copy of a directory tree in progress.
+struct TreeCopy {
+    root: OwnedFd,
+    /// The current directory, relative to `root`.
+    directory: PathBuf,
+    /// The directory and name of the first copy of each file with several links, by device and inode.
+    first_links: HashMap<(u64, u64), (PathBuf, OsString)>,
 }
 
-fn copy_entry(from: Child<'_>, to: Child<'_>, depth: u32) -> io::Result<()> {
-    let status = from.stat()?;
-    let properties = Properties::of_file(&status);
-    match file_type(&status) {
-        SFlag::S_IFDIR => {
-            return copy_directory(from.open_directory()?, to.create_directory()?, depth + 1);
+impl TreeCopy {
+    fn copy_directory(&mut self, source: OwnedFd, target: OwnedFd, depth: u32) -> io::Result<()> {
+        if depth > MAX_DEPTH {
+            return Err(io::Error::other("directories are nested too deeply"));
         }
-        SFlag::S_IFREG => {
-            // O_NONBLOCK: if the file has been replaced by a FIFO, opening it must not block.
-            let mut source = File::from(from.open(OFlag::O_RDONLY | OFlag::O_NONBLOCK)?);
-            let mut target = to.create_file()?;
-            copy_with_holes(&mut source, &mut target)?;
-            return copy_metadata(&source, &target, &properties);
+        let properties = Properties::of_file(&fstat(&source)?);
+        for name in walk::names(source.try_clone()?)? {
+            let name = name.as_bytes();
+            self.copy_entry(Child::new(&source, name), Child::new(&target, name), depth)?;
         }
-        SFlag::S_IFLNK => to.create_symlink(readlinkat(from.parent, from.name)?.as_bytes())?,
-        SFlag::S_IFIFO => to.create_node(SFlag::S_IFIFO, properties.mode, (0, 0))?,
-        // Devices are skipped for security reasons, and sockets are useless without their process.
-        _ => return Ok(()),
+        copy_metadata(&source.into(), &target.into(), &properties)
     }
-    to.set_owner(&properties)?;
-    Ok(to.set_times(&properties)?)
+
+    fn copy_entry(&mut self, from: Child<'_>, to: Child<'_>, depth: u32) -> io::Result<()> {
+        let status = from.stat()?;
+        let properties = Properties::of_file(&status);
+        // Opening a FIFO would block without O_NONBLOCK.
+        let open = |child: Child<'_>| {
+            child
+                .open(OFlag::O_RDONLY | OFlag::O_NONBLOCK)
+                .map(File::from)
+        };
+        match file_type(&status) {
+            SFlag::S_IFDIR => {
+                self.directory.push(to.name);
+                self.copy_directory(from.open_directory()?, to.create_directory()?, depth + 1)?;
+                self.directory.pop();
+                Ok(())
+            }
+            // Devices are skipped for security reasons, and sockets are useless without their process.
+            SFlag::S_IFBLK | SFlag::S_IFCHR | SFlag::S_IFSOCK => Ok(()),
+            _ if self.link_to_earlier_copy(&status, to)? => Ok(()),
+            SFlag::S_IFLNK => {
+                to.create_symlink(readlinkat(from.parent, from.name)?.as_bytes())?;
+                to.set_owner(&properties)?;
+                Ok(to.set_times(&properties)?)
+            }
+            SFlag::S_IFIFO => {
+                to.create_node(SFlag::S_IFIFO, PRIVATE, (0, 0))?;
+                copy_metadata(&open(from)?, &open(to)?, &properties)
+            }
+            _ => {
+                let (mut source, mut target) = (open(from)?, to.create_file()?);
+                copy_with_holes(&mut source, &mut target)?;
+                copy_metadata(&source, &target, &properties)
+            }
+        }
+    }
+
+    /// Creates `to` as a hard link if the file has already been copied under another name, and
+    /// returns whether it did.
+    fn link_to_earlier_copy(&mut self, status: &FileStat, to: Child<'_>) -> io::Result<bool> {
+        if status.st_nlink < 2 {
+            return Ok(false);
+        }
+        match self.first_links.entry((status.st_dev, status.st_ino)) {
+            Entry::Vacant(first) => {
+                first.insert((self.directory.clone(), to.name.to_owned()));
+                Ok(false)
+            }
+            Entry::Occupied(first) => {
+                let (directory, name) = first.get();
+                let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+                let parent = open_in_root(&self.root, directory, flags, ResolveFlag::empty())?;
+                to.create_hard_link(Child::new(&parent, name.as_bytes()))?;
+                Ok(true)
+            }
+        }
+    }
 }
 
 fn copy_metadata(source: &File, target: &File, properties: &Properties) -> io::Result<()> {

@@ -330,6 +330,10 @@ fn new_volume_is_populated_from_the_image() {
         symlink("srv", upper.join("var")).unwrap();
         nix::unistd::mkfifo(&upper.join("srv/www/fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
         chown(upper.join("srv/www/fifo"), Some(35), Some(36)).unwrap();
+        // No umask allows this mode.
+        let for_all = fs::Permissions::from_mode(0o2777);
+        fs::set_permissions(upper.join("srv/www/fifo"), for_all).unwrap();
+        fs::hard_link(lower.join("srv/www/deep/file"), lower.join("srv/www/same")).unwrap();
         xattr::set(upper.join("srv/www/index"), "user.kept", b"yes").unwrap();
         chown(upper.join("srv/www"), Some(33), Some(34)).unwrap();
         fs::set_permissions(upper.join("srv/www"), fs::Permissions::from_mode(0o750)).unwrap();
@@ -346,6 +350,8 @@ fn new_volume_is_populated_from_the_image() {
         volumes.populate("data", &layers, "/var/www").await.unwrap();
         assert_eq!(fs::read_to_string(data.join("index")).unwrap(), "new");
         assert_eq!(fs::read_to_string(data.join("deep/file")).unwrap(), "deep");
+        let inode = |name| fs::metadata(data.join(name)).unwrap().ino();
+        assert_eq!(inode("same"), inode("deep/file"));
         assert!(!data.join("deleted").exists());
         assert_eq!(
             fs::read_link(data.join("link")).unwrap(),
