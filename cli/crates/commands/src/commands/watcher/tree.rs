@@ -20,7 +20,8 @@ pub(super) struct FileTree {
 /// Metadata that differs after a file was written or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FileStamp {
-    modified: (i64, i64),
+    /// The change time. Programs can restore the modification time, but not this one.
+    changed: (i64, i64),
     size: u64,
     inode: u64,
     mode: u32,
@@ -131,7 +132,7 @@ impl FileTree {
 impl FileStamp {
     fn of(metadata: &Metadata) -> Self {
         Self {
-            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
             size: metadata.len(),
             inode: metadata.ino(),
             mode: metadata.mode(),
@@ -160,6 +161,20 @@ mod tests {
         assert_eq!(changes.removed, ["a/gone"]);
         let file = FileTree::scan(&path.join("changed"), &Patterns::default());
         assert_eq!(file.all_files().written, [""]);
+    }
+
+    #[test]
+    fn finds_an_edit_that_keeps_the_size_and_the_modification_time() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let write = |text| {
+            fs::write(&file, text).unwrap();
+            file.as_file().set_modified(std::time::UNIX_EPOCH).unwrap();
+            FileTree::scan(file.path(), &Patterns::default())
+        };
+        let before = write("1");
+        // File times advance once per timer tick, which takes 10 ms at most.
+        std::thread::sleep(std::time::Duration::from_millis(30));
+        assert_eq!(before.changes_to(&write("2")).written, [""]);
     }
 
     #[test]
