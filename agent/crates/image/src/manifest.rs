@@ -279,14 +279,19 @@ pub(super) fn manifest_type(body: &[u8]) -> String {
 }
 
 /// Returns the blob digests in a manifest field, which holds either a list or a single blob.
-pub(super) fn digests(manifest: &[u8], field: &str) -> Vec<Digest> {
-    let manifest: Value = serde_json::from_slice(manifest).unwrap_or_default();
-    let found = match &manifest[field] {
-        Value::Array(blobs) => blobs.clone(),
-        blob => vec![blob.clone()],
+///
+/// # Errors
+///
+/// Returns an error if the manifest is not JSON, or if a blob has no valid digest.
+pub(super) fn digests(manifest: &[u8], field: &str) -> Result<Vec<Digest>, ManifestError> {
+    let manifest: Value = serde_json::from_slice(manifest)?;
+    let blobs = match &manifest[field] {
+        Value::Null => &[],
+        Value::Array(blobs) => blobs.as_slice(),
+        blob => std::slice::from_ref(blob),
     };
-    let digest = |blob: &Value| blob["digest"].as_str()?.parse().ok();
-    found.iter().filter_map(digest).collect()
+    let digest = |blob: &Value| Ok(String::deserialize(&blob["digest"])?.parse()?);
+    blobs.iter().map(digest).collect()
 }
 
 fn is_index(media_type: &str) -> bool {
@@ -407,6 +412,14 @@ mod tests {
             None,
             "this is not a container image: its config is of type `application/vnd.cncf.helm.config.v1+json`",
         );
+    }
+
+    #[test]
+    fn a_damaged_manifest_does_not_count_as_having_no_blobs() {
+        assert_eq!(digests(b"{}", "layers").unwrap(), []);
+        assert!(digests(br#"{"layers": ["#, "layers").is_err());
+        assert!(digests(br#"{"layers": [{"digest": "sha256:"}]}"#, "layers").is_err());
+        assert!(digests(br#"{"config": {}}"#, "config").is_err());
     }
 
     #[test]

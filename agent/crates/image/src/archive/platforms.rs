@@ -43,7 +43,7 @@ impl ArchiveFiles {
         // Only a name can refer to several images. Entries of unknown types are omitted from
         // `entries`.
         if names.is_empty()
-            || entries.len() != digests(body, "manifests").len()
+            || !digests(body, "manifests").is_ok_and(|all| all.len() == entries.len())
             || !entries.iter().all(|entry| has_file(&entry.content.digest))
         {
             return Ok(None);
@@ -52,7 +52,7 @@ impl ArchiveFiles {
         for entry in entries {
             let manifest = self.blob(&entry.content.digest, MAX_MANIFEST_BYTES)?;
             if entry.is_attestation() {
-                let parts = [digests(&manifest, "config"), digests(&manifest, "layers")].concat();
+                let parts = [digests(&manifest, "config")?, digests(&manifest, "layers")?].concat();
                 for part in std::iter::once(entry.content.digest).chain(parts) {
                     match self.verified_blob(&part) {
                         Ok(file) => attestations.push(file),
@@ -145,7 +145,7 @@ impl Images {
             let mut layers = Vec::new();
             if let Document::Index(entries) = Document::parse(&store.read(&index)?, None)? {
                 for entry in entries.iter().filter(|entry| !entry.is_attestation()) {
-                    layers.extend(digests(&store.read(&entry.content.digest)?, "layers"));
+                    layers.extend(digests(&store.read(&entry.content.digest)?, "layers")?);
                 }
             }
             Ok(layers)

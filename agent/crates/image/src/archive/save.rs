@@ -226,9 +226,9 @@ impl Contents {
         names: &[Reference],
     ) -> Result<(), ImageError> {
         let body = store.read(index)?;
-        for entry in digests(&body, "manifests") {
+        for entry in digests(&body, "manifests")? {
             let manifest = store.read(&entry)?;
-            let (config, layers) = (digests(&manifest, "config"), digests(&manifest, "layers"));
+            let (config, layers) = (digests(&manifest, "config")?, digests(&manifest, "layers")?);
             let parts = config.iter().chain(&layers);
             for part in parts.filter(|part| !self.known.contains(part)) {
                 let file = store.blob_path(part);
