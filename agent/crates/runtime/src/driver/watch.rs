@@ -130,17 +130,19 @@ impl Containers {
             stop_shim(&pidfd).await;
         }
         let (this, owned_id) = (self.clone(), id.clone());
-        if let Err(error) = blocking(move || this.finish_lost_run(&owned_id)).await {
-            tracing::warn!(container = %id, %error, "cannot clean up after a lost shim");
-        }
-        Ok(
-            match self.observe_blocking(id)?.map(|observed| observed.phase) {
-                Some(Phase::Ended(exit)) => Some(exit),
-                Some(Phase::Prepared | Phase::Created { .. } | Phase::Running { .. }) | None => {
-                    None
+        let finished = blocking(move || this.finish_lost_run(&owned_id)).await;
+        match self.observe_blocking(id)?.map(|observed| observed.phase) {
+            Some(Phase::Ended(exit)) => {
+                if let Err(error) = finished {
+                    tracing::warn!(container = %id, %error, "cannot clean up after a lost shim");
                 }
-            },
-        )
+                Ok(Some(exit))
+            }
+            // If the cleanup failed, the run may not have ended yet, so the caller must try again.
+            Some(Phase::Prepared | Phase::Created { .. } | Phase::Running { .. }) | None => {
+                finished.map(|()| None)
+            }
+        }
     }
 
     /// Removes the cgroup of a run whose shim is gone, and writes its exit record.
