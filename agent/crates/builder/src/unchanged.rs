@@ -51,7 +51,7 @@ fn remove_if_unchanged(
         // A whiteout that hides nothing.
         None => metadata.file_type().is_char_device() && metadata.rdev() == 0,
         Some(OverlayEntry::Directory(merged)) => match merged.first() {
-            Some(lower) if metadata.is_dir() && !is_opaque(path) => {
+            Some(lower) if metadata.is_dir() && !is_opaque(path)? => {
                 clean(path, &merged)? && is_same(path, metadata, lower)?
             }
             Some(_) | None => false,

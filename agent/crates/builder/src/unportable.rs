@@ -45,7 +45,7 @@ pub(super) fn remove(changes: &Path, layers: &[PathBuf]) -> io::Result<()> {
             remove_attributes(&path)?;
             if kind.is_dir() {
                 let merged = match lower()? {
-                    Some(OverlayEntry::Directory(merged)) if !is_opaque(&path) => merged,
+                    Some(OverlayEntry::Directory(merged)) if !is_opaque(&path)? => merged,
                     Some(_) | None => Vec::new(),
                 };
                 pending.push((path, merged));

@@ -16,7 +16,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
-use wharfie_sys::xattrs::overlay_opaque;
+use wharfie_sys::xattrs::{if_supported, overlay_opaque};
 
 use crate::runtime_error::ReadError;
 
@@ -140,7 +140,7 @@ pub fn look_up(merged: &[PathBuf], name: &OsString) -> io::Result<Option<Overlay
         };
         let kind = metadata.file_type();
         if kind.is_dir() {
-            let opaque = is_opaque(&path);
+            let opaque = is_opaque(&path)?;
             directories.push(path);
             if opaque {
                 break;
@@ -165,8 +165,13 @@ pub fn look_up(merged: &[PathBuf], name: &OsString) -> io::Result<Option<Overlay
 }
 
 /// Returns whether the directory hides directories of the same name in lower layers.
-pub fn is_opaque(directory: &Path) -> bool {
-    xattr::get(directory, overlay_opaque()).is_ok_and(|value| value.as_deref() == Some(b"y"))
+///
+/// # Errors
+///
+/// Returns an error if the directory's extended attributes cannot be read.
+pub fn is_opaque(directory: &Path) -> io::Result<bool> {
+    let value = if_supported(xattr::get(directory, overlay_opaque()))?.flatten();
+    Ok(value.as_deref() == Some(b"y"))
 }
 
 #[cfg(test)]
