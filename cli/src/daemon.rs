@@ -14,6 +14,7 @@ use wharfie_api::ui::{Connection, Gateway};
 use wharfie_client::Client;
 use wharfie_client::node::DATA_ROOT_IN_USE;
 use wharfie_cluster::acme::AcmeConfig;
+use wharfie_cluster::advertise::AddressOptions;
 use wharfie_commands::{CliError, Daemon, DaemonFuture, DaemonOptions};
 use wharfie_distribution::image_policy::check_keys;
 use wharfie_distribution::registry;
@@ -29,7 +30,15 @@ impl Daemon for LinuxDaemon {
     }
 
     fn validate(&self, options: DaemonOptions) -> Result<(), CliError> {
+        if let Some(filter) = &options.settings.log_level {
+            daemon::log::parse_filter(filter)?;
+        }
         let config = config(options)?;
+        wharfie_api::socket_group(config.group.as_deref())?;
+        AddressOptions::parse(
+            config.listen_addr.as_deref(),
+            config.advertise_addr.as_deref(),
+        )?;
         for remote in &config.remote {
             remote.files.check()?;
         }

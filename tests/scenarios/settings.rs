@@ -143,3 +143,24 @@ fn every_setting_of_the_node_works() {
     node.kill().unwrap();
     node.wait().unwrap();
 }
+
+#[test]
+fn validate_refuses_what_would_keep_the_node_from_starting() {
+    let host = Host::bare();
+    let file = host.path("agent.yaml");
+    let validate = |settings: &str, options: &str| {
+        std::fs::write(&file, settings).unwrap();
+        let file = file.display();
+        host.wharfie(&format!("agent --validate --config-file {file} {options}"))
+    };
+    validate("group: root", "--listen-addr 127.0.0.1").succeeds();
+    validate("group: nobody-at-all", "")
+        .fails_with(1)
+        .says("nobody-at-all");
+    validate("{}", "--listen-addr 1.2.3.4:port")
+        .fails_with(1)
+        .says("1.2.3.4:port");
+    validate("{}", "--log-level wharfie_api=loud")
+        .fails_with(1)
+        .says("level");
+}

@@ -30,11 +30,20 @@ const MAX_LOG_BYTES: u64 = 10 << 20;
 /// Returns an error if `filter` is invalid: `info`, `warn,wharfie_network=debug`, …
 pub fn start(filter: &str, format: LogFormat, data_root: &Path) -> Result<(), ParseError> {
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| filter.to_owned());
-    let filter: Targets = filter.parse()?;
+    let filter = parse_filter(&filter)?;
     let log = RotatingLog::open(data_root, MAX_LOG_BYTES);
     // Tests call this a second time, in which case the first logger is kept.
     let _ = subscriber(filter, format, log).try_init();
     Ok(())
+}
+
+/// Parses a filter such as `info,wharfie_network=debug`.
+///
+/// # Errors
+///
+/// Returns an error if a module has an unknown level.
+pub fn parse_filter(filter: &str) -> Result<Targets, ParseError> {
+    filter.parse()
 }
 
 fn subscriber<W>(filter: Targets, format: LogFormat, writer: W) -> impl Subscriber + Send + Sync

@@ -80,7 +80,7 @@ pub use docker::event_history::Events;
 use docker::event_history::Versions;
 use docker::webhooks;
 pub use error::EngineError;
-pub use listen::{ListenError, listen};
+pub use listen::{ListenError, listen, socket_group};
 use remote::RemoteListener;
 
 /// Serves the sockets until shutdown, then gives open connections a short grace period. Remote

@@ -36,15 +36,7 @@ pub async fn listen(path: &Path, group: Option<&str>) -> Result<UnixListener, Li
         path: path.to_owned(),
         source,
     };
-    let find = |name: &str| Group::from_name(name).ok().flatten();
-    let group = match group {
-        Some(name) => Some(find(name).ok_or_else(|| ListenError::NoGroup {
-            name: name.to_owned(),
-        })?),
-        // The host's group IDs refer to different groups in the node's user namespace.
-        None if is_rootless() => None,
-        None => DEFAULT_GROUPS.into_iter().find_map(find),
-    };
+    let group = socket_group(group)?;
     check_free(path).await?;
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory).map_err(io)?;
@@ -55,6 +47,24 @@ pub async fn listen(path: &Path, group: Option<&str>) -> Result<UnixListener, Li
     }
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660)).map_err(io)?;
     Ok(listener)
+}
+
+/// Returns the group that may use the socket: the one with this name, or else the first of the usual
+/// groups that exists.
+///
+/// # Errors
+///
+/// Returns [`ListenError::NoGroup`] if no group has this name.
+pub fn socket_group(name: Option<&str>) -> Result<Option<Group>, ListenError> {
+    let find = |name: &str| Group::from_name(name).ok().flatten();
+    Ok(match name {
+        Some(name) => Some(find(name).ok_or_else(|| ListenError::NoGroup {
+            name: name.to_owned(),
+        })?),
+        // The host's group IDs refer to different groups in the node's user namespace.
+        None if is_rootless() => None,
+        None => DEFAULT_GROUPS.into_iter().find_map(find),
+    })
 }
 
 /// Listens on a socket that every user may connect to. The server must require a token.

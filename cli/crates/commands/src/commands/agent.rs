@@ -167,6 +167,10 @@ impl Args {
                 "exec-root",
                 self.exec_root.is_some() && settings.exec_root.is_some(),
             ),
+            (
+                "label",
+                (self.labels.iter()).any(|(key, _)| settings.labels.contains_key(key)),
+            ),
             ("host", !self.hosts.is_empty() && !settings.hosts.is_empty()),
             (
                 "log-format",
