@@ -166,7 +166,7 @@ async fn serve(
     process::reset_umask();
     let sockets = config.listen.iter().chain(&config.read_only_socket);
     process::create_data_root(&config.data_root, sockets)?;
-    process::create_directory(&config.exec_root)?;
+    process::create_exec_root(&config.exec_root)?;
     let for_containers = ApiSockets::path(&config.exec_root);
     process::create_directory(for_containers.parent().unwrap_or(&config.exec_root))?;
     config.listen.push(for_containers);

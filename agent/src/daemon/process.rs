@@ -52,24 +52,33 @@ pub(super) const CONTAINER_DATA: [&str; 4] = ["build", "containers", "images", "
 ///
 /// Containers control the owners and modes of their files. A user who could reach a setuid program
 /// or a device node among them could become root. If one of `sockets` is inside the data root, its
-/// clients may traverse it, and only [`CONTAINER_DATA`] is made inaccessible.
+/// clients may traverse it, and only [`CONTAINER_DATA`] and the access log are made inaccessible.
+/// The node's other files are private anyway.
 pub(super) fn create_data_root<'a>(
     root: &Path,
     mut sockets: impl Iterator<Item = &'a PathBuf>,
 ) -> Result<(), RunError> {
-    let close = |path: &Path| {
-        create_directory(path)?;
-        fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|source| RunError::Io {
-            action: "change the mode of",
-            path: path.to_owned(),
-            source,
-        })
-    };
     if sockets.any(|socket| socket.starts_with(root)) {
-        (CONTAINER_DATA.iter()).try_for_each(|name| close(&root.join(name)))
+        let mut names = CONTAINER_DATA.into_iter().chain(["ingress"]);
+        names.try_for_each(|name| create_private_directory(&root.join(name)))
     } else {
-        close(root)
+        create_private_directory(root)
     }
+}
+
+/// Creates the exec root, which other users may traverse to reach the sockets.
+pub(super) fn create_exec_root(root: &Path) -> Result<(), RunError> {
+    create_directory(root)?;
+    (["network", "secrets"].iter()).try_for_each(|name| create_private_directory(&root.join(name)))
+}
+
+fn create_private_directory(path: &Path) -> Result<(), RunError> {
+    create_directory(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|source| RunError::Io {
+        action: "change the mode of",
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Locks the data root for the life of the process; the kernel releases the lock after a crash.
