@@ -1,7 +1,7 @@
 //! A test machine: a network and mount namespace, data directories, and a node running in it.
 //!
 //! Everything that it created must be gone when it is dropped, or the test fails: see
-//! [`Host::leftovers`].
+//! [`Host::leftovers`]. Everything else must be as it was: see [`machine`].
 
 #![allow(dead_code, reason = "no test program needs all of it")]
 
@@ -11,6 +11,8 @@ pub(crate) mod cluster;
 pub(crate) mod docker;
 #[path = "support/load.rs"]
 pub(crate) mod load;
+#[path = "support/machine.rs"]
+pub(crate) mod machine;
 #[path = "support/random.rs"]
 pub(crate) mod random;
 #[path = "support/soak.rs"]
@@ -27,6 +29,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wharfie_api_types::docker::inspect::ContainerState;
 
+use machine::{Machine, Part};
+
 /// Timeout for anything that a test waits for. It is far longer than needed, since the machine may
 /// be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -34,9 +38,13 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Timeout for a command in seconds, as passed to timeout(1).
 const COMMAND_LIMIT: &str = "300";
 
+/// Where a host finds its programs.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
 pub(crate) struct Host {
     /// Holds the namespaces open.
     anchor: Child,
+    machine: Machine,
     agent: Option<Child>,
     /// Additional options for starting the node, besides the common ones.
     pub(crate) options: Vec<String>,
@@ -112,13 +120,35 @@ impl Host {
 
     /// Creates a host without a node.
     pub(crate) fn bare() -> Self {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut machine = Machine::new(directory.path()).expect("marker files: are you root?");
         Self {
-            anchor: anchor(),
+            anchor: machine.boot().expect("the namespaces can be made"),
+            machine,
             agent: None,
             options: Vec::new(),
             program: binary().to_owned(),
-            directory: tempfile::tempdir().expect("a temporary directory"),
+            directory,
         }
+    }
+
+    /// Declares that the test changes a part of the machine on purpose, where the names start with
+    /// `prefix`. Commands such as `host.shell("mount …")` need no declaration.
+    pub(crate) fn may_change(&self, part: Part, prefix: &str) {
+        self.machine.declare(part, prefix);
+    }
+
+    /// Declares that another container engine runs here, whose changes are not wharfie's.
+    pub(crate) fn runs_another_engine(&self) {
+        self.may_change(Part::Mounts, "");
+        self.may_change(Part::Sysctls, "");
+    }
+
+    /// Compares the machine now. Dropping the host does the same, after its containers are gone.
+    #[track_caller]
+    pub(crate) fn is_undamaged(&self) {
+        let damage = self.machine.damage();
+        assert!(damage.is_empty(), "{}", machine::describe(&damage));
     }
 
     /// Returns a process in the host's namespaces.
@@ -188,10 +218,7 @@ impl Host {
             ])
             .args(["timeout", "--kill-after=5", COMMAND_LIMIT, program])
             .env_clear()
-            .env(
-                "PATH",
-                "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-            )
+            .env("PATH", PATH)
             .env("HOME", self.directory.path())
             .env("WHARFIE_HOST", self.socket())
             .stdin(Stdio::null());
@@ -201,7 +228,11 @@ impl Host {
     pub(crate) fn run(&self, program: &str, args: &[&str]) -> Ran {
         let mut command = self.command(program);
         command.args(args);
-        finish(&mut command, &format!("{program} {}", args.join(" ")))
+        let line = format!("{program} {}", args.join(" "));
+        if program == binary() {
+            return finish(&mut command, &line);
+        }
+        (self.machine).attribute_to_test(&line, || finish(&mut command, &line))
     }
 
     /// Runs `wharfie` with space-separated arguments.
@@ -519,8 +550,15 @@ impl Drop for Host {
         self.remove_containers();
         self.kill_agent();
         self.kill_processes();
+        let damage = self.machine.damage();
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();
+        if damage.is_empty() {
+            return;
+        }
+        // A second panic would abort all tests. The damage may well explain the first one.
+        assert!(std::thread::panicking(), "{}", machine::describe(&damage));
+        soak::report(&machine::describe(&damage));
     }
 }
 
@@ -588,22 +626,6 @@ fn cgroups(id: &str) -> Vec<PathBuf> {
         .lines()
         .map(PathBuf::from)
         .collect()
-}
-
-/// Spawns a process that holds one machine's namespaces open.
-fn anchor() -> Child {
-    let mut anchor = Command::new("unshare")
-        .args(["--net", "--mount", "--uts", "--propagation", "private"])
-        .args(["sh", "-c"])
-        .arg("ip link set lo up && echo up && exec sleep infinity")
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("unshare(1) is part of util-linux");
-    let mut said = [0; 3];
-    let stdout = anchor.stdout.as_mut().expect("it is piped");
-    std::io::Read::read_exact(stdout, &mut said)
-        .expect("the namespaces can be made: are you root?");
-    anchor
 }
 
 pub(crate) fn finish(command: &mut Command, words: &str) -> Ran {

@@ -174,6 +174,7 @@ impl Buildah {
             return None;
         }
         let buildah = Self { host: Host::bare() };
+        buildah.host.runs_another_engine();
         let base = buildah.output(&["from", "scratch"]);
         let archive = image("busybox");
         buildah.output(&["add", &base, archive.to_str().unwrap(), "/"]);

@@ -18,6 +18,7 @@ impl Podman {
             return None;
         }
         let podman = Self { host: Host::bare() };
+        podman.host.runs_another_engine();
         let tar = image("busybox");
         podman.run(&[
             "import",

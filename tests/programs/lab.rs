@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::support::cluster::Cluster;
+use crate::support::machine::Part;
 use crate::support::{Host, binary, finish, root};
 use crate::table::Hosts;
 
@@ -31,7 +32,8 @@ impl Lab {
 if ! mountpoint -q {path}/srv; then
     mkdir -p {path}/srv {path}/$(hostname)
     mount --bind {path}/$(hostname) {path}/srv
-    mount --make-rshared /
+    mount --make-private {path}/srv
+    mount --make-shared {path}/srv
 fi
 exec {} \"$@\"
 ",
@@ -44,8 +46,13 @@ exec {} \"$@\"
             Hosts::One => 0,
             Hosts::Several => 2,
         };
+        let cluster = Cluster::of_program(boot.to_str().unwrap(), 1, workers);
+        for index in 0..cluster.count() {
+            // Each trial compares these mounts itself: see `mount_points`.
+            (cluster.host(index)).may_change(Part::Mounts, &format!("{path}/srv"));
+        }
         Self {
-            cluster: Cluster::of_program(boot.to_str().unwrap(), 1, workers),
+            cluster,
             imported: Vec::new(),
             directory,
         }

@@ -47,6 +47,7 @@ mod lifecycle;
 mod listeners;
 mod lock;
 mod log_drivers;
+mod machine;
 mod monitoring;
 mod names;
 mod network_isolation;

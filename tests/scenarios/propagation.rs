@@ -1,14 +1,14 @@
 //! Mount propagation on a host whose mounts are shared, as under systemd: the host's mount table stays as it is.
 
 use crate::support::Host;
+use crate::support::machine::Part;
 
 /// Creates a host with `share/` (on the file system of the data root), and a tmpfs on `share/disk`.
-fn host_with_shared_mounts() -> (Host, String) {
+fn host_with_share() -> (Host, String) {
     let mut host = Host::bare();
     let share = host.path("share").display().to_string();
-    // The namespace was made private before, so these peer groups have no members outside of it.
     host.shell(&format!(
-        "mount --make-rshared / && mkdir -p {share}/disk {share}/fuse && mount -t tmpfs disk {share}/disk"
+        "mkdir -p {share}/disk {share}/fuse && mount -t tmpfs disk {share}/disk"
     ))
     .succeeds();
     host.start_agent();
@@ -31,7 +31,7 @@ fn run(host: &Host, options: &str, script: &str) -> crate::support::Ran {
 
 #[test]
 fn no_propagation_mode_changes_the_mounts_of_the_host() {
-    let (host, share) = host_with_shared_mounts();
+    let (host, share) = host_with_share();
     let before = mount_table(&host);
     let modes = [
         "shared", "rshared", "slave", "rslave", "private", "rprivate",
@@ -54,7 +54,7 @@ fn no_propagation_mode_changes_the_mounts_of_the_host() {
 
 #[test]
 fn a_shared_bind_mount_passes_mounts_in_both_directions() {
-    let (host, share) = host_with_shared_mounts();
+    let (host, share) = host_with_share();
     let file = format!(
         "services:
   fuse:
@@ -72,6 +72,7 @@ fn a_shared_bind_mount_passes_mounts_in_both_directions() {
             format!("mkdir -p {path} && mount -t tmpfs x {path} && echo {text} > {path}/file")
         };
         let (inside, outside) = (format!("/m/{directory}"), format!("{share}/{directory}"));
+        host.may_change(Part::Mounts, &outside);
         host.exec("app", "fuse", &mount(&inside, "container"))
             .succeeds();
         host.shell(&format!("cat {outside}/file && umount {outside}"))
@@ -99,7 +100,7 @@ fn a_shared_bind_mount_passes_mounts_in_both_directions() {
 
 #[test]
 fn removing_a_bind_volume_keeps_what_the_host_has_mounted_below_its_device() {
-    let (host, share) = host_with_shared_mounts();
+    let (host, share) = host_with_share();
     let file = format!(
         "services:
   app: {{image: 'busybox:1.35', init: true, command: sleep 600, volumes: ['media:/media']}}

@@ -38,7 +38,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Host, Ran, anchor, eventually};
+use super::{Host, Ran, eventually};
 
 /// Which packets between two hosts are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -331,6 +331,7 @@ impl Cluster {
         let host = &mut self.hosts[index];
         host.kill_agent();
         host.kill_containers();
+        host.machine.power_off();
         let _ = host.anchor.kill();
         let _ = host.anchor.wait();
         let _ = fs::remove_dir_all(host.path("run"));
@@ -338,7 +339,8 @@ impl Cluster {
 
     /// Boots the machine and its node.
     pub(crate) fn power_on(&mut self, index: usize) {
-        self.hosts[index].anchor = anchor();
+        let host = &mut self.hosts[index];
+        host.anchor = host.machine.boot().expect("the namespaces can be made");
         self.connect(index);
         self.hosts[index].start_agent();
     }

@@ -43,6 +43,7 @@ pub(crate) struct Dockerd {
 impl Dockerd {
     pub(crate) fn start() -> Self {
         let host = Host::bare();
+        host.runs_another_engine();
         // dockerd and containerd use fixed paths below /run, whatever their options say.
         host.shell("mount -t tmpfs tmpfs /run").succeeds();
         let key = host.path("key.json");
