@@ -39,9 +39,11 @@ unpack_docker() {
 
 install_docker_compose() {
     folder=$PWD/target/conda
-    [ ! -x "$folder/bin/docker-compose" ] || return 0
+    [ ! -x "$folder/bin/docker-buildx" ] || return 0
     if command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge docker-compose=5.5.1
+        # Docker Compose leaves BuildKit builds to buildx.
+        micromamba create --yes --quiet --prefix "$folder" --override-channels --channel conda-forge \
+            docker-compose=5.5.1 docker-buildx=0.34.1
     else
         echo "tests/install.sh: micromamba is not installed, so the tests that need Docker Compose are skipped" >&2
     fi

@@ -23,11 +23,10 @@ pub(crate) fn quietly(mut command: Command) {
 }
 
 /// Returns the command line that invokes Docker Compose: the binary in `DOCKER_COMPOSE`, the one
-/// that `tests/run.sh` fetches, or an installed one.
+/// that `tests/install.sh` fetches, or an installed one.
 pub(crate) fn find_compose() -> Option<Vec<String>> {
     let named = std::env::var("DOCKER_COMPOSE").ok();
-    let fetched = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../target/docker-compose/compose_go-2.40.3/src/compose/docker-compose");
+    let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/conda/bin/docker-compose");
     let fetched = fetched.exists().then(|| fetched.display().to_string());
     let plugin = vec!["docker".to_owned(), "compose".to_owned()];
     let works = |words: &Vec<String>| {

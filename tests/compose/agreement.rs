@@ -21,7 +21,9 @@ const VARIANTS: [(&[&str], &[&str]); 5] = [
 
 #[test]
 fn docker_compose_reads_every_project_as_we_do() {
-    let theirs = docker_compose();
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
     let differences = Differences::read();
     let mut found = each(&cases(), |case| {
         let mut found = Vec::new();
@@ -117,7 +119,9 @@ const PARTS: [(&str, &[&str]); 6] = [
 
 #[test]
 fn a_partial_project_contains_only_what_it_needs() {
-    let theirs = docker_compose();
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
     let found = each(&PARTS, |(name, services)| {
         let cases = cases();
         let case = cases.iter().find(|it| it.name == *name).unwrap();

@@ -111,7 +111,7 @@ impl Row {
 #[track_caller]
 fn check(shorthand: &str, expected: &str) {
     let row = Row::new(shorthand);
-    let (ours, theirs) = (row.run(wharfie()), row.run(&docker_compose()));
+    let ours = row.run(wharfie());
     let said = |it: &Output| String::from_utf8_lossy(&it.stderr).into_owned();
     assert_eq!(
         row.summary(&ours),
@@ -119,6 +119,10 @@ fn check(shorthand: &str, expected: &str) {
         "{shorthand}: we: {}",
         said(&ours)
     );
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
+    let theirs = row.run(&theirs);
     assert_eq!(
         row.summary(&theirs),
         expected,

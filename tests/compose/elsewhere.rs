@@ -215,7 +215,9 @@ const URL: &str = "git://127.0.0.1/x.git";
 
 #[test]
 fn a_repository_is_fetched_like_in_docker_compose() {
-    let theirs = docker_compose();
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
     let mut elsewhere = Elsewhere::new();
     elsewhere.serve_repository();
     let files = [
@@ -303,7 +305,9 @@ fn unfetchable_references_are_rejected_by_name() {
 
 #[test]
 fn a_published_project_is_read_as_docker_compose_reads_it() {
-    let theirs = docker_compose();
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
     let mut elsewhere = Elsewhere::new();
     elsewhere.serve_registry();
     for (name, text) in [

@@ -1,12 +1,12 @@
-//! Compares how `wharfie config` and Docker Compose 2.40.3 interpret Compose files.
+//! Compares how `wharfie config` and Docker Compose 5.5.1 interpret Compose files.
 //!
 //! | path | content |
 //! |---|---|
 //! | `cases/NAME/` | a project; `args` holds the options before `config`, if it needs any |
-//! | `rejectd/NAME.yaml` | a file that both refuse; its first lines are our errors |
-//! | `differences.txt` | known differences, each with its reason |
+//! | `refused/NAME.yaml` | a file that both refuse; its first lines are our errors |
+//! | `differences.txt` | where each difference in `docs/reference/differences.md` shows |
 //!
-//! `config` needs neither a node nor a daemon. `tests/run.sh` fetches Docker Compose; the variable
+//! `config` needs neither a node nor a daemon. `tests/install.sh` fetches Docker Compose; the variable
 //! `DOCKER_COMPOSE` selects another binary.
 #![allow(clippy::unwrap_used)]
 
@@ -19,17 +19,14 @@ mod fixed_point;
 mod limits;
 mod refusals;
 mod schema;
+#[path = "../support.rs"]
+mod support;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::thread;
-
-const HOW_TO_GET_IT: &str = "Docker Compose 2.40.3 is not there: `tests/run.sh` fetches it, and so does\n\
-    pip download --no-deps -d target/docker-compose compose-go==2.40.3 &&\n\
-    tar -xzf target/docker-compose/compose_go-2.40.3.tar.gz -C target/docker-compose\n\
-    or name it with DOCKER_COMPOSE";
 
 /// A project to load.
 struct Case {
@@ -94,6 +91,7 @@ fn bare(program: &Path, directory: &Path) -> Command {
         .env_clear()
         .env("HOME", "/home/me")
         .env("PATH", "/usr/bin:/bin")
+        .envs(support::docker::SHORT_LIVED)
         .env("DOCKER_HOST", "unix:///nonexistent/docker.sock")
         .env("WHARFIE_HOST", "unix:///nonexistent/wharfie.sock")
         .stdin(Stdio::null());
@@ -101,24 +99,12 @@ fn bare(program: &Path, directory: &Path) -> Command {
 }
 
 fn wharfie() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_wharfie"))
+    Path::new(support::binary())
 }
 
-fn docker_compose() -> PathBuf {
-    static FOUND: OnceLock<PathBuf> = OnceLock::new();
-    FOUND.get_or_init(find_docker_compose).clone()
-}
-
-fn find_docker_compose() -> PathBuf {
-    let fetched = "target/docker-compose/compose_go-2.40.3/src/compose/docker-compose";
-    let path = match std::env::var_os("DOCKER_COMPOSE") {
-        Some(path) => PathBuf::from(path),
-        None => root().join(fetched),
-    };
-    let version = Command::new(&path).arg("version").output();
-    let right = version.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("v2.40.3"));
-    assert!(right, "{HOW_TO_GET_IT}");
-    path
+/// Returns Docker Compose, or `None` if the test has to be skipped.
+fn docker_compose() -> Option<PathBuf> {
+    support::docker::compose().map(PathBuf::from)
 }
 
 /// Checks all items in parallel on all CPUs, and returns the findings in order.

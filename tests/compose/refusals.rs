@@ -7,7 +7,9 @@ use super::{bare, docker_compose, each, root, wharfie};
 
 #[test]
 fn both_reject_invalid_files_and_wharfie_says_why() {
-    let theirs = docker_compose();
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
     let mut files: Vec<PathBuf> = fs::read_dir(root().join("tests/compose/refused"))
         .unwrap()
         .map(|it| it.unwrap().path())

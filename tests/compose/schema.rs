@@ -11,7 +11,10 @@ use super::{cases, docker_compose, each, wharfie};
 
 #[test]
 fn the_output_is_valid_against_the_specification_schema() {
-    let schema = schema(&docker_compose());
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
+    let schema = schema(&theirs);
     let found = each(&cases(), |case| {
         let output = case.config(wharfie(), &["--format", "json"]);
         let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -52,7 +55,7 @@ impl Validator<'_> {
         for (keyword, wanted) in schema.as_object().unwrap() {
             let good = match keyword.as_str() {
                 "$schema" | "$id" | "title" | "description" | "default" | "deprecated"
-                | "definitions" => true,
+                | "$defs" => true,
                 "$ref" => {
                     let pointer = wanted.as_str().unwrap().trim_start_matches('#');
                     self.check(self.root.pointer(pointer).unwrap(), value, path, found);
@@ -163,7 +166,10 @@ fn is_a(value: &Value, name: &Value) -> bool {
 
 #[test]
 fn invalid_values_are_detected() {
-    let schema = schema(&docker_compose());
+    let Some(theirs) = docker_compose() else {
+        return;
+    };
+    let schema = schema(&theirs);
     let check = |service: Value, expected: &str| {
         let file = json!({"services": {"a": service}});
         let found = problems(&schema, &file).join("\n");

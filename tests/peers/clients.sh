@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Unmodified Docker clients: the docker CLI (including Debian's), Docker Compose 2 and 1, and what docker-py's own tests leave out.
+# Unmodified Docker clients: the docker CLI (including Debian's), Docker Compose 5 and 1, and what docker-py's own tests leave out.
 #
 # Installs pinned versions into a temporary directory. Needs what support/node.sh needs, python3 with venv, and the registry PyPI.
 # Prints a line for each check; the exit code says whether all passed.
 . "$(dirname "$0")/support/node.sh"
-compose=${DOCKER_COMPOSE:-$top/target/docker-compose/compose_go-2.40.3/src/compose/docker-compose}
+compose=${DOCKER_COMPOSE:-$top/target/conda/bin/docker-compose}
 failed=0
 
 # is WHAT EXPECTED COMMAND…: runs it in the node's network, where its published ports are.
@@ -61,11 +61,11 @@ configs: {words: {content: from the file}}
 volumes: {data: {}}
 networks: {net: {ipam: {config: [{subnet: 10.20.0.0/24}]}}}
 YAML
-is "Compose 2: up with a config of its own" "from the file" sh -c "$compose up -d >&2 && $compose exec -T web cat /words"
-is "Compose 2: recreates with a fixed address" 0 sh -c "$compose up -d --force-recreate >&2; echo \$?"
-is "Compose 2: links and volumes_from" /data sh -c "$compose exec -T web sh -c 'ping -c1 -W2 store >&2 && ls -d /data'"
-is "Compose 2: down beside an ended job" 0 sh -c "$compose --profile jobs up once >&2; $compose down -t0 >&2; echo \$?"
-is "Compose 2: down of the rest" 0 sh -c "$compose --profile jobs down -v -t0 >&2; echo \$?"
+is "Compose 5: up with a config of its own" "from the file" sh -c "$compose up -d >&2 && $compose exec -T web cat /words"
+is "Compose 5: recreates with a fixed address" 0 sh -c "$compose up -d --force-recreate >&2; echo \$?"
+is "Compose 5: links and volumes_from" /data sh -c "$compose exec -T web sh -c 'ping -c1 -W2 store >&2 && ls -d /data'"
+is "Compose 5: down beside an ended job" 0 sh -c "$compose --profile jobs up once >&2; $compose down -t0 >&2; echo \$?"
+is "Compose 5: down of the rest" 0 sh -c "$compose --profile jobs down -v -t0 >&2; echo \$?"
 
 cat >"$temp/docker-compose.yml" <<'YAML'
 version: "2.4"

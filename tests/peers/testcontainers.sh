@@ -34,7 +34,7 @@ ryuk || { echo "the image of Ryuk cannot be made"; exit 1; }
 export RYUK_CONTAINER_IMAGE=ryuk:1 RYUK_RECONNECTION_TIMEOUT=1s HOME=$temp PATH=$temp/bin:$PATH
 cp "$top"/tests/peers/clients/use_testcontainers.* "$temp"
 mkdir "$temp/image" "$temp/bin"
-ln -s "${DOCKER_COMPOSE:-$top/target/docker-compose/compose_go-2.40.3/src/compose/docker-compose}" "$temp/bin/docker-compose"
+ln -s "${DOCKER_COMPOSE:-$top/target/conda/bin/docker-compose}" "$temp/bin/docker-compose"
 printf 'FROM busybox:1.35\nARG WORD\nCMD ["sh", "-c", "echo built; exec sleep 1000000"]\n' >"$temp/image/Dockerfile"
 printf 'services: {web: {image: "busybox:1.35", command: httpd -f -p 80, ports: [80]}}\n' >"$temp/compose.yaml"
 cd "$temp" || exit 1

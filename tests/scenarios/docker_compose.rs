@@ -1,12 +1,13 @@
 //! Tests wharfie commands on a project that Docker Compose started through the node's socket.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use crate::host_shutdown::stop_unit;
 use crate::registry::Registry;
 use crate::support::cluster::{Cluster, secs};
-use crate::support::{Host, Ran, eventually, root};
+use crate::support::{Host, Ran, docker, eventually, root};
 
 const FILE: &str = "\
 services:
@@ -18,24 +19,43 @@ services:
 volumes: {data: }
 ";
 
-pub(crate) fn program() -> String {
-    let fetched = root().join("target/docker-compose/compose_go-2.40.3/src/compose/docker-compose");
-    std::env::var("DOCKER_COMPOSE").unwrap_or(fetched.display().to_string())
+/// The real Docker Compose, as a client of a host's socket.
+pub(crate) struct DockerCompose {
+    pub(crate) program: String,
 }
 
-/// Runs the real Docker Compose on the host's socket.
-pub(crate) fn docker_compose(host: &Host, file: &Path, words: &str) {
-    run_docker_compose(host, file, words).succeeds();
-}
+impl DockerCompose {
+    /// Returns `None` if the test has to be skipped.
+    pub(crate) fn find() -> Option<Self> {
+        docker::compose().map(|program| Self { program })
+    }
 
-pub(crate) fn run_docker_compose(host: &Host, file: &Path, words: &str) -> Ran {
-    let mut line = format!("DOCKER_HOST={} {}", host.socket(), program());
-    line += &format!(" -f {} {words}", file.display());
-    host.shell(&line)
+    /// Runs a command that must succeed.
+    #[track_caller]
+    pub(crate) fn apply(&self, host: &Host, file: &Path, words: &str) {
+        self.run(host, file, words).succeeds();
+    }
+
+    pub(crate) fn run(&self, host: &Host, file: &Path, words: &str) -> Ran {
+        // Without the buildx plugin, Docker Compose falls back to the classic builder.
+        let plugins = host.path(".docker/cli-plugins");
+        if !plugins.exists() {
+            fs::create_dir_all(&plugins).unwrap();
+            let buildx = root().join("target/conda/bin/docker-buildx");
+            symlink(buildx, plugins.join("docker-buildx")).unwrap();
+        }
+        let (socket, program, file) = (host.socket(), &self.program, file.display());
+        host.shell(&format!(
+            "cd && DOCKER_HOST={socket} {program} -f {file} {words}"
+        ))
+    }
 }
 
 #[test]
 fn docker_compose_takes_over_a_stack_and_removes_it() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let text = FILE.replace(
         "    init: true\n",
@@ -44,11 +64,11 @@ fn docker_compose_takes_over_a_stack_and_removes_it() {
     for words in ["up -d", "down -v"] {
         let file = host.project("app", &text);
         host.compose("app", &text, "up -d").succeeds();
-        docker_compose(&host, &file, words);
+        peer.apply(&host, &file, words);
         if words == "up -d" {
             let names = host.wharfie("-p app ps --format {{.Name}}").succeeds();
             assert_eq!(names.stdout.trim(), "front");
-            docker_compose(&host, &file, "down -v");
+            peer.apply(&host, &file, "down -v");
         }
         let networks = host.shell(&format!(
             "curl -s --unix-socket {} http://x/networks/app_default",
@@ -62,6 +82,9 @@ fn docker_compose_takes_over_a_stack_and_removes_it() {
 
 #[test]
 fn logs_prints_both_streams_to_standard_output_and_up_does_not() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let text = "services: {app: {image: busybox:1.35, command: sh -c 'echo oops >&2'}}";
     let attached = host.compose("app", text, "up").succeeds();
@@ -70,8 +93,8 @@ fn logs_prints_both_streams_to_standard_output_and_up_does_not() {
         "{attached}"
     );
     let words = "logs --no-log-prefix";
-    let peer = run_docker_compose(&host, &host.project("app", text), words);
-    for ran in [peer, host.compose("app", text, words)] {
+    let theirs = peer.run(&host, &host.project("app", text), words);
+    for ran in [theirs, host.compose("app", text, words)] {
         assert_eq!(ran.succeeds().stdout, "oops\n");
     }
     host.wharfie("-p app down").succeeds();
@@ -79,6 +102,9 @@ fn logs_prints_both_streams_to_standard_output_and_up_does_not() {
 
 #[test]
 fn docker_compose_containers_stop_before_their_dependencies() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let mut host = Host::new();
     let text = "services:
   db:
@@ -94,7 +120,7 @@ fn docker_compose_containers_stop_before_their_dependencies() {
     let file = host.project("app", text);
     let path = |name: &str| file.with_file_name(name);
     let check = |stop: &dyn Fn()| {
-        docker_compose(&host, &file, "up -d");
+        peer.apply(&host, &file, "up -d");
         for name in ["db", "app"] {
             let remove = || fs::remove_file(path(name)).map_err(|error| error.to_string());
             eventually("it handles the signal", remove);
@@ -107,14 +133,17 @@ fn docker_compose_containers_stop_before_their_dependencies() {
     check(&|| stop_unit(&host, "stopping"));
     host.kill_agent();
     host.start_agent();
-    docker_compose(&host, &file, "down");
+    peer.apply(&host, &file, "down");
 }
 
 #[test]
 fn commands_find_docker_compose_containers() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let file = host.project("app", FILE);
-    let docker_compose = |words: &str| docker_compose(&host, &file, words);
+    let docker_compose = |words: &str| peer.apply(&host, &file, words);
     let states = || {
         let listed = host.wharfie("-p app ps -a --format json").succeeds().stdout;
         let rows = listed
@@ -202,6 +231,9 @@ RUN echo $WORD > /word && echo visible
 
 #[test]
 fn docker_compose_builds_through_the_buildkit_protocol() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let file = host.project("app", BUILT);
     let folder = file.parent().unwrap();
@@ -216,12 +248,12 @@ fn docker_compose_builds_through_the_buildkit_protocol() {
     ] {
         fs::write(folder.join(name), text).unwrap();
     }
-    std::os::unix::fs::symlink("more/dir", folder.join("link")).unwrap();
-    run_docker_compose(&host, &file, "--progress plain build")
+    symlink("more/dir", folder.join("link")).unwrap();
+    peer.run(&host, &file, "--progress plain build")
         .succeeds()
         .says("COPY --from=more file /more")
         .says("visible");
-    docker_compose(&host, &file, "up -d");
+    peer.apply(&host, &file, "up -d");
     let seen = "cat /copy /length /more /context/link/kept; ls -A /context /context/more";
     let seen = host.exec("app", "web", seen).succeeds().stdout;
     assert_eq!(
@@ -229,15 +261,15 @@ fn docker_compose_builds_through_the_buildkit_protocol() {
         "hello 5 morekept/context: .dockerignore Dockerfile compose.yaml link more token /context/more: dir"
     );
     host.wharfie("image inspect second:1").succeeds();
-    docker_compose(&host, &file, "down --rmi local -t0");
+    peer.apply(&host, &file, "down --rmi local -t0");
 
     let broken = DOCKERFILE.replace("echo visible", "echo visible && exit 3");
     fs::write(folder.join("Dockerfile"), broken).unwrap();
-    run_docker_compose(&host, &file, "build base")
+    peer.run(&host, &file, "build base")
         .fails_with(1)
         .says("exit code: 3");
     fs::write(folder.join("Dockerfile"), "FROM busybox:1.35\nRUNN true\n").unwrap();
-    run_docker_compose(&host, &file, "build base")
+    peer.run(&host, &file, "build base")
         .fails_with(1)
         .says("unknown instruction: RUNN")
         .says("did you mean `RUN`?");
@@ -248,9 +280,9 @@ fn docker_compose_builds_through_the_buildkit_protocol() {
     )
     .unwrap();
     host.shell(&format!(
-        "DOCKER_HOST={} timeout -s INT 4 {} -f {} build base",
+        "cd && DOCKER_HOST={} timeout -s INT 4 {} -f {} build base",
         host.socket(),
-        program(),
+        peer.program,
         file.display()
     ));
     eventually("the step has ended", || {
@@ -262,6 +294,9 @@ fn docker_compose_builds_through_the_buildkit_protocol() {
 
 #[test]
 fn docker_compose_is_warned_of_caches_that_are_not_written_as_requested() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let cache = host.path("cache");
     let text = format!(
@@ -274,7 +309,7 @@ fn docker_compose_is_warned_of_caches_that_are_not_written_as_requested() {
         cache.display()
     );
     let file = host.project("app", &text);
-    run_docker_compose(&host, &file, "--progress plain build")
+    peer.run(&host, &file, "--progress plain build")
         .succeeds()
         .says("ignoring a cache of type s3")
         .says("gzip instead of zstd");
@@ -283,6 +318,9 @@ fn docker_compose_is_warned_of_caches_that_are_not_written_as_requested() {
 
 #[test]
 fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
     let folder = host.path("several");
@@ -291,8 +329,7 @@ fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
         "services:\n  app:\n    image: 127.0.0.1:5000/shop/app:1\n    build:\n      context: .\n      dockerfile_inline: |\n        FROM --platform=$$BUILDPLATFORM busybox:1.35 AS build\n        RUN head -c 99 /dev/urandom > /made; printf com%s piling\n        FROM scratch\n        ARG TARGETARCH\n        COPY --from=build /made /$$TARGETARCH\n      platforms: [linux/amd64, linux/arm64]\n      cache_from: ['type=local,src={cache}']\n      cache_to: ['type=local,dest={cache},mode=max']\n"
     );
     let file = host.project("several", &text);
-    let build =
-        |words: &str| run_docker_compose(&host, &file, &format!("--progress plain {words}"));
+    let build = |words: &str| peer.run(&host, &file, &format!("--progress plain {words}"));
     build("build").succeeds().says("compiling");
     host.wharfie("image push 127.0.0.1:5000/shop/app:1")
         .succeeds();
@@ -308,6 +345,9 @@ fn docker_compose_gets_several_platforms_and_keeps_its_cache() {
 
 #[test]
 fn docker_compose_does_not_replace_a_container_with_data_on_another_node() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let cluster = Cluster::of(1, 1);
     let manager = cluster.host(0);
     let placement = "deploy: {placement: {constraints: [node.role == worker]}}";
@@ -320,7 +360,7 @@ fn docker_compose_does_not_replace_a_container_with_data_on_another_node() {
         let write = "echo kept >/data/file";
         manager.exec("app", "web", write).succeeds();
         let file = manager.project("app", &text);
-        run_docker_compose(manager, &file, "up -d --force-recreate")
+        peer.run(manager, &file, "up -d --force-recreate")
             .fails_with(1)
             .says(refusal);
         let read = manager.exec("app", "web", "cat /data/file").succeeds();
@@ -331,6 +371,9 @@ fn docker_compose_does_not_replace_a_container_with_data_on_another_node() {
 
 #[test]
 fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let mut cluster = Cluster::of(3, 0);
     let service = |name: &str, mount: &str| {
         format!(
@@ -339,7 +382,7 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
     };
     let services = service("bound", "./data:/data") + &service("anonymous", "/data");
     let file = (cluster.host(0)).project("app", &format!("services:\n{services}"));
-    let on = |cluster: &Cluster, host, words| run_docker_compose(cluster.host(host), &file, words);
+    let on = |cluster: &Cluster, host, words| peer.run(cluster.host(host), &file, words);
     for host in [0, 2] {
         (cluster.host(host)).import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
     }
@@ -362,7 +405,7 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
     for mount in [":/data", ":/data:ro"] {
         let text = fs::read_to_string(&moved).unwrap();
         fs::write(&moved, text.replace(":/data", mount)).unwrap();
-        let refused = run_docker_compose(cluster.host(0), &moved, "-p app up -d bound");
+        let refused = peer.run(cluster.host(0), &moved, "-p app up -d bound");
         refused.fails_with(1).says("is on node node2");
     }
     let single = file.with_file_name("single").display().to_string();
@@ -389,6 +432,9 @@ fn docker_compose_on_another_manager_does_not_start_a_project_without_its_data()
 
 #[test]
 fn up_keeps_the_anonymous_volumes_of_each_replica_that_it_takes_over() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let text = "services: {db: {image: busybox:1.35, init: true, command: sleep 999, scale: 3, volumes: [/data]}}";
     let file = host.project("app", text);
@@ -398,11 +444,11 @@ fn up_keeps_the_anonymous_volumes_of_each_replica_that_it_takes_over() {
     };
     // After a recreation, Docker Compose mounts the volumes by their names.
     for (words, is_first_removed) in [("up -d", false), ("up -d --force-recreate", true)] {
-        docker_compose(&host, &file, "up -d");
+        peer.apply(&host, &file, "up -d");
         for replica in 1..=3 {
             exec(replica, &format!("touch /data/{replica}"));
         }
-        docker_compose(&host, &file, words);
+        peer.apply(&host, &file, words);
         host.wharfie("container stop app-db-3").succeeds();
         if is_first_removed {
             host.wharfie("container rm -fv app-db-1").succeeds();
@@ -421,6 +467,9 @@ fn up_keeps_the_anonymous_volumes_of_each_replica_that_it_takes_over() {
 
 #[test]
 fn anonymous_volumes_stay_when_a_project_changes_hands() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let cluster = Cluster::of(1, 1);
     let host = cluster.host(0);
     let text = |version: u32| {
@@ -428,8 +477,7 @@ fn anonymous_volumes_stay_when_a_project_changes_hands() {
             "services: {{db: {{image: busybox:1.35, init: true, command: sleep 99{version}, volumes: [/data]}}}}"
         )
     };
-    let compose =
-        |version, words| docker_compose(host, &host.project("app", &text(version)), words);
+    let compose = |version, words| peer.apply(host, &host.project("app", &text(version)), words);
     let has_data = || {
         let listed = host.wharfie("container exec app-db-1 ls /data").succeeds();
         assert_eq!(listed.stdout, "hostname\n");
@@ -452,13 +500,16 @@ fn anonymous_volumes_stay_when_a_project_changes_hands() {
 
 #[test]
 fn docker_compose_keeps_the_anonymous_volumes_after_an_update_without_its_image() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     let text = FILE.replace("['data:/data']", "['/data']");
     host.compose("app", &text, "up -d").succeeds();
     host.exec("app", "web", "touch /data/kept").succeeds();
     let missing = text.replace("busybox:1.35", "127.0.0.1:1/missing");
     host.compose("app", &missing, "up -d").fails_with(1);
-    docker_compose(&host, &host.project("app", &text), "up -d --force-recreate");
+    peer.apply(&host, &host.project("app", &text), "up -d --force-recreate");
     let listed = host.wharfie("container exec app-web-1 ls /data").succeeds();
     assert_eq!(listed.stdout, "kept\n");
     host.wharfie("-p app down -v -t 0").succeeds();

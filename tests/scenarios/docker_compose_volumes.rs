@@ -1,7 +1,7 @@
 //! Anonymous volumes keep their data when Docker Compose recreates a container, is interrupted, or is refused,
 //! and when their node is drained or down.
 
-use crate::docker_compose::{docker_compose, program, run_docker_compose};
+use crate::docker_compose::DockerCompose;
 use crate::support::cluster::{Cluster, secs};
 use crate::support::{Host, eventually};
 
@@ -34,12 +34,12 @@ fn names(host: &Host, options: &str) -> Vec<String> {
 }
 
 /// Kills Docker Compose while it waits for the original to stop. Returns the name of the replacement.
-fn interrupt_recreation(host: &Host) -> String {
+fn interrupt_recreation(peer: &DockerCompose, host: &Host) -> String {
     let (file, output) = (host.project("app", &file(2)), host.path("compose.log"));
     let started = host.shell(&format!(
         "DOCKER_HOST={} {} --progress plain -f {} up -d >{} 2>&1 & echo $!",
         host.socket(),
-        program(),
+        peer.program,
         file.display(),
         output.display()
     ));
@@ -59,10 +59,13 @@ fn interrupt_recreation(host: &Host) -> String {
 
 #[test]
 fn the_original_keeps_its_volume_after_an_interrupted_recreation() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.compose("app", &file(1), "up -d").succeeds();
     write_data(&host);
-    let replacement = interrupt_recreation(&host);
+    let replacement = interrupt_recreation(&peer, &host);
     (host.wharfie(&format!("container rm -v {replacement}"))).succeeds();
     host.wharfie("volume prune -af").succeeds();
     host.compose("app", &file(3), "up -d -t 0").succeeds();
@@ -74,10 +77,13 @@ fn the_original_keeps_its_volume_after_an_interrupted_recreation() {
 
 #[test]
 fn an_unfinished_replacement_never_runs_alongside_its_original() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.compose("app", &file(1), "up -d").succeeds();
     write_data(&host);
-    interrupt_recreation(&host);
+    interrupt_recreation(&peer, &host);
     for words in ["start", "restart -t 0"] {
         host.wharfie(&format!("-p app {words}")).succeeds();
         assert_eq!(names(&host, ""), ["app-db-1"]);
@@ -93,10 +99,13 @@ fn an_unfinished_replacement_never_runs_alongside_its_original() {
 
 #[test]
 fn a_replacement_keeps_the_volume_when_the_original_is_removed() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.compose("app", &file(1), "up -d").succeeds();
     write_data(&host);
-    let replacement = interrupt_recreation(&host);
+    let replacement = interrupt_recreation(&peer, &host);
     host.wharfie("container rm -v app-db-1").succeeds();
     host.wharfie("volume prune -af").succeeds();
     (host.wharfie(&format!("container start {replacement}"))).succeeds();
@@ -124,6 +133,9 @@ fn a_container_that_reads_an_anonymous_volume_does_not_take_it() {
 
 #[test]
 fn docker_compose_does_not_create_an_empty_replica_for_a_service_created_by_up() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.compose("app", &file(1), "up -d").succeeds();
     write_data(&host);
@@ -132,7 +144,7 @@ fn docker_compose_does_not_create_an_empty_replica_for_a_service_created_by_up()
         ("up -d -t 0 --no-recreate --scale db=2", "wharfie scale"),
         ("up -d -t 0 -V", "without the anonymous volume at /data"),
     ] {
-        (run_docker_compose(&host, &path, words).fails_with(1)).says(refusal);
+        (peer.run(&host, &path, words).fails_with(1)).says(refusal);
         assert_eq!(names(&host, "-a"), ["app-db-1"]);
         assert_data(&host);
     }
@@ -141,13 +153,16 @@ fn docker_compose_does_not_create_an_empty_replica_for_a_service_created_by_up()
 
 #[test]
 fn docker_compose_keeps_the_volume_after_an_update_that_no_node_can_run() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.compose("app", &file(1), "up -d").succeeds();
     write_data(&host);
     let limits = "deploy: {resources: {reservations: {memory: 4000g}}}, volumes:";
     let too_large = file(2).replace("volumes:", limits);
     host.compose("app", &too_large, "up -d").fails_with(1);
-    docker_compose(&host, &host.project("app", &file(3)), "up -d -t 0");
+    peer.apply(&host, &host.project("app", &file(3)), "up -d -t 0");
     assert_data(&host);
     assert_eq!(names(&host, "-a"), ["app-db-1"]);
     host.wharfie("-p app down -v -t 0").succeeds();
@@ -155,11 +170,14 @@ fn docker_compose_keeps_the_volume_after_an_update_that_no_node_can_run() {
 
 #[test]
 fn docker_compose_does_not_start_empty_when_the_node_with_the_volume_is_gone() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let mut cluster = Cluster::of(3, 0);
     let path = cluster.host(0).project("app", &file(1));
     // The second container mounts the volume by its name.
     for words in ["up -d", "up -d -t 0 --force-recreate"] {
-        docker_compose(cluster.host(2), &path, words);
+        peer.apply(cluster.host(2), &path, words);
     }
     cluster.power_off(2);
     let manager = cluster.host(0);
@@ -167,10 +185,10 @@ fn docker_compose_does_not_start_empty_when_the_node_with_the_volume_is_gone() {
         let ran = manager.wharfie("node rm --force node2");
         (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
     });
-    (run_docker_compose(manager, &path, "up -d").fails_with(1)).says("was lost");
+    (peer.run(manager, &path, "up -d").fails_with(1)).says("was lost");
     manager.wharfie("volume discard app-db-1").succeeds();
-    docker_compose(manager, &path, "up -d");
-    docker_compose(manager, &path, "down -v -t 0");
+    peer.apply(manager, &path, "up -d");
+    peer.apply(manager, &path, "down -v -t 0");
 }
 
 #[test]
@@ -189,9 +207,12 @@ fn a_container_with_data_on_a_drained_node_is_rejected_immediately() {
 
 #[test]
 fn up_does_not_take_over_a_container_with_data_on_a_drained_node() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let cluster = Cluster::of(1, 0);
     let host = cluster.host(0);
-    docker_compose(host, &host.project("app", &file(1)), "up -d");
+    peer.apply(host, &host.project("app", &file(1)), "up -d");
     write_data(host);
     (host.wharfie("node update --availability drain node0")).succeeds();
     (host.compose("app", &file(2), "up -d -t 0").fails_with(1)).says("which is drained");
@@ -201,6 +222,9 @@ fn up_does_not_take_over_a_container_with_data_on_a_drained_node() {
 
 #[test]
 fn docker_compose_rm_does_not_remove_a_running_container_whose_node_is_down() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let mut cluster = Cluster::of(1, 1);
     let placement = "deploy: {placement: {constraints: [node.role == worker]}}, volumes:";
     let text = file(1).replace("volumes:", placement);
@@ -212,7 +236,7 @@ fn docker_compose_rm_does_not_remove_a_running_container_whose_node_is_down() {
         nodes.contains("Down").then_some(()).ok_or(nodes)
     });
     let path = cluster.host(0).project("app", &text);
-    (run_docker_compose(cluster.host(0), &path, "rm -fv").fails_with(1)).says("node1");
+    (peer.run(cluster.host(0), &path, "rm -fv").fails_with(1)).says("node1");
     cluster.start(1);
     cluster.wait_until_ready();
     cluster.host(0).compose("app", &text, "up -d").succeeds();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::docker_compose::docker_compose;
+use crate::docker_compose::DockerCompose;
 use crate::support::cluster::Cluster;
 use crate::support::load::{GRACEFUL_SERVER, Load};
 use crate::support::{Host, eventually};
@@ -149,15 +149,18 @@ networks: {{default: {{ipam: {{config: [{{subnet: 10.9.2.0/24}}]}}}}}}
 
 #[test]
 fn nginx_still_reaches_a_container_that_docker_compose_has_recreated() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.import("nginx", "nginx", &[]);
     let file = host.project("shop", "");
     for version in 1..=3 {
         fs::write(&file, behind_nginx(version, "")).unwrap();
-        docker_compose(&host, &file, "up -d");
+        peer.apply(&host, &file, "up -d");
         nginx_answers(&host, version);
     }
-    docker_compose(&host, &file, "down -t0");
+    peer.apply(&host, &file, "down -t0");
     host.leaves_nothing();
 }
 
@@ -208,6 +211,9 @@ networks: {{default: {{enable_ipv6: true}}}}
 
 #[test]
 fn a_grpc_client_continues_immediately_after_updates_of_a_single_container() {
+    let Some(peer) = DockerCompose::find() else {
+        return;
+    };
     let host = Host::new();
     host.import("python", "python", &[]);
     let script = host.project("shop", "").with_file_name("peer.py");
