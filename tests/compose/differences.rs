@@ -1,4 +1,4 @@
-//! Reads `differences.txt`, which lists the intentional differences from Docker Compose.
+//! Reads `differences.txt`, which says where the intended differences from Docker Compose show.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -20,7 +20,7 @@ impl Differences {
         let text = include_str!("differences.txt");
         let mut places = Vec::new();
         for (at, line) in text.lines().enumerate() {
-            if line.is_empty() || line.starts_with('#') {
+            if line.is_empty() || line.starts_with(['#', '[']) {
                 continue;
             }
             let (case, path) = line.split_once(' ').unwrap();

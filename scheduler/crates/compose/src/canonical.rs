@@ -1,7 +1,7 @@
 //! The project as a single file that uses only long syntax. This is the output of `config`, and is
 //! a valid Compose file.
 //!
-//! Key order and value notation match Docker Compose 2.40, with two intentional differences: JSON
+//! Key order and value notation match Docker Compose 5.5, with two intentional differences: JSON
 //! also contains the `x-` keys, and numbers in `environment` keep their notation.
 
 mod hash;
@@ -256,8 +256,9 @@ fn is_printed(name: &str, tree: &Tree<'_>) -> bool {
         Tree::Null => false,
         Tree::List(items) => !items.is_empty() || matches!(name, "command" | "entrypoint"),
         Tree::Map(map) => !map.is_empty() || PRINTED_WHEN_EMPTY.contains(&name),
+        Tree::Bool(value) if name == "create_host_path" => !value,
         Tree::Bool(value) => {
-            let default_is_true = ["attach", "create_host_path", "enable_ipv4", "required"];
+            let default_is_true = ["attach", "enable_ipv4", "required"];
             *value || default_is_true.contains(&name) || matches!(name, "init" | "enable_ipv6")
         }
         Tree::Int(0) => matches!(

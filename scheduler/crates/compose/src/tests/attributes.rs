@@ -315,13 +315,13 @@ fn grants_and_mounts() {
         (
             "volumes: ['../x:/x']",
             volumes(
-                json!({"type": "bind", "source": "/x", "target": "/x", "bind": {"create_host_path": true}}),
+                json!({"type": "bind", "source": "/x", "target": "/x", "bind": {}}),
             ),
         ),
         (
             "volumes: ['~:/x:rshared']",
             volumes(
-                json!({"type": "bind", "source": "/home/me", "target": "/x", "bind": {"propagation": "rshared", "create_host_path": true}}),
+                json!({"type": "bind", "source": "/home/me", "target": "/x", "bind": {"propagation": "rshared"}}),
             ),
         ),
         (

@@ -113,14 +113,12 @@ services:
       - type: bind
         source: /shop/x
         target: /x
-        bind:
-          create_host_path: true
+        bind: {}
       - type: bind
         source: /home/me/y
         target: /y
         bind:
           selinux: z
-          create_host_path: true
       - type: volume
         target: /only
         volume: {}

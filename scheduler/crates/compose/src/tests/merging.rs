@@ -87,8 +87,7 @@ volumes:
   - type: bind
     source: /shop/z
     target: /w
-    bind:
-      create_host_path: true
+    bind: {}
 "#,
     );
 }
@@ -171,8 +170,7 @@ volumes:
   - type: bind
     source: /shop/sub/data
     target: /data
-    bind:
-      create_host_path: true
+    bind: {}
 "#,
     );
 }
