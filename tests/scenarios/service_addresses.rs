@@ -211,9 +211,6 @@ networks: {{default: {{enable_ipv6: true}}}}
 
 #[test]
 fn a_grpc_client_continues_immediately_after_updates_of_a_single_container() {
-    let Some(peer) = DockerCompose::find() else {
-        return;
-    };
     let host = Host::new();
     host.import("python", "python", &[]);
     let script = host.project("shop", "").with_file_name("peer.py");
