@@ -456,7 +456,7 @@ impl Host {
     }
 
     /// Returns all processes in the host's mount namespace, which nothing else enters.
-    fn processes(&self) -> Vec<u32> {
+    pub(crate) fn processes(&self) -> Vec<u32> {
         let namespace = |process: u32| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
         let Some(own) = namespace(self.anchor.id()) else {
             return Vec::new();

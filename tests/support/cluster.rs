@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// Forms one cluster from the nodes, with the first ones as managers.
-    fn found(&self, managers: usize) {
+    pub(crate) fn found(&self, managers: usize) {
         self.init(0);
         for index in 1..self.count() {
             let role = if index < managers {
@@ -339,10 +339,15 @@ impl Cluster {
 
     /// Boots the machine and its node.
     pub(crate) fn power_on(&mut self, index: usize) {
+        self.boot(index);
+        self.hosts[index].start_agent();
+    }
+
+    /// Boots the machine without its node.
+    pub(crate) fn boot(&mut self, index: usize) {
         let host = &mut self.hosts[index];
         host.anchor = host.machine.boot().expect("the namespaces can be made");
         self.connect(index);
-        self.hosts[index].start_agent();
     }
 
     /// Fills a disk from [`Self::with_small_disks`], so that only reserved space can still be

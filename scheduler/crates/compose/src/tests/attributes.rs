@@ -314,9 +314,7 @@ fn grants_and_mounts() {
         ),
         (
             "volumes: ['../x:/x']",
-            volumes(
-                json!({"type": "bind", "source": "/x", "target": "/x", "bind": {}}),
-            ),
+            volumes(json!({"type": "bind", "source": "/x", "target": "/x", "bind": {}})),
         ),
         (
             "volumes: ['~:/x:rshared']",
