@@ -158,3 +158,20 @@ fn a_static_address_and_a_chosen_subnet_are_applied() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn a_host_that_ignores_icmp_redirects_still_does_after_its_last_network_is_removed() {
+    let host = Host::new();
+    let harden = "sysctl net.ipv4.ip_forward=0 net.ipv4.conf.all.accept_redirects=0";
+    host.shell(harden).succeeds();
+    let file = format!("services:\n  web:\n{SLEEP}");
+    host.compose("app", &file, "up -d").succeeds();
+    host.compose("app", &file, "down").succeeds();
+    eventually("forwarding is off, and redirects are ignored", || {
+        let read = "sysctl -n net.ipv4.ip_forward net.ipv4.conf.all.accept_redirects";
+        match host.shell(read).stdout {
+            values if values == "0\n0\n" => Ok(()),
+            values => Err(values),
+        }
+    });
+}

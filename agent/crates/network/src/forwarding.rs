@@ -118,10 +118,22 @@ pub(super) fn switch_off() -> io::Result<()> {
                 ?family,
                 "disabling IP forwarding: the last network was removed, and no other program has requested forwarding"
             );
-            write_all(family, "0")?;
+            keeping_redirect_policy(family, || write_all(family, "0"))?;
         }
     }
     Ok(())
+}
+
+/// Runs `disable`, and restores `accept_redirects`. The kernel sets it when IPv4 forwarding is
+/// disabled, even on a host whose administrator had cleared it.
+fn keeping_redirect_policy(
+    family: Family,
+    disable: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let path = family.conf_dir().join("all/accept_redirects");
+    let policy = fs::read(&path)?;
+    disable()?;
+    fs::write(path, policy)
 }
 
 /// Returns whether no other program has requested forwarding.
