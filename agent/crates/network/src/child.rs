@@ -13,7 +13,7 @@
 
 use std::os::fd::{AsFd, AsRawFd};
 
-use wharfie_model::network::ParentInterface;
+use wharfie_model::network::{ChildKind, ParentInterface};
 use wharfie_sys::namespace::NetworkNamespace;
 
 use super::endpoint::Endpoint;
@@ -61,8 +61,22 @@ pub(super) async fn create(
     let created = netlink
         .add_child(&child, namespace.as_fd().as_raw_fd())
         .await;
-    created.map_err(kernel(format!(
-        "connect to network `{}` through `{}`",
-        endpoint.network.name, parent.name
-    )))
+    let network = &endpoint.network.name;
+    match created {
+        // This is how the kernel rejects a kind of link that it does not know.
+        Err(source) if source.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            Err(NetworkError::NoDriver {
+                driver: match parent.kind {
+                    ChildKind::Macvlan(_) => "macvlan",
+                    ChildKind::Ipvlan => "ipvlan",
+                },
+                network: network.to_string(),
+                source,
+            })
+        }
+        created => created.map_err(kernel(format!(
+            "connect to network `{network}` through `{}`",
+            parent.name
+        ))),
+    }
 }

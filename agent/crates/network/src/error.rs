@@ -54,6 +54,12 @@ pub enum NetworkError {
     BridgeTaken { bridge: String },
     #[error("this host has no interface `{name}`, which the network needs as its `parent`")]
     NoParent { name: String },
+    #[error("the kernel of this host has no module `{driver}`, which network `{network}` needs")]
+    NoDriver {
+        driver: &'static str,
+        network: String,
+        source: io::Error,
+    },
     #[error("another interface of this host uses the VXLAN identifier {vni}")]
     TunnelTaken { vni: u32 },
     #[error("network `{network}` is full on this host: a bridge supports at most 1023 interfaces")]
