@@ -65,13 +65,19 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Compares the nodes' own roles and volumes.
+    /// Compares the nodes' own roles and volumes, and what templates can say about them.
     pub(super) fn nodes<'i>(&mut self, ids: impl IntoIterator<Item = &'i NodeId>) {
         let role =
             |inputs: &AssignmentInputs, id: &NodeId| inputs.state.nodes.get(id).map(|row| row.role);
+        let template_data = |inputs: &AssignmentInputs, id: &NodeId| {
+            let row = inputs.state.nodes.get(id)?;
+            let platform = [&row.description.architecture, &row.description.os];
+            Some((row.name().to_owned(), platform.map(String::clone)))
+        };
         let (before, after) = (self.before, self.after);
         self.mark_changed(ids, |id| {
             role(before, id) != role(after, id)
+                || template_data(before, id) != template_data(after, id)
                 || is_ingress_node(&before.state, id) != is_ingress_node(&after.state, id)
                 || is_handed_over(&before.state, id) != is_handed_over(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)

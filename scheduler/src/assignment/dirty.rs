@@ -161,11 +161,15 @@ impl DirtyNodes {
     }
 
     /// Marks the effects of a node change. Other nodes see a manager's address and role, a node's
-    /// endpoints while it is up, its key for encrypted networks, and whether it is an ingress node.
+    /// endpoints while it is up, its key for encrypted networks, whether it preserves client
+    /// addresses, and whether it is an ingress node.
     fn node(&mut self, id: &NodeId, [before, after]: [&State; 2]) {
         let known = |state: &State| state.nodes.get(id).cloned();
         let (old, new) = (known(before), known(after));
-        let shared = |node: &Node| (node.role, node.address);
+        let shared = |node: &Node| {
+            let preserves_client_ip = node.description.preserves_client_ip;
+            (node.role, node.address, preserves_client_ip)
+        };
         let is_worker = new.as_ref().is_some_and(|node| node.role == Role::Worker);
         let joins = old.is_none() && is_worker && before.nodes.len() > 1;
         if !joins && old.as_deref().map(shared) != new.as_deref().map(shared) {

@@ -209,6 +209,38 @@ fn updates_only_affected_nodes() {
 }
 
 #[test]
+fn updates_the_nodes_that_depend_on_a_nodes_description() {
+    let mut world = World::new();
+    world.up("web v1").unwrap();
+    world.settle();
+    let mut state = world.plane.state().clone();
+    let mut publisher = AssignmentPublisher::default();
+    publisher.pending_updates(&state, DirtyNodes::all());
+    let mut network = state
+        .network_named("shop_default")
+        .unwrap()
+        .as_ref()
+        .clone();
+    let mut apply = |change| publish(&mut publisher, &mut state, change);
+    let mut first = (**world.plane.state().nodes.values().next().unwrap()).clone();
+    first.address = "10.0.0.1:2377".parse().ok();
+    let mut second = first.clone();
+    (second.id, second.address) = (NodeId::new("n2"), "10.0.0.2:2377".parse().ok());
+    network.vni = 4097;
+    (network.node_addresses).insert(second.id.clone(), network.gateway);
+    apply(Change::SetNode(first.clone().into()));
+    apply(Change::SetNode(second.clone().into()));
+    apply(Change::SetNetwork(network.into()));
+
+    // The first node has a tunnel to the second one.
+    second.description.preserves_client_ip ^= true;
+    assert_eq!(apply(Change::SetNode(second.into())), "n1");
+    // Templates can refer to a node's name.
+    first.description.hostname = "renamed".to_owned();
+    assert_eq!(apply(Change::SetNode(first.into())), "n1");
+}
+
+#[test]
 fn assigns_credentials_only_until_the_image_is_pulled() {
     let mut world = World::new();
     let login = |registry: &str, text: &str| (registry.to_owned(), Secret::new(text));
