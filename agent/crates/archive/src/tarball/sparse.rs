@@ -59,7 +59,8 @@ impl Sparse {
 
     /// Returns the length of the hole at the current position, or 0 within a part.
     pub(super) fn hole(&self) -> u64 {
-        self.parts.front().map_or(self.size, |(offset, _)| *offset) - self.position
+        let end = self.parts.front().map_or(self.size, |(offset, _)| *offset);
+        end.saturating_sub(self.position)
     }
 
     /// Returns the remaining bytes of the current part or, within a hole, of the next part.

@@ -214,6 +214,21 @@ fn sparse(map: &str, content: &str) -> Result<Vec<String>, TarError> {
 }
 
 #[test]
+fn a_part_of_a_sparse_file_may_take_several_reads() {
+    let part = "x".repeat(200_000);
+    let records = [
+        ("GNU.sparse.size", "200007"),
+        ("GNU.sparse.map", "7,200000"),
+    ];
+    let archive = with_pax(&records, &file("f", &part), &part);
+    let mut archive = Tarball::new(archive.as_slice());
+    archive.next_entry().unwrap();
+    let mut copy = tempfile::NamedTempFile::new().unwrap();
+    archive.copy_content(copy.as_file_mut()).unwrap();
+    assert!(std::fs::read_to_string(copy.path()).unwrap() == "\0".repeat(7) + &part);
+}
+
+#[test]
 fn sparse_files_are_read_in_all_four_forms() {
     let expected = "f File { size: 20 } abcd\0\0\0\0\0\0\0\0xyz\0\0\0\0\0";
     let check = |map: &str, content: &str| {
