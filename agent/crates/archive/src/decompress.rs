@@ -161,6 +161,16 @@ impl<R: BufRead> Zstd<R> {
         }
         Ok(false)
     }
+
+    /// Compares the checksum of a finished frame, if it has one. The decoder only computes it.
+    fn verify_frame(&self) -> io::Result<()> {
+        let expected = self.decoder.get_checksum_from_data();
+        if expected.is_some() && expected != self.decoder.get_calculated_checksum() {
+            let text = "the zstd stream does not match its checksum";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok(())
+    }
 }
 
 impl<R: BufRead> Read for Zstd<R> {
@@ -177,7 +187,8 @@ impl<R: BufRead> Read for Zstd<R> {
                     return self.decoder.read(buffer);
                 }
                 FrameState::Inside if self.decoder.is_finished() => {
-                    self.state = FrameState::Between
+                    self.verify_frame()?;
+                    self.state = FrameState::Between;
                 }
                 FrameState::Inside => {
                     let step = BlockDecodingStrategy::UptoBlocks(1);
@@ -415,6 +426,10 @@ mod tests {
         assert!(read(&cut[..cut.len() - 9]).is_err());
         let cut = zstd(&[7; 100_000]);
         assert!(read(&cut[..cut.len() - 3]).is_err());
+        let mut changed = zstd(b"text");
+        let at = changed.windows(4).position(|part| part == b"text");
+        changed[at.unwrap()] = b'n';
+        assert!(read(&changed).is_err());
         assert!(read(b"BZh91AY").is_err());
         assert!(read(b"\xfd7zXZ\0").is_err());
     }
