@@ -334,10 +334,8 @@ impl<W: Write> Packer<W> {
                 add_record(&mut records, key.as_bytes(), text);
             }
         }
-        if stat.st_mtime < 0 {
-            add_record(&mut records, b"mtime", stat.st_mtime.to_string().as_bytes());
-        } else if stat.st_mtime_nsec != 0 {
-            let time = format!("{}.{:09}", stat.st_mtime, stat.st_mtime_nsec);
+        if stat.st_mtime < 0 || stat.st_mtime_nsec != 0 {
+            let time = pax_time(stat.st_mtime, stat.st_mtime_nsec);
             add_record(&mut records, b"mtime", time.as_bytes());
         }
         if records.is_empty() {
@@ -365,6 +363,16 @@ impl<W: Write> Packer<W> {
         self.out.write_all(header.as_bytes())?;
         self.out.write_all(content)?;
         self.pad(size)
+    }
+}
+
+/// Formats a time as a decimal number. Before 1970, its fraction counts backward, whereas the
+/// kernel's nanoseconds always count forward.
+fn pax_time(seconds: i64, nanos: i64) -> String {
+    match (seconds, nanos) {
+        (_, 0) => seconds.to_string(),
+        (0.., _) => format!("{seconds}.{nanos:09}"),
+        _ => format!("-{}.{:09}", -(seconds + 1), 1_000_000_000 - nanos),
     }
 }
 

@@ -62,7 +62,7 @@ fn an_exact_archive_restores_owners_modes_attributes_times_links_and_holes() {
     sparse.set_len(128 << 20).unwrap();
     sparse.set_modified(time).unwrap();
     xattr::set(from("private"), "trusted.overlay.opaque", b"y").unwrap();
-    let before_1970 = UNIX_EPOCH - Duration::from_secs(86_400);
+    let before_1970 = UNIX_EPOCH - Duration::from_millis(86_400_250);
     let old = fs::File::create(from("old")).unwrap();
     old.set_modified(before_1970).unwrap();
     chown(source.path(), Some(999), Some(998)).unwrap();
