@@ -152,9 +152,9 @@ pub fn unpack_volume(root: &Root, name: &str, input: impl Read + Send) -> Result
     (&mut input)
         .take(MAX_MANIFEST_BYTES)
         .read_to_end(&mut start)?;
-    let manifest: Result<Manifest, _> = json(&mut Tarball::new(start.as_slice()), MANIFEST);
+    let manifest = cluster_manifest(&start)?;
     let input = io::Cursor::new(start).chain(input);
-    if let Ok(manifest) = manifest {
+    if let Some(manifest) = manifest {
         return unpack_from_cluster(root, name, &manifest, input);
     }
     let mut archive = Tarball::new(input);
@@ -168,6 +168,30 @@ pub fn unpack_volume(root: &Root, name: &str, input: impl Read + Send) -> Result
         return Err(BackupError::Incomplete);
     }
     Ok(())
+}
+
+/// Returns the manifest if an archive that starts with these bytes is the backup of a cluster.
+///
+/// A backup with an unreadable manifest is an error: as a plain archive, it would put the cluster's
+/// secrets and all other volumes into the volume.
+fn cluster_manifest(start: &[u8]) -> Result<Option<Manifest>, BackupError> {
+    let mut archive = Tarball::new(start);
+    match json(&mut archive, MANIFEST) {
+        Ok(manifest) => Ok(Some(manifest)),
+        Err(BackupError::Invalid { name, source }) => {
+            let is_state = |entry: TarEntry| entry.name == STATE.as_bytes();
+            if source.is_syntax()
+                || archive
+                    .next_entry()
+                    .is_ok_and(|next| next.is_some_and(is_state))
+            {
+                return Err(BackupError::Invalid { name, source });
+            }
+            Ok(None)
+        }
+        // Unpacking reports what is wrong with any other archive.
+        Err(_) => Ok(None),
+    }
 }
 
 fn unpack_from_cluster(
@@ -420,6 +444,18 @@ mod tests {
         let cluster = archive(VERSION);
         assert_eq!(unpacked("a", &cluster), "one two");
         assert!(unpacked("c", &cluster).ends_with("it has a, b"));
+    }
+
+    #[test]
+    fn a_backup_with_a_damaged_manifest_is_not_a_plain_archive() {
+        // The first byte is the brace, and the third is part of a key.
+        for at in [BLOCK, BLOCK + 2] {
+            let mut damaged = archive(VERSION);
+            damaged[at] ^= 1;
+            assert!(unpacked("a", &damaged).contains("invalid entry `backup.json`"));
+        }
+        let plain = [entry(MANIFEST, b"{}", NOW), vec![0; 2 * BLOCK]].concat();
+        assert_eq!(unpacked("a", &plain), "backup.json");
     }
 
     #[test]
