@@ -102,13 +102,15 @@ impl Reference {
 
     /// Returns the registry and path as users write them, e.g. `busybox`, `ghcr.io/me/app`.
     pub fn familiar_repository(&self) -> String {
-        if self.registry != DEFAULT_REGISTRY {
+        // Leave out only what parsing puts back: `a.b/c` names another registry, and `library/` is
+        // added only to a single component.
+        let path_has_registry = split_registry(&self.path).1 != self.path;
+        if self.registry != DEFAULT_REGISTRY || path_has_registry {
             return self.repository();
         }
-        self.path
-            .strip_prefix("library/")
-            .unwrap_or(&self.path)
-            .to_owned()
+        let official = self.path.strip_prefix("library/");
+        let official = official.filter(|name| !name.contains('/'));
+        official.unwrap_or(&self.path).to_owned()
     }
 
     /// Returns whether this is `sha256:…`, which is a valid name and tag but must be treated as an

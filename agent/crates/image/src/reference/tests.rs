@@ -18,6 +18,16 @@ fn refused(text: &str, expected: &str) {
 }
 
 #[test]
+fn the_short_form_names_the_same_image() {
+    check("library/a/b:1", "docker.io/library/a/b:1", "library/a/b:1");
+    check(
+        "docker.io/a.b/c:1",
+        "docker.io/a.b/c:1",
+        "docker.io/a.b/c:1",
+    );
+}
+
+#[test]
 fn names_are_completed_as_docker_completes_them() {
     check(
         "busybox",
