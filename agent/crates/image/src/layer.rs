@@ -39,11 +39,11 @@ pub(super) use tree::inherit_ownership;
 
 /// The limits for one layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LayerLimits {
+pub struct LayerLimits {
     /// Maximum number of archive entries.
-    pub(crate) entries: u64,
-    /// Maximum size of the uncompressed archive, in bytes.
-    pub(crate) bytes: u64,
+    pub entries: u64,
+    /// Maximum size of the uncompressed archive, and of its files together, in bytes.
+    pub bytes: u64,
 }
 
 impl Default for LayerLimits {
@@ -59,12 +59,12 @@ impl Default for LayerLimits {
 
 /// The result of unpacking a layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LayerContent {
+pub struct LayerContent {
     /// Digest of the uncompressed archive; `None` if the blob is not compressed, in which case this
     /// is the blob's own digest.
-    pub(crate) digest: Option<Digest>,
+    pub digest: Option<Digest>,
     /// Total size of all files, in bytes.
-    pub(crate) size: u64,
+    pub size: u64,
     /// Directories that have files in the archive, but no entry of their own: see [`inherit_ownership`].
     pub(crate) implied: Vec<Vec<u8>>,
 }
@@ -104,7 +104,7 @@ pub enum LayerError {
 /// Unpacks an archive, compressed or not, into the empty directory `into`.
 ///
 /// Blocks. After an error the caller removes the directory with its partial content.
-pub(crate) fn unpack(
+pub fn unpack(
     reader: impl Read + Send,
     into: &Path,
     limits: LayerLimits,
@@ -142,7 +142,7 @@ fn unpack_entries<R: Read>(
     limits: LayerLimits,
 ) -> Result<(u64, R), LayerError> {
     let mut archive = Tarball::new(content);
-    let (mut count, mut size) = (0, 0);
+    let (mut count, mut size) = (0, 0_u64);
     while let Some(entry) = archive.next_entry()? {
         count += 1;
         if count > limits.entries {
@@ -151,7 +151,12 @@ fn unpack_entries<R: Read>(
             });
         }
         if let TarKind::File { size: bytes } = entry.kind {
-            size += bytes;
+            // A sparse file can be far larger than its archive.
+            size = size.saturating_add(bytes);
+            if size > limits.bytes {
+                let limit = limits.bytes;
+                return Err(LayerError::TooManyBytes { limit });
+            }
         }
         tree.add(&entry, &mut archive)?;
     }

@@ -307,6 +307,17 @@ fn layers_above_the_limits_are_refused() {
 }
 
 #[test]
+fn the_holes_of_sparse_files_count_toward_the_limit() {
+    let mut builder = tar::Builder::new(Vec::new());
+    let records = [("GNU.sparse.size", &b"100000000000"[..])];
+    builder.append_pax_extensions(records).unwrap();
+    let file = header(EntryType::Regular, "f", "", 0o644, 0);
+    builder.append(&file, io::empty()).unwrap();
+    let unpacked = Fixture::new().unpack(&builder.into_inner().unwrap(), LayerLimits::default());
+    assert!(matches!(unpacked, Err(LayerError::TooManyBytes { .. })));
+}
+
+#[test]
 fn attributes_owners_and_times_are_kept_and_overlayfs_attributes_are_rejected() {
     let with = |xattrs: &[(&str, &[u8])], uid: u64| {
         let mut builder = Builder::new(Vec::new());
