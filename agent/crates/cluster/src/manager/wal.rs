@@ -14,7 +14,7 @@
 //! frame is not started until then. A write torn by a power failure can therefore only be the last
 //! frame, and no client received a reply for it. That frame is truncated at startup. Any other
 //! invalid frame is corruption and is reported as an error, because skipping it would silently lose
-//! committed changes.
+//! committed changes. The first two frames are never torn, because a log is created atomically.
 
 use std::borrow::Cow;
 use std::fs::{self, File};
@@ -36,6 +36,9 @@ const FRAME_HEADER_BYTES: usize = 8;
 const SECTOR_BYTES: usize = 512;
 /// Frame size limit, far above any real frame. A command is at most a few megabytes.
 const MAX_FRAME_BYTES: usize = 256 << 20;
+
+/// The frames of a new log: its salt, and the records that it starts with.
+const INITIAL_FRAMES: usize = 2;
 
 /// Space reserved beyond the end of the log, so that on a full disk the manager can still commit
 /// failures and removals that free space.
@@ -109,7 +112,7 @@ pub fn is_log_readable(path: &Path, key: &NodeKey) -> bool {
 }
 
 /// The log, open for appending.
-pub(super) struct Wal {
+pub struct Wal {
     path: PathBuf,
     file: File,
     length: u64,
@@ -122,7 +125,7 @@ pub(super) struct Wal {
 
 /// The first record of a log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct LogHeader {
+pub struct LogHeader {
     /// Incremented when a snapshot from the leader replaces the log. A log with an older number is
     /// void.
     pub(super) number: u64,
@@ -132,10 +135,10 @@ pub(super) struct LogHeader {
 
 /// The content of a log.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Records {
+pub struct Records {
     pub(super) header: LogHeader,
-    pub(super) vote: Option<HardState>,
-    pub(super) entries: Vec<Entry>,
+    pub vote: Option<HardState>,
+    pub entries: Vec<Entry>,
     salt: Option<KeySalt>,
 }
 
@@ -159,7 +162,7 @@ impl Records {
 
 impl Wal {
     /// Opens the log, truncates a torn frame at its end, and returns the records.
-    pub(super) fn open(path: &Path, key: &NodeKey) -> Result<(Self, Records), WalError> {
+    pub fn open(path: &Path, key: &NodeKey) -> Result<(Self, Records), WalError> {
         let io = |source| WalError::io(path, source);
         let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
@@ -171,9 +174,6 @@ impl Wal {
             Err(source) => return Err(io(source)),
         };
         let (records, valid_bytes, encryptor) = read(path, &bytes, key)?;
-        // The first frame exists from the start; see `create`.
-        let encryptor =
-            encryptor.ok_or_else(|| damaged(path, 0, "it does not have a log header"))?;
         let file = File::options().write(true).open(path).map_err(io)?;
         if valid_bytes < bytes.len() {
             tracing::warn!(path = %path.display(), offset = valid_bytes, "truncated an unfinished write");
@@ -187,7 +187,7 @@ impl Wal {
     }
 
     /// Replaces the log with a new one that contains these records.
-    pub(super) fn create(
+    pub fn create(
         path: &Path,
         key: &NodeKey,
         header: &LogHeader,
@@ -248,16 +248,16 @@ impl Wal {
         }
     }
 
-    pub(super) fn append_vote(&mut self, vote: &HardState) {
+    pub fn append_vote(&mut self, vote: &HardState) {
         put_vote(&mut self.pending, vote);
     }
 
-    pub(super) fn append_entry(&mut self, entry: &Entry) {
+    pub fn append_entry(&mut self, entry: &Entry) {
         put_entry(&mut self.pending, entry);
     }
 
     /// Makes the appended records durable.
-    pub(super) fn sync(&mut self) -> Result<(), WalError> {
+    pub fn sync(&mut self) -> Result<(), WalError> {
         let io = |source| WalError::io(&self.path, source);
         let encrypted = self.encryptor.encrypt(&self.pending);
         let encrypted = encrypted.map_err(|source| WalError::encryption(&self.path, source))?;
@@ -332,17 +332,13 @@ fn encryptor(path: &Path, key: &NodeKey, salt: &KeySalt) -> Result<Encryptor, Wa
 
 /// Reads frames up to the end, or to a torn one. Returns the records, the length of the valid part, and the log's
 /// encryptor.
-fn read(
-    path: &Path,
-    bytes: &[u8],
-    key: &NodeKey,
-) -> Result<(Records, usize, Option<Encryptor>), WalError> {
+fn read(path: &Path, bytes: &[u8], key: &NodeKey) -> Result<(Records, usize, Encryptor), WalError> {
     let mut records = Records::default();
     let mut encryptor: Option<Encryptor> = None;
-    let mut at = 0;
+    let (mut at, mut frames) = (0, 0);
     while at < bytes.len() {
         let Some(content) = content(&bytes[at..]) else {
-            if is_torn(bytes, at) {
+            if frames >= INITIAL_FRAMES && is_torn(bytes, at) {
                 break;
             }
             return Err(damaged(path, at, "the checksum is wrong"));
@@ -366,7 +362,10 @@ fn read(
             encryptor = Some(self::encryptor(path, key, &salt)?);
         }
         at += FRAME_HEADER_BYTES + content.len();
+        frames += 1;
     }
+    let encryptor = encryptor.filter(|_| frames >= INITIAL_FRAMES);
+    let encryptor = encryptor.ok_or_else(|| damaged(path, at, "it does not have a log header"))?;
     Ok((records, at, encryptor))
 }
 

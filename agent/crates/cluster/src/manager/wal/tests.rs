@@ -77,6 +77,27 @@ fn unwritten_sectors_are_a_torn_frame() {
 }
 
 #[test]
+fn the_initial_records_are_never_a_torn_frame() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, key) = (dir.path().join("wal"), NodeKey::for_tests());
+    let (header, vote) = (LogHeader::default(), HardState::default());
+    Wal::create(&path, &key, &header, &vote, &[entry(1, &"x".repeat(1500))]).unwrap();
+    let whole = fs::read(&path).unwrap();
+    let mut with_hole = whole.clone();
+    with_hole[512..1024].fill(0);
+    let truncated = (0..100).map(|length| &whole[..length]);
+    for bytes in truncated.chain([with_hole.as_slice()]) {
+        fs::write(&path, bytes).unwrap();
+        let opened = Wal::open(&path, &key);
+        assert!(
+            matches!(opened, Err(WalError::Damaged { .. })),
+            "{}",
+            bytes.len()
+        );
+    }
+}
+
+#[test]
 fn detects_every_flipped_bit() {
     let dir = tempfile::tempdir().unwrap();
     let (path, offsets) = log(dir.path(), &["one", "two", "three"]);
