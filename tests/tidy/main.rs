@@ -173,7 +173,9 @@ fn every_file_under_tests_belongs_to_a_test_target() {
             continue;
         }
         let stem = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        let declared = manifest.contains(&format!("../{}", name(&path)));
+        let own_manifest = fs::read_to_string(path.with_file_name("Cargo.toml"));
+        let declared = manifest.contains(&format!("../{}", name(&path)))
+            || own_manifest.is_ok_and(|text| text.contains(&format!("\"{stem}.rs\"")));
         let siblings: Vec<PathBuf> = sources("tests")
             .into_iter()
             .filter(|other| *other != path)

@@ -4,6 +4,7 @@
 //! install test dependencies; `tests/run.sh` does that before it runs `cargo xtask test all`.
 #![allow(clippy::print_stderr)]
 
+mod fuzz;
 mod tier;
 
 use std::process::{Command, ExitCode};
@@ -32,6 +33,17 @@ enum Task {
         /// Arguments for the benchmark
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
+    },
+    /// Run the targets of tests/fuzz under libFuzzer; needs root and a C++ compiler
+    Fuzz {
+        /// Run only this target
+        target: Option<String>,
+        /// The time for all targets together
+        #[arg(long, default_value_t = 600)]
+        seconds: u64,
+        /// The seed of libFuzzer's mutations
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
     },
     /// Regenerate the files that are derived from the source code
     Generate,
@@ -65,6 +77,11 @@ impl Task {
             Self::Bench { name, args } => run(cargo("bench --locked --profile dist --bench")
                 .args([&name, "--"])
                 .args(args)),
+            Self::Fuzz {
+                target,
+                seconds,
+                seed,
+            } => fuzz::run(seconds, seed, target.as_deref()),
             Self::Generate => run(cargo("test --locked --package wharfie-api --lib openapi")
                 .env("WHARFIE_GENERATE", "1")),
         }

@@ -17,8 +17,11 @@ const NEED_ROOT: [&str; 8] = [
     "wharfie-runtime",
     "wharfie-volume",
 ];
-/// The only test of the other crates that needs root: it changes the owner of a socket.
-const ROOT_TEST: &str = "listen::tests::replaces_a_dead_socket_but_not_a_live_one";
+/// The other tests that need root: one changes the owner of a socket, and one creates namespaces.
+const ROOT_TESTS: [&str; 2] = [
+    "listen::tests::replaces_a_dead_socket_but_not_a_live_one",
+    "sandboxed_targets_hold_their_properties",
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Tier {
@@ -79,7 +82,7 @@ impl Tier {
         for command in &mut commands {
             command.arg("--").args(filters);
             if self == Self::Unit {
-                command.args(["--skip", ROOT_TEST]);
+                command.args(ROOT_TESTS.iter().flat_map(|name| ["--skip", name]));
             }
         }
         commands

@@ -89,6 +89,12 @@ pub use raft_transport::{PeerTransport, raft_routes};
 pub use reconnect::{contact_down_nodes, reconnect_routes};
 pub use restore::ClusterBackup;
 
+/// What the targets in `tests/fuzz` call. No other crate should use it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::manager::wal::{LogHeader, Records, Wal};
+}
+
 /// Delay before a manager without a leader retries its registration.
 const REGISTER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -28,7 +28,7 @@ pub mod outbox;
 mod read_index;
 mod snapshot;
 mod state_copy;
-mod wal;
+pub(crate) mod wal;
 pub mod worker;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

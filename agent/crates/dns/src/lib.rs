@@ -73,6 +73,13 @@ pub use process::run;
 pub use queries::Queries;
 pub use resolv_conf::{host_network_resolv_conf, resolv_conf};
 
+/// What the targets in `tests/fuzz` call. No other crate should use it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::responder::{Reaction, Transport, respond};
+    pub use crate::zones::Zones;
+}
+
 /// The `argv[0]` that tells the program to run as the DNS server.
 const PROCESS: &str = "wharfie-dns";
 

@@ -21,7 +21,7 @@ const UDP_MAX_LEN: usize = 1232;
 
 /// The server's reaction to a query.
 #[derive(Debug)]
-pub(super) enum Reaction {
+pub enum Reaction {
     Respond(Vec<u8>),
     /// The zones do not have the name: an upstream server is asked.
     Forward,
@@ -30,13 +30,13 @@ pub(super) enum Reaction {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Transport {
+pub enum Transport {
     Udp,
     Tcp,
 }
 
 /// Answers a query from the zones of these networks. `rotation` selects the address that comes first.
-pub(super) fn respond(
+pub fn respond(
     query: &[u8],
     transport: Transport,
     zones: &Zones,

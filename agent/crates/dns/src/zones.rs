@@ -9,7 +9,7 @@ use wharfie_model::id::NetworkId;
 
 /// The zones of all networks on this host.
 #[derive(Debug, Default)]
-pub(super) struct Zones(HashMap<NetworkId, Zone>);
+pub struct Zones(HashMap<NetworkId, Zone>);
 
 /// The names and addresses on one network.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) enum Lookup<T> {
 }
 
 impl Zones {
-    pub(super) fn new(networks: &[AssignedNetwork]) -> Self {
+    pub fn new(networks: &[AssignedNetwork]) -> Self {
         Self(
             networks
                 .iter()

@@ -116,6 +116,13 @@ pub use registry::RegistryHosts;
 pub use registry::{ThroughputGuard, client as http_client};
 pub use removal::{ContainerUse, Prune, Pruned, Removal, Removed};
 
+/// What the targets in `tests/fuzz` call. No other crate should use it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::layer::{LayerContent, LayerLimits, unpack as unpack_layer};
+    pub use crate::manifest::{Document, IndexEntry, Manifest, select};
+}
+
 use layer::LayerLimits;
 use metadata::{LayerRecord, MetadataStore};
 use store::ContentStore;

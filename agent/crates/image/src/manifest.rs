@@ -70,23 +70,23 @@ impl Descriptor {
 
 /// The blobs of one image.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Manifest {
-    pub(crate) config: Descriptor,
+pub struct Manifest {
+    pub config: Descriptor,
     /// The layers, bottom layer first.
-    pub(crate) layers: Vec<Descriptor>,
+    pub layers: Vec<Descriptor>,
 }
 
 /// An entry of an index: the manifest for one platform.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IndexEntry {
-    pub(crate) content: Descriptor,
-    pub(crate) platform: Option<Platform>,
+pub struct IndexEntry {
+    pub content: Descriptor,
+    pub platform: Option<Platform>,
     /// Image names in the annotations, which tools write into archives.
     pub(crate) names: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Document {
+pub enum Document {
     Image(Manifest),
     Index(Vec<IndexEntry>),
 }
@@ -144,7 +144,7 @@ struct WirePlatform {
 
 impl Document {
     /// Parses a body. `content_type` is the header that it was sent with, if any.
-    pub(crate) fn parse(body: &[u8], content_type: Option<&str>) -> Result<Self, ManifestError> {
+    pub fn parse(body: &[u8], content_type: Option<&str>) -> Result<Self, ManifestError> {
         let wire: Wire = serde_json::from_slice(body)?;
         if wire.schema_version != 2 {
             return Err(ManifestError::Version {
@@ -211,7 +211,7 @@ impl Manifest {
     }
 
     /// Serializes an OCI manifest, for images that came without one.
-    pub(crate) fn to_json(&self) -> Vec<u8> {
+    pub fn to_json(&self) -> Vec<u8> {
         let layers: Vec<Entry> = self.layers.iter().cloned().map(Entry::new).collect();
         OciManifest::new(&self.config, &layers).to_json()
     }
@@ -305,7 +305,7 @@ fn is_known(media_type: &str) -> bool {
 /// Selects the manifest that best suits a platform, taking the first in case of a tie.
 ///
 /// A single manifest without a platform is selected for every platform.
-pub(crate) fn select<'a>(index: &'a [IndexEntry], wanted: &Platform) -> Option<&'a IndexEntry> {
+pub fn select<'a>(index: &'a [IndexEntry], wanted: &Platform) -> Option<&'a IndexEntry> {
     let suitability = |entry: &&IndexEntry| {
         entry
             .platform

@@ -41,7 +41,7 @@ const MAX_FILE_BYTES: u64 = 64 << 20;
 const MAX_PENDING_BYTES: usize = 4 << 20;
 pub(super) const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct AccessLog(Arc<Pending>);
 
 #[derive(Default)]

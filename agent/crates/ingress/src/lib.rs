@@ -70,6 +70,12 @@ pub use privileges::Confine;
 pub use process::run;
 pub use requests::{DURATION_BOUNDS, ServiceRequests};
 
+/// What the targets in `tests/fuzz` call. No other crate should use it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::server::serve_on_this_thread;
+}
+
 /// The `argv[0]` that tells the program to run as the ingress.
 const NAME: &str = "wharfie-ingress";
 

@@ -31,6 +31,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use wharfie_model::assignment::HttpIngress;
 use wharfie_sys::certificate::ACME_TLS;
 use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLimits};
 use wharfie_sys::tasks;
@@ -147,6 +148,10 @@ impl Server {
         std::thread::Builder::new()
             .name("ingress-server".into())
             .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        Ok(Self::new(handle, proxy, tls))
+    }
+
+    fn new(runtime: Handle, proxy: Proxy, tls: TlsAcceptor) -> Self {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .http1()
@@ -158,13 +163,13 @@ impl Server {
             .http2()
             .timer(TokioTimer::new())
             .keep_alive_interval(HEAD_TIMEOUT);
-        Ok(Self {
-            runtime: handle,
+        Self {
+            runtime,
             proxy,
             tls,
             builder,
             graceful: Mutex::new(Some(GracefulShutdown::new())),
-        })
+        }
     }
 
     fn graceful(&self) -> MutexGuard<'_, Option<GracefulShutdown>> {
@@ -230,6 +235,22 @@ impl Server {
             () = no_request_in_time => {}
         }
     }
+}
+
+/// Serves plain HTTP with fixed routes, without further threads and without a log file. A test can
+/// then tell when the server has nothing left to do.
+pub async fn serve_on_this_thread(listener: TcpListener, http: &HttpIngress) -> io::Result<()> {
+    let (_table_tx, table) = watch::channel(Arc::new(RouteTable::new(http).0));
+    let config = tls::server_config(table.clone()).map_err(io::Error::other)?;
+    let proxy = Proxy::new(table, AccessLog::default(), mpsc::channel(1).0);
+    let server = Server::new(Handle::current(), proxy, Arc::new(config).into());
+    let servers = Servers {
+        servers: vec![Arc::new(server)],
+        next: AtomicUsize::new(0),
+        permits: ConnectionPermits::new(connection_limits()),
+    };
+    Arc::new(servers).accept(listener, false).await;
+    Ok(())
 }
 
 /// Computes the connection limits. Each permit covers two file descriptors: one for the client and

@@ -81,7 +81,7 @@ pub(crate) fn in_process<A, B>() -> (Connection<A, B>, Connection<B, A>) {
 }
 
 /// Returns this side's end of a connection over a stream.
-pub(crate) fn over_stream<S, Out, In>(stream: S) -> Connection<Out, In>
+pub fn over_stream<S, Out, In>(stream: S) -> Connection<Out, In>
 where
     S: AsyncRead + AsyncWrite + Send + 'static,
     Out: Serialize + Send + 'static,

@@ -1,0 +1,262 @@
+//! Whatever a client sends to the HTTP ingress on one connection, in HTTP/1.1 or HTTP/2.
+//!
+//! A real ingress forwards to two real servers, and every request that arrives there:
+//!
+//! - is well formed, and has only one way of framing its body;
+//! - belongs to that server by its host and path, also if the server normalizes the path;
+//! - has the ingress's own `X-Forwarded-*` headers, and no hop-by-hop header of the client.
+
+use std::net::SocketAddr;
+
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::{Bytes, Incoming};
+use hyper::http::request::Parts;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::{self, UnboundedSender};
+use wharfie_ingress::internal::serve_on_this_thread;
+use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
+use wharfie_model::http_route::BackendProtocol;
+
+use super::{Target, block_on, texts};
+
+pub(super) const TARGET: Target = Target {
+    name: "ingress",
+    check,
+    seeds,
+    words: &[
+        "\r\n",
+        "/admin",
+        "/..",
+        "/.",
+        "//",
+        "%2f",
+        "%2e",
+        "%61",
+        ";",
+        "\\",
+        "?",
+        "#",
+        "@",
+        "app.test",
+        "secure.test",
+        "grpc.test",
+        "http://",
+        "HTTP/1.0",
+        "OPTIONS *",
+        "CONNECT ",
+        "Host: ",
+        "Content-Length: 1\r\n",
+        "Transfer-Encoding: chunked\r\n",
+        "Connection: ",
+        "Upgrade: ",
+        "TE: trailers\r\n",
+        "Keep-Alive: 1\r\n",
+        "X-Forwarded-For: ",
+        "X_Real_IP: ",
+        "Forwarded: ",
+        "Expect: 100-continue\r\n",
+        "Cookie: a\r\n",
+    ],
+    needs_sandbox: true,
+    mutants: 300,
+    ..Target::DEFAULT
+};
+
+const INGRESS: &str = "127.0.0.1:80";
+/// The server of `app.test/admin`.
+const ADMIN: &str = "127.0.0.1:81";
+/// The server of everything else.
+const PUBLIC: &str = "127.0.0.1:82";
+/// Each turn of the runtime moves the bytes one hop, so this many without an event mean the end.
+const QUIET_TURNS: usize = 24;
+
+/// A request that a server has received, or the error that it got instead.
+type Arrival = (&'static str, Result<Parts, String>);
+
+pub(super) fn routes() -> HttpIngress {
+    let route = |host: &str, path: &str, backend: &str| AssignedRoute {
+        host: host.to_owned(),
+        path: path.to_owned(),
+        service: "service".to_owned(),
+        stack: None,
+        protocol: BackendProtocol::Http,
+        https: HttpsPolicy::Never,
+        backends: vec![backend.parse::<SocketAddr>().unwrap()],
+    };
+    let routes = vec![
+        route("app.test", "/", PUBLIC),
+        route("app.test", "/admin", ADMIN),
+        AssignedRoute {
+            protocol: BackendProtocol::H2c,
+            ..route("grpc.test", "/", PUBLIC)
+        },
+        AssignedRoute {
+            https: HttpsPolicy::Always,
+            ..route("secure.test", "/", PUBLIC)
+        },
+    ];
+    HttpIngress {
+        routes,
+        challenges: [("token".to_owned(), "answer".to_owned())].into(),
+        ..HttpIngress::default()
+    }
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = texts(&[
+        "GET /a/b?c HTTP/1.1\r\nHost: app.test\r\n\r\nGET /admin/x HTTP/1.1\r\nHost: App.test.:80\r\n\r\n",
+        "POST /admin HTTP/1.1\r\nHost: app.test\r\nContent-Length: 4\r\nX-Forwarded-For: 192.0.2.1\r\n\r\nbody",
+        "PUT /%61 HTTP/1.1\r\nHost: app.test\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\nA: b\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: app.test\r\nConnection: upgrade, a\r\nUpgrade: websocket\r\nA: b\r\n\r\n",
+        "POST http://grpc.test/a HTTP/1.1\r\nTE: trailers\r\nContent-Length: 1\r\n\r\nx",
+        "GET /a HTTP/1.1\r\nHost: secure.test\r\n\r\n",
+        "GET /.well-known/acme-challenge/token HTTP/1.0\r\nHost: other.test\r\n\r\n",
+    ]);
+    seeds.extend(["app.test", "grpc.test"].map(http2_request));
+    seeds
+}
+
+/// Encodes a POST request with a body. Source: RFC 9113, section 4.1; RFC 7541, section 6.2.2.
+fn http2_request(host: &str) -> Vec<u8> {
+    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
+        [
+            &[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream],
+            payload,
+        ]
+        .concat()
+    };
+    let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
+    let field = |(name, value)| [vec![0], text(name), text(value)].concat();
+    let fields = [
+        (":method", "POST"),
+        (":scheme", "http"),
+        (":authority", host),
+        (":path", "/admin/a"),
+        ("cookie", "a=b"),
+        ("cookie", "c=d"),
+    ];
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    let (settings, headers) = (
+        frame(4, 0, 0, b""),
+        frame(1, 4, 1, &fields.map(field).concat()),
+    );
+    [preface, settings, headers, frame(0, 1, 1, b"body")].concat()
+}
+
+fn check(input: &[u8]) {
+    for (server, request) in block_on(send(input)) {
+        let request = request.unwrap();
+        check_route(server, &request);
+        check_headers(&request);
+    }
+}
+
+async fn send(input: &[u8]) -> Vec<Arrival> {
+    let (arrival_tx, mut arrival_rx) = mpsc::unbounded_channel();
+    for server in [ADMIN, PUBLIC] {
+        let listener = TcpListener::bind(server).await.unwrap();
+        tokio::spawn(serve(listener, server, arrival_tx.clone()));
+    }
+    let listener = TcpListener::bind(INGRESS).await.unwrap();
+    tokio::spawn(async { serve_on_this_thread(listener, &routes()).await.unwrap() });
+    let mut client = TcpStream::connect(INGRESS).await.unwrap();
+    client.write_all(input).await.unwrap();
+    let (mut arrivals, mut quiet_turns) = (Vec::new(), 0);
+    while quiet_turns < QUIET_TURNS {
+        tokio::task::yield_now().await;
+        quiet_turns += 1;
+        if let Ok(arrival) = arrival_rx.try_recv() {
+            arrivals.push(arrival);
+            quiet_turns = 0;
+        }
+    }
+    arrivals
+}
+
+async fn serve(listener: TcpListener, server: &'static str, arrival_tx: UnboundedSender<Arrival>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let (request_tx, error_tx) = (arrival_tx.clone(), arrival_tx.clone());
+        let answer = service_fn(move |request: Request<Incoming>| {
+            let (parts, body) = request.into_parts();
+            let _ = request_tx.send((server, Ok(parts)));
+            async {
+                let body = body.collect().await;
+                body.map(|_| Response::new(Empty::<Bytes>::new()))
+            }
+        });
+        tokio::spawn(async move {
+            let builder = Builder::new(TokioExecutor::new());
+            if let Err(error) = builder.serve_connection(TokioIo::new(stream), answer).await
+                && error.downcast_ref().is_some_and(is_malformed)
+            {
+                let _ = error_tx.send((server, Err(error.to_string())));
+            }
+        });
+    }
+}
+
+/// The ingress accepts more headers than hyper does by default.
+fn is_malformed(error: &hyper::Error) -> bool {
+    error.is_parse() && !error.is_parse_too_large()
+}
+
+fn check_route(server: &str, request: &Parts) {
+    let host = authority(request).to_ascii_lowercase();
+    let host = host.split(':').next().unwrap().trim_end_matches('.');
+    assert!(["app.test", "grpc.test"].contains(&host), "{request:?}");
+    let path = request.uri.path();
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    let mut normalized = Vec::new();
+    for segment in decoded.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(normalized.pop()),
+            name => normalized.push(name),
+        }
+    }
+    for first in [path.split('/').nth(1), normalized.first().copied()] {
+        let is_admin = host == "app.test" && first == Some("admin");
+        assert_eq!(server == ADMIN, is_admin, "{request:?}");
+    }
+}
+
+fn check_headers(request: &Parts) {
+    let headers = &request.headers;
+    assert!(headers.get_all("host").iter().count() <= 1);
+    assert!(!(headers.contains_key("content-length") && headers.contains_key("transfer-encoding")));
+    for required in ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"] {
+        assert!(headers.contains_key(required), "{request:?}");
+    }
+    for (name, value) in headers {
+        let expected = match name.as_str().replace('_', "-").as_str() {
+            "x-forwarded-for" | "x-real-ip" => Some("127.0.0.1"),
+            "x-forwarded-proto" => Some("http"),
+            "x-forwarded-host" => Some(authority(request)),
+            other if other == "forwarded" || other.starts_with("x-forwarded") => None,
+            _ => match name.as_str() {
+                "connection" => Some("upgrade"),
+                "te" => Some("trailers"),
+                "transfer-encoding" => Some("chunked"),
+                "keep-alive" | "proxy-authorization" => None,
+                _ => continue,
+            },
+        };
+        assert_eq!(
+            Some(value.as_bytes()),
+            expected.map(str::as_bytes),
+            "{request:?}"
+        );
+    }
+}
+
+fn authority(request: &Parts) -> &str {
+    match request.uri.authority() {
+        Some(authority) => authority.as_str(),
+        None => request.headers["host"].to_str().unwrap(),
+    }
+}
