@@ -415,6 +415,11 @@ fn is_torn(bytes: &[u8], at: usize) -> bool {
         return false;
     }
     let end = length(rest).map_or(rest.len(), |length| FRAME_HEADER_BYTES + length);
+    // Bytes after the frame's end belong to a later write. A length that spans two sectors may
+    // itself be torn, so it proves nothing.
+    if end < rest.len() && at % SECTOR_BYTES + size_of::<u32>() <= SECTOR_BYTES {
+        return false;
+    }
     rest.len() < FRAME_HEADER_BYTES || end > rest.len() || has_hole(bytes, at)
 }
 

@@ -77,6 +77,19 @@ fn unwritten_sectors_are_a_torn_frame() {
 }
 
 #[test]
+fn a_hole_across_two_frames_is_not_a_torn_frame() {
+    let dir = tempfile::tempdir().unwrap();
+    let long = "x".repeat(600);
+    let (path, offsets) = log(dir.path(), &[&long, &long]);
+    assert!(offsets[0] < 500 && (512..1000).contains(&offsets[1]));
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[512..1024].fill(0);
+    fs::write(&path, &bytes).unwrap();
+    let opened = Wal::open(&path, &NodeKey::for_tests());
+    assert!(matches!(opened, Err(WalError::Damaged { .. })));
+}
+
+#[test]
 fn the_initial_records_are_never_a_torn_frame() {
     let dir = tempfile::tempdir().unwrap();
     let (path, key) = (dir.path().join("wal"), NodeKey::for_tests());
