@@ -3,7 +3,7 @@
 //! - An intact log yields what was written.
 //! - A damaged log is refused, or yields what it held after one of its writes.
 //! - It never loses a write that precedes the damage, nor the content that it was created with.
-//! - Unless the file was truncated or its end was zeroed, it loses at most the last write.
+//! - Unless the file was truncated or the length of a write was lost, it loses at most the last write.
 //! - A log that was opened accepts further writes.
 //!
 //! The input is a [`Damage`], and one line per write. The first line is the content of the new log.
@@ -68,7 +68,10 @@ fn check(input: &[u8]) {
     let undamaged_bytes = intact.iter().zip(&damaged).take_while(same).count();
     let undamaged_writes = history.partition_point(|(end, _)| *end <= undamaged_bytes);
     let mut kept = undamaged_writes.max(1);
-    if damaged.len() == intact.len() && !damaged.ends_with(&[0]) {
+    // A length that was zeroed, or that spans two sectors, does not show where its write ends.
+    let (start, _) = history[kept - 1];
+    let has_length = undamaged_bytes >= start + 4 && start % 512 <= 508;
+    if damaged.len() == intact.len() && has_length {
         kept = kept.max(history.len() - 1);
     }
     let mut allowed = history[kept - 1..].iter();

@@ -36,6 +36,8 @@ fn seeds() -> Vec<Vec<u8>> {
 
 fn check(input: &[u8]) {
     if let Ok(message) = decode(input) {
-        assert_eq!(decode(&encode(&message).unwrap()).unwrap(), message);
+        let again = decode(&encode(&message).unwrap()).unwrap();
+        // `==` would also compare how the library stores unknown fields.
+        assert_eq!(format!("{again:?}"), format!("{message:?}"));
     }
 }
