@@ -8,7 +8,7 @@ use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::history::{Change, Container, Expectation, Plan, Restore};
+use crate::history::{Container, Expectation, Plan, Restore};
 use crate::observe;
 use crate::schedule::{Action, Backup, HOSTS, MANAGERS};
 use crate::stack::{Definition, Service, Stack, VOLUME};
@@ -42,13 +42,13 @@ pub(crate) fn perform(world: &World, action: &Action) -> Option<Plan> {
     None
 }
 
-/// Returns what an action may disturb when it is a planned change.
-pub(crate) fn allowance(action: &Action, before: &[Container]) -> Change {
+/// Returns the services whose containers an action may stop.
+pub(crate) fn touches(action: &Action, before: &[Container]) -> BTreeSet<Service> {
     let services_on = |host: usize| {
         let containers = before.iter().filter(move |it| it.host == host);
         containers.map(|container| container.service)
     };
-    let touches: BTreeSet<Service> = match action {
+    match action {
         Action::Update(definitions, replicas) => {
             let services = definitions.iter().map(|definition| definition.service);
             services.chain(replicas.map(|_| Service::Web)).collect()
@@ -60,13 +60,6 @@ pub(crate) fn allowance(action: &Action, before: &[Container]) -> Change {
         Action::Move(_) | Action::Backup(_) | Action::Restore => [Service::Named].into(),
         Action::Remove => [Service::Web, Service::Edge].into(),
         Action::Prune | Action::Join | Action::Upgrade => [].into(),
-    };
-    Change {
-        // A store has one container, and the other services have several.
-        interrupts: touches.iter().copied().filter(|it| it.is_store()).collect(),
-        touches,
-        before: before.to_vec(),
-        ..Change::default()
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::history::Container;
 use crate::observe;
 use crate::schedule::{Fault, FaultKind, HOSTS, Target};
+use crate::stack::Service;
 use crate::support::cluster::Direction;
 use crate::testbed::Testbed;
 use crate::world::World;
@@ -32,6 +33,26 @@ pub(crate) fn aim(world: &World, faults: &[Fault], running: &[Container]) -> Vec
         }
     }
     strikes
+}
+
+/// Returns the services whose containers the faults kill.
+pub(crate) fn touches(strikes: &[Strike], before: &[Container]) -> BTreeSet<Service> {
+    let is_lethal = |kind| matches!(kind, FaultKind::KillContainers | FaultKind::PowerOff);
+    let is_struck = |host| strikes.iter().any(|it| is_lethal(it.0) && it.1 == host);
+    let struck = before.iter().filter(|container| is_struck(container.host));
+    struck.map(|container| container.service).collect()
+}
+
+/// Returns whether the cluster loses exactly one node, which it must replace if it has a quorum.
+pub(crate) fn calls_for_failover(strikes: &[Strike]) -> bool {
+    use FaultKind::{Deafen, Isolate, KillNode, Mute, PauseNode, PowerOff, Unplug};
+    matches!(
+        strikes,
+        [(
+            Isolate | Mute | Deafen | Unplug | KillNode | PauseNode | PowerOff,
+            _
+        )]
+    )
 }
 
 pub(crate) fn inject(world: &World, strikes: &[Strike]) {

@@ -87,10 +87,12 @@ pub(crate) struct Restore {
     pub(crate) is_acknowledged: bool,
 }
 
-/// A planned change, from its first command until the cluster has converged.
+/// A round, from its start until the cluster has converged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
     pub(crate) span: Span,
+    /// Whether the round had one action and no fault.
+    pub(crate) is_planned: bool,
     /// The services whose containers may be replaced or restarted.
     pub(crate) touches: BTreeSet<Service>,
     /// The services that may lose requests.
@@ -119,6 +121,8 @@ pub(crate) struct Snapshot {
     pub(crate) containers: Vec<Container>,
     /// The hosts that have a fault, and may therefore run containers that the cluster cannot see.
     pub(crate) faulty: BTreeSet<usize>,
+    /// The replicas of `web` that should run on the other hosts, if the fault calls for a failover.
+    pub(crate) failover: Option<usize>,
     /// `None` if a command failed, or warned that the cluster has no quorum.
     pub(crate) status: Option<Status>,
     /// What should be true, unless a fault is in effect.
@@ -220,10 +224,14 @@ impl Span {
 }
 
 impl History {
+    fn planned_changes(&self) -> impl Iterator<Item = &Change> {
+        self.changes.iter().filter(|change| change.is_planned)
+    }
+
     /// Returns the planned changes during which every node was responsive. The cluster cannot tell
     /// a stalled node from a failed one, so the other changes count as faults.
     pub(crate) fn undisturbed_changes(&self) -> impl Iterator<Item = &Change> {
-        self.changes.iter().filter(|change| {
+        self.planned_changes().filter(|change| {
             !self.stalls.iter().any(|(_, stall)| {
                 let end = stall.end + STALL_AFTERMATH;
                 change.span.overlaps(Span { end, ..*stall })
@@ -239,14 +247,15 @@ impl History {
     pub(crate) fn summary(&self) -> String {
         let acknowledged = || self.requests.iter().filter(|it| it.error.is_none());
         format!(
-            "{} commands, {} of {} requests acknowledged ({} writes), {} of {} planned changes \
+            "{} rounds, {} commands, {} of {} requests acknowledged ({} writes), {} of {} planned changes \
              without a stall",
+            self.changes.len(),
             self.commands.len(),
             acknowledged().count(),
             self.requests.len(),
             acknowledged().filter(|it| it.write.is_some()).count(),
             self.undisturbed_changes().count(),
-            self.changes.len(),
+            self.planned_changes().count(),
         )
     }
 

@@ -50,8 +50,6 @@ pub(crate) fn converge(world: &World, steady: Duration) {
         }
         snapshot
     };
-    let is_good =
-        |it: &Snapshot| convergence::deviations(it).is_empty() && status::untruths(it).is_empty();
     let mut good = None;
     world.persist(|| {
         let running = containers(world);
@@ -67,16 +65,23 @@ pub(crate) fn converge(world: &World, steady: Duration) {
 }
 
 /// Waits until a manager without a fault tells the truth, and records the last snapshot.
-pub(crate) fn during_fault(world: &World) {
+pub(crate) fn during_fault(world: &World, expects_failover: bool) {
     let spare = world.intent.lock().stack.spare;
     let faulty = world.faulty.lock().clone();
     let Some(manager) = (0..MANAGERS).find(|it| *it != spare && !faulty.contains(it)) else {
         return;
     };
+    let goal = world.goal();
+    let is_working = |host: &usize| goal.members.contains(host) && !faulty.contains(host);
+    let managers = (0..MANAGERS).filter(|host| goal.members.contains(host));
+    let has_quorum = (0..MANAGERS).filter(is_working).count() * 2 > managers.count();
     let start = Instant::now();
     loop {
-        let snapshot = snapshot(world, manager);
-        if status::untruths(&snapshot).is_empty() || start.elapsed() > PATIENCE {
+        let snapshot = Snapshot {
+            failover: (expects_failover && has_quorum).then_some(goal.replicas),
+            ..snapshot(world, manager)
+        };
+        if is_good(&snapshot) || start.elapsed() > PATIENCE {
             return world.history.lock().snapshots.push(snapshot);
         }
         sleep(Duration::from_secs(2));
@@ -145,6 +150,10 @@ fn leftovers_on(world: &World, host: usize) -> Vec<String> {
     let is_other = |line: &&str| *line != "mounts:" && !line.contains(" - ext4 ");
     left.extend(others.lines().filter(is_other).map(str::to_owned));
     left
+}
+
+fn is_good(snapshot: &Snapshot) -> bool {
+    convergence::deviations(snapshot).is_empty() && status::untruths(snapshot).is_empty()
 }
 
 fn snapshot(world: &World, manager: usize) -> Snapshot {

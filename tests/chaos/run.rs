@@ -51,6 +51,9 @@ pub(crate) fn run(schedule: &Schedule) -> Result<(), String> {
     // A host that is dropped compares its machine with the state at boot, and panics if they differ.
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(world)));
     let outcome = outcome.and(dropped.map_err(|_| "a host is damaged; see above".to_owned()));
+    if outcome.is_ok() {
+        eprintln!("{timeline}");
+    }
     outcome.map_err(|violations| format!("{schedule}\n{timeline}\n{violations}"))
 }
 
@@ -99,14 +102,18 @@ fn play_round(world: &World, round: &Round) -> Result<(), String> {
     for restore in history.restores.iter_mut().filter(is_open) {
         restore.span.end = span.end;
     }
-    if round.is_planned() {
-        history.changes.push(Change {
-            span,
-            plan,
-            after,
-            ..action::allowance(&round.actions[0], &before)
-        });
-    }
+    let mut touches = fault::touches(&strikes, &before);
+    touches.extend((round.actions.iter()).flat_map(|it| action::touches(it, &before)));
+    history.changes.push(Change {
+        span,
+        is_planned: round.is_planned(),
+        // A store has one container, and the other services have several.
+        interrupts: touches.iter().copied().filter(|it| it.is_store()).collect(),
+        touches,
+        plan,
+        before,
+        after,
+    });
     drop(history);
     let unreadable = observe::read_stores(world);
     judge(world).and(unreadable)
@@ -125,7 +132,10 @@ fn act(world: &World, round: &Round, strikes: &[fault::Strike]) -> Option<Plan> 
             sleep(round.outage);
             // Waiting for the truth would turn every short fault into a long one.
             if round.outage > STEADY {
-                observe::during_fault(world);
+                // An update that has failed halfway promises no number of replicas.
+                let is_idle = actions.iter().all(|action| action.is_finished())
+                    && !world.intent.lock().is_in_doubt;
+                observe::during_fault(world, is_idle && fault::calls_for_failover(strikes));
             }
             fault::repair(world, strikes);
         }

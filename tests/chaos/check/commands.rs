@@ -33,6 +33,7 @@ mod tests {
         check(&History {
             changes: vec![Change {
                 span: span(0, 10),
+                is_planned: true,
                 ..Change::default()
             }],
             commands: vec![Command {

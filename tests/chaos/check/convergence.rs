@@ -1,5 +1,5 @@
-//! Checks that the cluster reaches the user's goal once the faults are repaired, and that no store
-//! ever runs twice.
+//! Checks that the cluster reaches the user's goal once the faults are repaired. During a fault, it
+//! must replace the stateless containers of a lost node, and must not run a store twice.
 
 use crate::history::{Container, Goal, History, Snapshot, Status};
 use crate::schedule::MANAGERS;
@@ -11,9 +11,7 @@ pub(super) fn check(history: &History) -> Vec<String> {
 
 pub(crate) fn deviations(snapshot: &Snapshot) -> Vec<String> {
     let Some(goal) = &snapshot.goal else {
-        let count = |store| hosts_of(&snapshot.containers, store).len();
-        let doubled = Service::stores().filter(|store| count(*store) > 1);
-        return doubled.map(|it| format!("{it} runs twice")).collect();
+        return during_fault(snapshot);
     };
     let mut deviations = of_containers(goal, &snapshot.containers);
     match &snapshot.status {
@@ -46,6 +44,21 @@ pub(crate) fn of_containers(goal: &Goal, containers: &[Container]) -> Vec<String
         if let Some(container) = containers.iter().find(is_outdated) {
             deviations.push(format!("{container:?} should have version {version}"));
         }
+    }
+    deviations
+}
+
+fn during_fault(snapshot: &Snapshot) -> Vec<String> {
+    let hosts = |service| hosts_of(&snapshot.containers, service);
+    let doubled = Service::stores().filter(|store| hosts(*store).len() > 1);
+    let mut deviations: Vec<String> = doubled.map(|it| format!("{it} runs twice")).collect();
+    let mut working = hosts(Service::Web);
+    working.retain(|host| !snapshot.faulty.contains(host));
+    if snapshot
+        .failover
+        .is_some_and(|replicas| working.len() < replicas)
+    {
+        deviations.push(format!("web has not failed over: it runs on {working:?}"));
     }
     deviations
 }
@@ -147,6 +160,17 @@ mod tests {
             &["node0 Down"],
         );
         check_with(|it| it.status = None, &["no status"]);
+    }
+
+    #[test]
+    fn the_replicas_of_a_lost_node_start_elsewhere() {
+        let lose = |host| {
+            move |it: &mut Snapshot| {
+                (it.goal, it.failover, it.faulty) = (None, Some(1), [host].into());
+            }
+        };
+        check_with(lose(1), &[]);
+        check_with(lose(0), &["has not failed over"]);
     }
 
     #[test]

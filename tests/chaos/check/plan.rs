@@ -92,6 +92,7 @@ mod tests {
         let mut history = History::default();
         history.changes.push(Change {
             span: span(0, 10),
+            is_planned: true,
             plan: Some(Plan {
                 services: services.into(),
             }),

@@ -1,4 +1,7 @@
 //! Checks that a planned change loses no request, and leaves unrelated containers running.
+//!
+//! A store cannot move, so nothing is gained by stopping it. It must keep running through unplanned
+//! rounds as well, unless they touch it.
 
 use crate::history::{Change, History, Request};
 use crate::stack::Service;
@@ -11,12 +14,21 @@ pub(super) fn check(history: &History) -> Vec<String> {
                 violations.extend(lost_requests(history, change, service));
             }
         }
-        let bystanders = (change.before.iter()).filter(|it| !change.touches.contains(&it.service));
-        for stopped in bystanders.filter(|it| !change.after.contains(it)) {
-            violations.push(format!("the change {} stopped {stopped:?}", change.span));
-        }
+        violations.extend(stopped_bystanders(change, |service| !service.is_store()));
+    }
+    for change in &history.changes {
+        violations.extend(stopped_bystanders(change, Service::is_store));
     }
     violations
+}
+
+fn stopped_bystanders(change: &Change, is_checked: fn(Service) -> bool) -> Vec<String> {
+    let is_bystander = |service| is_checked(service) && !change.touches.contains(&service);
+    let stopped =
+        (change.before.iter()).filter(|it| is_bystander(it.service) && !change.after.contains(it));
+    stopped
+        .map(|it| format!("the round {} stopped {it:?}", change.span))
+        .collect()
 }
 
 /// Describes the failed requests that were sent during a change, if there are any.
@@ -48,6 +60,7 @@ mod tests {
         History {
             changes: vec![Change {
                 span: span(100, 110),
+                is_planned: true,
                 touches: [Bind].into(),
                 interrupts: [Bind].into(),
                 plan: None,
@@ -75,6 +88,16 @@ mod tests {
         expect(&check(&history), &["1 requests were lost"]);
         history.stalls.push((1, span(95, 98)));
         expect(&check(&history), &[]);
+    }
+
+    #[test]
+    fn a_fault_may_move_a_stateless_container_but_not_restart_a_store() {
+        let mut history = history();
+        let change = &mut history.changes[0];
+        change.is_planned = false;
+        change.touches.clear();
+        change.after[0].host = 1;
+        expect(&check(&history), &["stopped Container { service: Bind"]);
     }
 
     #[test]
