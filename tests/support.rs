@@ -667,7 +667,8 @@ pub(crate) fn eventually<T>(what: &str, check: impl FnMut() -> Result<T, String>
     }
 }
 
-fn try_until<T>(
+/// Retries until the check succeeds or the deadline has passed, and returns the last result.
+pub(crate) fn try_until<T>(
     deadline: Instant,
     mut check: impl FnMut() -> Result<T, String>,
 ) -> Result<T, String> {

@@ -3,7 +3,7 @@
 //! A [`Case`] consists of a service with the attribute, a way to observe it, and the expected
 //! result. The cases of one topic are deployed together as one stack. Attributes that
 //! `docs/reference/compose.md` lists as supported but that no test covers are listed in [`proof`]; that list
-//! may only shrink.
+//! may only shrink. Attributes with a fixed set of values are run with each of them in [`values`].
 
 mod files;
 mod identity;
@@ -12,6 +12,7 @@ mod limits;
 mod network;
 mod proof;
 mod updates;
+mod values;
 
 use crate::support::Host;
 
@@ -51,23 +52,29 @@ const PROJECT: &str = "attr";
 fn file(top: &str, cases: &[Case]) -> String {
     let mut text = "services:\n".to_owned();
     for (number, case) in cases.iter().enumerate() {
-        text.push_str(&format!("  s{number}:\n"));
-        let has = |key: &str| case.yaml.lines().any(|line| line.starts_with(key));
-        if !has("image:") {
-            text.push_str("    image: busybox:1.35\n");
-        }
-        if !has("command:") && !has("entrypoint:") {
-            text.push_str("    command: sleep 1000000\n    init: true\n");
-        }
-        // There is no need to wait for a program that ignores SIGTERM.
-        if !has("stop_grace_period:") {
-            text.push_str("    stop_grace_period: 1s\n");
-        }
-        for line in case.yaml.lines() {
-            text.push_str(&format!("    {line}\n"));
-        }
+        text.push_str(&service(&format!("s{number}"), case.yaml));
     }
     text + top
+}
+
+/// Returns an entry of `services:` with this body.
+fn service(name: &str, yaml: &str) -> String {
+    let mut text = format!("  {name}:\n");
+    let has = |key: &str| yaml.lines().any(|line| line.starts_with(key));
+    if !has("image:") {
+        text.push_str("    image: busybox:1.35\n");
+    }
+    if !has("command:") && !has("entrypoint:") {
+        text.push_str("    command: sleep 1000000\n    init: true\n");
+    }
+    // There is no need to wait for a program that ignores SIGTERM.
+    if !has("stop_grace_period:") {
+        text.push_str("    stop_grace_period: 1s\n");
+    }
+    for line in yaml.lines() {
+        text.push_str(&format!("    {line}\n"));
+    }
+    text
 }
 
 /// Brings all cases up, checks each, and takes them down.
@@ -75,6 +82,7 @@ fn file(top: &str, cases: &[Case]) -> String {
 fn check(host: &Host, top: &str, cases: &[Case]) {
     let text = file(top, cases);
     host.compose(PROJECT, &text, "up -d --wait").succeeds();
+    host.is_undamaged();
     let mut wrong = String::new();
     for (number, case) in cases.iter().enumerate() {
         let seen = see(host, &format!("s{number}"), &case.look);

@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::support::{Host, eventually};
 
-fn remapping_host() -> Host {
+pub(super) fn remapping_host() -> Host {
     let mut host = Host::bare();
     let settings = host.path("agent.yaml");
     fs::write(&settings, "userns-remap: default\n").unwrap();

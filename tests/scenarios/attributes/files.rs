@@ -92,23 +92,6 @@ pub(super) const CASES: &[Case] = &[
         expected: "written",
     },
     Case {
-        proves: &["volumes.bind.propagation"],
-        yaml: "volumes: [{type: bind, source: ./made, target: /b, bind: {propagation: rslave}}]",
-        look: Inside("grep ' /b ' /proc/self/mountinfo | grep -cE '(master|propagate_from):|^'"),
-        expected: "1",
-    },
-    Case {
-        proves: &["volumes.bind.recursive"],
-        yaml: "volumes: [{type: bind, source: ./outer, target: /b, bind: {recursive: disabled}}, \
-               {type: bind, source: ./outer, target: /c, read_only: true, bind: {recursive: readonly}}, \
-               {type: bind, source: ./outer, target: /d, read_only: true, bind: {recursive: writable}}]",
-        look: Inside(
-            "ls /b/inner; ls /c/inner; touch /c/inner/x 2>/dev/null || echo refused; \
-             touch /d/x 2>/dev/null || echo refused; touch /d/inner/below && echo written",
-        ),
-        expected: "below\nrefused\nrefused\nwritten",
-    },
-    Case {
         proves: &["volumes.tmpfs", "volumes.tmpfs.size", "volumes.tmpfs.mode"],
         yaml: "volumes: [{type: tmpfs, target: /t, tmpfs: {size: 1m, mode: 0o700}}]",
         look: Inside("stat -c %a /t; df -k /t | tail -n1 | awk '{print $2}'"),
@@ -125,7 +108,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         proves: &["volumes_from"],
-        yaml: "volumes_from: ['s13:ro']\nvolumes: [/own]",
+        yaml: "volumes_from: ['s11:ro']\nvolumes: [/own]",
         look: Inside(
             "cat /shared/text /kept/text; touch /shared/x 2>/dev/null || echo refused; touch /own/x && echo own",
         ),
@@ -223,14 +206,6 @@ fn mount_attributes_take_effect() {
     let beside = host.project(PROJECT, "");
     fs::write(beside.with_file_name("secret.txt"), "secret\n").unwrap();
     fs::write(beside.with_file_name("slot.txt"), "{{.Task.Slot}}\n").unwrap();
-    let outer = beside.with_file_name("outer");
-    let inner = outer.join("inner");
-    fs::create_dir_all(&inner).unwrap();
-    host.shell(&format!(
-        "mount -t tmpfs none {0} && touch {0}/below",
-        inner.display()
-    ))
-    .succeeds();
     check(&host, SECTIONS, CASES);
     host.wharfie("volume rm kept").succeeds();
     for kind in ["secret", "config"] {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::Look::{Host as OnHost, Inside, Inspect};
+use super::Look::{Inside, Inspect};
 use super::{Case, PROJECT, check};
 use crate::support::Host;
 
@@ -18,12 +18,6 @@ pub(super) const CASES: &[Case] = &[
         yaml: "entrypoint: [sleep, '888888']",
         look: Inside("tr '\\0' ' ' </proc/1/cmdline"),
         expected: "sleep 888888",
-    },
-    Case {
-        proves: &["init"],
-        yaml: "init: true\ncommand: sleep 1000000",
-        look: Inside("[ $(cat /proc/1/comm) != sleep ] && pidof sleep >/dev/null && echo init"),
-        expected: "init",
     },
     Case {
         proves: &["user", "group_add"],
@@ -78,50 +72,6 @@ pub(super) const CASES: &[Case] = &[
         yaml: "annotations: {org.example: yes}",
         look: Inspect("/HostConfig/Annotations/org.example"),
         expected: "yes",
-    },
-    Case {
-        proves: &["tty"],
-        yaml: "tty: true",
-        look: Inside("readlink /proc/$(pidof sleep)/fd/1 | grep -cE '/dev/(console|pts)'"),
-        expected: "1",
-    },
-    Case {
-        proves: &["stdin_open"],
-        yaml: "stdin_open: true",
-        look: Inside("readlink /proc/$(pidof sleep)/fd/0 | grep -c -e pipe -e socket"),
-        expected: "1",
-    },
-    Case {
-        proves: &["ipc"],
-        yaml: "ipc: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/ipc) = $(readlink /proc/self/ns/ipc) ] && echo same",
-        ),
-        expected: "same",
-    },
-    Case {
-        proves: &["pid"],
-        yaml: "pid: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/pid) = $(readlink /proc/self/ns/pid) ] && echo same",
-        ),
-        expected: "same",
-    },
-    Case {
-        proves: &["uts"],
-        yaml: "uts: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/uts) = $(readlink /proc/self/ns/uts) ] && echo same",
-        ),
-        expected: "same",
-    },
-    Case {
-        proves: &["userns_mode"],
-        yaml: "userns_mode: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/user) = $(readlink /proc/self/ns/user) ] && echo same",
-        ),
-        expected: "same",
     },
     Case {
         proves: &["container_name"],

@@ -67,14 +67,8 @@ pub(super) const CASES: &[Case] = &[
         expected: "two",
     },
     Case {
-        proves: &["pull_policy"],
-        yaml: "pull_policy: never",
-        look: Inside("echo runs"),
-        expected: "runs",
-    },
-    Case {
-        proves: &["attach", "profiles"],
-        yaml: "attach: false\nprofiles: ['on']",
+        proves: &["profiles"],
+        yaml: "profiles: ['on']",
         look: Inside("echo runs"),
         expected: "runs",
     },

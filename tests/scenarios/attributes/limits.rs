@@ -117,23 +117,10 @@ pub(super) const CASES: &[Case] = &[
         expected: "300",
     },
     Case {
-        proves: &["oom_kill_disable"],
-        yaml: "oom_kill_disable: true\nmem_limit: 64m",
-        // cgroup v2 has no such file.
-        look: Inside("{ v1 memory/memory.oom_control || echo oom_kill_disable 1; } | head -n1"),
-        expected: "oom_kill_disable 1",
-    },
-    Case {
         proves: &["cap_add", "cap_drop"],
         yaml: "cap_drop: [ALL]\ncap_add: [CAP_CHOWN, kill]",
         look: Inside("grep CapEff /proc/1/status | cut -f2"),
         expected: "0000000000000021",
-    },
-    Case {
-        proves: &["privileged"],
-        yaml: "privileged: true",
-        look: Inside("mkdir /m && mount -t tmpfs none /m && echo mounted"),
-        expected: "mounted",
     },
     Case {
         proves: &["security_opt"],
@@ -167,14 +154,6 @@ pub(super) const CASES: &[Case] = &[
         yaml: "device_cgroup_rules: ['c 10:237 r']",
         look: Inside("mknod /tmp/l c 10 237 && (exec 3</tmp/l) && echo read"),
         expected: "read",
-    },
-    Case {
-        proves: &["cgroup"],
-        yaml: "cgroup: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/cgroup) = $(readlink /proc/self/ns/cgroup) ] && echo same",
-        ),
-        expected: "same",
     },
 ];
 

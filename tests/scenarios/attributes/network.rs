@@ -16,8 +16,6 @@ networks:
     ipam:
       driver: default
       config: [{subnet: 10.71.0.0/24, gateway: 10.71.0.200, ip_range: 10.71.0.128/26, aux_addresses: {router: 10.71.0.129}}]
-  back: {internal: true}
-  six: {enable_ipv4: false, enable_ipv6: true, ipam: {config: [{subnet: 'fd00:71:6::/64'}]}}
   both: {enable_ipv6: true, ipam: {config: [{subnet: 10.73.0.0/24}, {subnet: 'fd00:71::/64', gateway: 'fd00:71::c8'}]}}
   kept: {external: true}
 ";
@@ -91,12 +89,6 @@ pub(super) const CASES: &[Case] = &[
         expected: "10.71.0.200 eth1",
     },
     Case {
-        proves: &["networks.*.internal"],
-        yaml: "networks: [back]",
-        look: Inside("ip route | grep -c default"),
-        expected: "0",
-    },
-    Case {
         proves: &["networks.*.external"],
         yaml: "networks: [kept]",
         look: Inspect("/NetworkSettings/Networks/kept/IPPrefixLen"),
@@ -119,14 +111,6 @@ pub(super) const CASES: &[Case] = &[
         yaml: "network_mode: none",
         look: Inside("ls /sys/class/net"),
         expected: "lo",
-    },
-    Case {
-        proves: &["network_mode"],
-        yaml: "network_mode: host",
-        look: OnHost(
-            "[ $(readlink /proc/$PID/ns/net) = $(readlink /proc/self/ns/net) ] && echo same",
-        ),
-        expected: "same",
     },
     Case {
         proves: &["network_mode"],
@@ -163,14 +147,6 @@ pub(super) const CASES: &[Case] = &[
         expected: "hello",
     },
     Case {
-        proves: &["deploy.endpoint_mode"],
-        yaml: "deploy: {endpoint_mode: dnsrr, replicas: 2}",
-        look: Inside(
-            "nslookup -type=a s19 | awk '/^Name/ {n=1} n && /^Address/' | sort -u | wc -l",
-        ),
-        expected: "2",
-    },
-    Case {
         proves: &["expose"],
         yaml: "expose: ['90', '91/udp']",
         look: Inspect("/Config/ExposedPorts"),
@@ -189,14 +165,6 @@ pub(super) const CASES: &[Case] = &[
         yaml: "networks: {both: {ipv6_address: 'fd00:71::a'}}",
         look: Inspect("/NetworkSettings/Networks/attr_both/GlobalIPv6Address"),
         expected: "fd00:71::a",
-    },
-    Case {
-        proves: &["networks.*.enable_ipv4"],
-        yaml: "networks: [six]",
-        look: Inside(
-            "ip -4 -o addr show eth0 | wc -l; ip -6 -o addr show eth0 scope global | wc -l",
-        ),
-        expected: "0\n1",
     },
     Case {
         proves: &["networks.*.link_local_ips"],

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{files, identity, life, limits, network, updates};
+use super::{files, identity, life, limits, network, updates, values};
 use crate::support::root;
 
 const PAGE: &str = include_str!("../../../docs/reference/compose.md");
@@ -22,12 +22,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("build.extra_hosts", "tests/scenarios/build.rs"),
     ("build.labels", "tests/scenarios/build.rs"),
     ("build.network", "tests/scenarios/build.rs"),
-    ("build.no_cache", "tests/scenarios/build.rs"),
     ("build.no_cache_filter", "tests/scenarios/build.rs"),
     ("build.platforms", "tests/scenarios/build.rs"),
-    ("build.privileged", "tests/scenarios/build.rs"),
     ("build.provenance", "tests/scenarios/build_outputs.rs"),
-    ("build.pull", "tests/scenarios/build.rs"),
     ("build.sbom", "tests/scenarios/build_outputs.rs"),
     ("build.secrets", "tests/scenarios/build.rs"),
     ("build.secrets.source", "tests/scenarios/build.rs"),
@@ -45,37 +42,30 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("develop.watch.exec", "tests/scenarios/watch.rs"),
     ("develop.watch.exec.command", "tests/scenarios/watch.rs"),
     ("develop.watch.exec.environment", "tests/scenarios/watch.rs"),
-    ("develop.watch.exec.privileged", "tests/scenarios/watch.rs"),
     ("develop.watch.exec.user", "tests/scenarios/watch.rs"),
     ("develop.watch.exec.working_dir", "tests/scenarios/watch.rs"),
     ("develop.watch.ignore", "tests/scenarios/watch.rs"),
     ("develop.watch.include", "tests/scenarios/watch.rs"),
-    ("develop.watch.initial_sync", "tests/scenarios/watch.rs"),
     ("develop.watch.path", "tests/scenarios/watch.rs"),
     ("develop.watch.target", "tests/scenarios/watch.rs"),
     (
         "pull_refresh_after",
         "scheduler/crates/compose/src/tests/model.rs",
     ),
-    ("use_api_socket", "tests/scenarios/engine_api.rs"),
     ("post_start", "tests/scenarios/hooks.rs"),
     ("post_start.command", "tests/scenarios/hooks.rs"),
     ("post_start.environment", "tests/scenarios/hooks.rs"),
-    ("post_start.privileged", "tests/scenarios/hooks.rs"),
     ("post_start.user", "tests/scenarios/hooks.rs"),
     ("post_start.working_dir", "tests/scenarios/hooks.rs"),
     ("pre_start", "tests/scenarios/hooks.rs"),
     ("pre_start.command", "tests/scenarios/hooks.rs"),
     ("pre_start.environment", "tests/scenarios/hooks.rs"),
     ("pre_start.image", "tests/scenarios/hooks.rs"),
-    ("pre_start.per_replica", "tests/scenarios/hooks.rs"),
-    ("pre_start.privileged", "tests/scenarios/hooks.rs"),
     ("pre_start.user", "tests/scenarios/hooks.rs"),
     ("pre_start.working_dir", "tests/scenarios/hooks.rs"),
     ("pre_stop", "tests/scenarios/hooks.rs"),
     ("pre_stop.command", "tests/scenarios/hooks.rs"),
     ("pre_stop.environment", "tests/scenarios/hooks.rs"),
-    ("pre_stop.privileged", "tests/scenarios/hooks.rs"),
     ("pre_stop.user", "tests/scenarios/hooks.rs"),
     ("pre_stop.working_dir", "tests/scenarios/hooks.rs"),
     ("deploy.placement", "tests/scenarios/spread.rs"),
@@ -157,6 +147,7 @@ fn proved() -> BTreeSet<String> {
     let of_others = others.into_iter().flatten();
     of_cases
         .chain(of_others)
+        .chain(values::choices().map(|choice| &choice.attribute))
         .map(|it| (*it).to_owned())
         .collect()
 }

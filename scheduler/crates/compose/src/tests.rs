@@ -14,6 +14,7 @@ mod model;
 mod page;
 mod property;
 mod selection;
+mod values;
 mod variables;
 
 use std::collections::BTreeMap;

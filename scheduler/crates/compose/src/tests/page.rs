@@ -9,12 +9,20 @@ const PAGE: &str = include_str!("../../../../../docs/reference/compose.md");
 
 /// Returns the status of every attribute in the schema, by path.
 fn schema_statuses() -> BTreeMap<String, &'static str> {
-    let mut statuses = BTreeMap::new();
-    walk(&FILE, "", &mut statuses);
-    statuses
+    let attributes = attributes().into_iter();
+    attributes
+        .map(|(path, attribute)| (path.clone(), status_of(&path, attribute)))
+        .collect()
 }
 
-fn walk(schema: &'static Schema, path: &str, statuses: &mut BTreeMap<String, &'static str>) {
+/// Returns every attribute that has a row, by path.
+pub(super) fn attributes() -> BTreeMap<String, &'static Attribute> {
+    let mut found = BTreeMap::new();
+    walk(&FILE, "", &mut found);
+    found
+}
+
+fn walk(schema: &'static Schema, path: &str, found: &mut BTreeMap<String, &'static Attribute>) {
     match schema {
         Schema::Object(attributes) => {
             for attribute in *attributes {
@@ -22,22 +30,21 @@ fn walk(schema: &'static Schema, path: &str, statuses: &mut BTreeMap<String, &'s
                     "" => attribute.name.to_owned(),
                     path => format!("{path}.{}", attribute.name),
                 };
-                let status = status_of(&path, attribute);
-                statuses.insert(path.clone(), status);
+                found.insert(path.clone(), attribute);
                 // Attributes below an unsupported one have no rows.
-                if status == "yes" {
-                    walk(attribute.schema, &path, statuses);
+                if status_of(&path, attribute) == "yes" {
+                    walk(attribute.schema, &path, found);
                 }
             }
         }
-        Schema::Map(item) => walk(item, &format!("{path}.*"), statuses),
-        Schema::List { item, .. } => walk(item, path, statuses),
+        Schema::Map(item) => walk(item, &format!("{path}.*"), found),
+        Schema::List { item, .. } => walk(item, path, found),
         Schema::ShortSyntax(ShortSyntax { long, .. }) | Schema::CustomMerge(_, long) => {
-            walk(long, path, statuses);
+            walk(long, path, found);
         }
         Schema::Either(scalar, mapping) => {
-            walk(scalar, path, statuses);
-            walk(mapping, path, statuses);
+            walk(scalar, path, found);
+            walk(mapping, path, found);
         }
         _ => {}
     }
