@@ -232,6 +232,16 @@ fn a_directory_in_an_added_archive_replaces_a_link() {
     assert_eq!(output(&host, "find /o -type f"), "/o/lib/f\n");
 }
 
+/// Source: the BuildKit in dockerd 20.10.
+#[test]
+fn a_file_in_an_added_archive_replaces_a_directory() {
+    let host = Host::new();
+    in_context(&host, "echo new >f; ln -s f l; tar -cf a.tar f l");
+    let steps = "RUN mkdir -p /o/f/old /o/l\nADD a.tar /o/";
+    build(&host, "", &format!("FROM busybox:1.35\n{steps}\n")).succeeds();
+    assert_eq!(output(&host, "cat /o/l"), "new\n");
+}
+
 #[test]
 fn new_directories_inherit_the_group_of_a_setgid_directory() {
     let host = Host::new();

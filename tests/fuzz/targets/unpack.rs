@@ -31,7 +31,7 @@ fn check(input: &[u8]) {
     let add = UnpackOptions {
         changes_directories: true,
         sets_layer_xattrs: true,
-        replaces_files: true,
+        replaces_any_type: true,
         ..UnpackOptions::default()
     };
     for options in [UnpackOptions::default(), add] {

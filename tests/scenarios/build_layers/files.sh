@@ -21,6 +21,7 @@ chown -h 5 file dir link pipe device
 chgrp -h 6 file dir link pipe device
 chown -R 5:6 .
 chmod 1710 file dir pipe device
+chmod 6751 file dir pipe device
 /tools/touch -h -d @9 file dir link pipe device
 /tools/touch -h -d @5.25 file dir link pipe device
 /tools/touch -h -d @-2.25 file dir link pipe device

@@ -11,6 +11,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 
+use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{
     FileStat, Mode, SFlag, UtimensatFlags, fchmod, fstatat, futimens, makedev, mkdirat, mknodat,
@@ -25,6 +26,10 @@ use wharfie_sys::xattrs::{self, Xattrs, if_supported};
 use xattr::FileExt as _;
 
 use super::tarball::TarEntry;
+use super::walk;
+
+/// Removing a tree takes a stack frame and a file descriptor per level. No layer is nested this deeply.
+const MAX_REMOVED_DEPTH: usize = 512;
 
 /// The mode of a file or device node until it has its owner.
 pub const PRIVATE: Mode = Mode::from_bits_truncate(0o600);
@@ -80,6 +85,24 @@ impl<'a> Child<'a> {
     /// Removes any file except a directory.
     pub fn unlink(self) -> nix::Result<()> {
         unlinkat(self.parent, self.name, UnlinkatFlags::NoRemoveDir)
+    }
+
+    /// Removes a directory with its content. Fails with `ELOOP` if it is nested too deeply.
+    pub fn remove_directory(self) -> nix::Result<()> {
+        self.remove_levels(MAX_REMOVED_DEPTH)
+    }
+
+    fn remove_levels(self, levels: usize) -> nix::Result<()> {
+        let below = levels.checked_sub(1).ok_or(Errno::ELOOP)?;
+        let directory = self.open_directory()?;
+        for name in walk::names(self.open_directory()?)? {
+            let inner = Child::new(&directory, name.as_bytes());
+            match inner.unlink() {
+                Err(Errno::EISDIR | Errno::EPERM) => inner.remove_levels(below)?,
+                other => other?,
+            }
+        }
+        unlinkat(self.parent, self.name, UnlinkatFlags::RemoveDir)
     }
 
     pub fn create_directory(self) -> nix::Result<OwnedFd> {
@@ -195,8 +218,6 @@ pub fn components(name: &[u8]) -> Option<Vec<&[u8]>> {
 mod tests {
     use std::fs;
     use std::os::unix::fs::MetadataExt as _;
-
-    use nix::errno::Errno;
 
     use super::*;
 

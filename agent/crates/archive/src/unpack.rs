@@ -1,8 +1,8 @@
 //! Unpacks a tar archive into a directory in a container.
 //!
 //! Never writes through a link: the kernel resolves parent directories beneath the container's
-//! root, the last component of a name is never followed, and an existing file is unlinked first. A
-//! directory never replaces another kind of file, or vice versa.
+//! root, the last component of a name is never followed, and an existing file is unlinked first. By
+//! default, a directory never replaces another kind of file, or vice versa.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -150,8 +150,9 @@ pub struct UnpackOptions {
     /// Whether the extended attributes that image layers carry are set. Otherwise only capabilities
     /// are.
     pub sets_layer_xattrs: bool,
-    /// Whether a directory replaces a file or a link, as in archives extracted by `ADD`.
-    pub replaces_files: bool,
+    /// Whether a directory and another kind of file replace each other, as in archives extracted by
+    /// `ADD`. The root must have no mounts.
+    pub replaces_any_type: bool,
 }
 
 /// Unpacks an archive from [`pack_exactly`](super::pack::pack_exactly), or any other archive, into
@@ -163,7 +164,7 @@ pub fn unpack_exactly(root: &Root, archive: impl Archive) -> Result<(), UnpackEr
         is_exact: true,
         sets_own_time: true,
         sets_layer_xattrs: false,
-        replaces_files: false,
+        replaces_any_type: false,
     };
     unpack_with(root, &ContainerPath::new("/"), archive, options)
 }
@@ -282,7 +283,7 @@ fn unpack_entry(
         TarKind::Directory if exists => child.open_directory().and_then(|old| set_metadata(&old)),
         TarKind::Directory => child.create_directory().and_then(|new| set_metadata(&new)),
         TarKind::File { .. } => {
-            let mut file = create_file(child, entry)?;
+            let mut file = create_file(child, entry, options)?;
             content
                 .copy_content(&mut file)
                 .map_err(|source| UnpackError::Write {
@@ -352,8 +353,12 @@ fn remove_existing(
     };
     match (file_type(&stat), &entry.kind) {
         (SFlag::S_IFDIR, TarKind::Directory) => Ok(Existing::Directory),
+        (SFlag::S_IFDIR, _) if options.replaces_any_type => {
+            (child.remove_directory()).map_err(|error| write_error(entry, error))?;
+            Ok(Existing::Nothing)
+        }
         (SFlag::S_IFDIR, _) => refuse("cannot overwrite a directory with a non-directory"),
-        (_, TarKind::Directory) if !options.replaces_files => {
+        (_, TarKind::Directory) if !options.replaces_any_type => {
             refuse("cannot overwrite a non-directory with a directory")
         }
         _ if is_mount_point(child) => {
@@ -377,10 +382,14 @@ fn is_mount_point(child: Child<'_>) -> bool {
 
 /// Creates a regular file. Most files are new, so it only checks for an existing file if creation
 /// fails.
-fn create_file(child: Child<'_>, entry: &TarEntry) -> Result<File, UnpackError> {
+fn create_file(
+    child: Child<'_>,
+    entry: &TarEntry,
+    options: UnpackOptions,
+) -> Result<File, UnpackError> {
     let created = match child.create_file() {
         Err(Errno::EEXIST) => {
-            remove_existing(child, entry, UnpackOptions::default())?;
+            remove_existing(child, entry, options)?;
             child.create_file()
         }
         created => created,

@@ -414,7 +414,7 @@ async fn unpack_archive(
         Tarball::new(reader),
         UnpackOptions {
             owner,
-            replaces_files: true,
+            replaces_any_type: true,
             ..UnpackOptions::default()
         },
     );

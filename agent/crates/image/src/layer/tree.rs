@@ -12,12 +12,10 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, ResolveFlag};
 use nix::sys::stat::{self, FileStat, Mode, SFlag};
 use nix::sys::time::TimeSpec;
-use nix::unistd::{self, UnlinkatFlags};
 use wharfie_archive::create::{self, Child, InvalidOwner, PRIVATE, Properties};
 use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
 use wharfie_archive::tarball::{TarEntry, TarKind, Tarball};
-use wharfie_archive::walk;
 use wharfie_sys::namespace::in_user_namespace;
 use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{belongs_to_layer, overlay_opaque};
@@ -200,7 +198,7 @@ impl Tree {
             TarKind::HardLink { target } => self.hard_link(child, target, entry),
             TarKind::Symlink { target } => {
                 child.create_symlink(target).map_err(failed)?;
-                set_node_metadata(child, entry)
+                set_node_metadata(child, entry).map(drop)
             }
             TarKind::Fifo => create_node(child, SFlag::S_IFIFO, (0, 0), entry),
             TarKind::CharDevice { major: 0, minor: 0 } => Err(LayerError::entry(
@@ -320,7 +318,7 @@ fn clear_path(child: Child<'_>, entry: &TarEntry) -> Result<Existing, Errno> {
     };
     match file_type(&stat) {
         SFlag::S_IFDIR if entry.kind == TarKind::Directory => return Ok(Existing::Directory),
-        SFlag::S_IFDIR => remove_directory(child)?,
+        SFlag::S_IFDIR => child.remove_directory()?,
         _ => child.unlink()?,
     }
     Ok(if is_whiteout(&stat) {
@@ -332,19 +330,6 @@ fn clear_path(child: Child<'_>, entry: &TarEntry) -> Result<Existing, Errno> {
 
 fn is_whiteout(stat: &FileStat) -> bool {
     file_type(stat) == SFlag::S_IFCHR && stat.st_rdev == 0
-}
-
-/// Removes a directory with its content. The recursion is bounded by [`MAX_DEPTH`].
-fn remove_directory(child: Child<'_>) -> Result<(), Errno> {
-    let directory = child.open_directory()?;
-    for name in walk::names(child.open_directory()?)? {
-        let inner = Child::new(&directory, name.as_bytes());
-        match inner.unlink() {
-            Err(Errno::EISDIR | Errno::EPERM) => remove_directory(inner)?,
-            other => other?,
-        }
-    }
-    unistd::unlinkat(child.parent, child.name, UnlinkatFlags::RemoveDir)
 }
 
 fn create_directory(
@@ -387,21 +372,22 @@ fn create_node(
         Err(Errno::EPERM) if in_user_namespace() => return Ok(()),
         result => result.map_err(failed)?,
     }
-    let properties = properties(entry)?;
-    child.set_owner(&properties).map_err(failed)?;
+    // The mode comes last, because setting the owner clears the setuid and setgid bits.
+    let mode = set_node_metadata(child, entry)?.mode;
     // Safe to follow: this function has just created the node, in a directory that no other process can reach.
     let flags = stat::FchmodatFlags::FollowSymlink;
-    stat::fchmodat(child.parent, child.name, properties.mode, flags).map_err(failed)?;
-    set_node_metadata(child, entry)
+    stat::fchmodat(child.parent, child.name, mode, flags).map_err(failed)
 }
 
-/// Sets the metadata of links and device nodes, which cannot be opened.
-fn set_node_metadata(child: Child<'_>, entry: &TarEntry) -> Result<(), LayerError> {
+/// Sets the owner, the extended attributes and the times of a link or a device node, which cannot be
+/// opened. Returns the entry's properties.
+fn set_node_metadata(child: Child<'_>, entry: &TarEntry) -> Result<Properties, LayerError> {
     let failed = |error: Errno| LayerError::unpack(&entry.name, error);
     let properties = properties(entry)?;
     child.set_owner(&properties).map_err(failed)?;
     (child.set_xattrs(&entry.xattrs)).map_err(|error| LayerError::unpack(&entry.name, error))?;
-    child.set_times(&properties).map_err(failed)
+    child.set_times(&properties).map_err(failed)?;
+    Ok(properties)
 }
 
 /// Sets the owner, the mode and the extended attributes of an open file. Returns the entry's properties.
