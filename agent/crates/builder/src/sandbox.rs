@@ -151,7 +151,7 @@ impl Sandboxes {
             warn!(%error, "cannot remove the secrets of a build step");
         }
         if let Err(error) = self.containers.remove(id).await {
-            warn!(%error, "cannot remove the container of a build step");
+            warn!(error = %ErrorChain(&error), "cannot remove the container of a build step");
         }
     }
 
