@@ -158,6 +158,15 @@ fn a_container_in_the_background_is_managed_by_its_name() {
 }
 
 #[test]
+fn a_privileged_container_also_has_the_devices_that_it_names() {
+    let host = Host::new();
+    let devices = "--device /dev/zero:/dev/other --device /dev/zero:/dev/kmsg --device /dev/none";
+    let show = "stat -c %t:%T /dev/other /dev/kmsg";
+    let line = format!("run --rm --privileged {devices} busybox:1.35 {show}");
+    assert_eq!(container(&host, &line).succeeds().stdout, "1:5\n1:5\n");
+}
+
+#[test]
 fn an_image_that_the_node_lacks_is_pulled() {
     let host = Host::new();
     let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");

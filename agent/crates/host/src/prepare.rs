@@ -684,13 +684,18 @@ async fn bind_source(
 
 fn devices(run: &Run, vendor: &ContainerEdits) -> Result<Vec<device::GrantedDevice>, OpError> {
     let spec = &run.task.spec;
-    if spec.privileged {
-        return device::host_devices().map_err(OpError::from);
-    }
     let mut granted = Vec::new();
     let nodes: Vec<Device> = vendor.device_nodes.iter().map(vendor_node).collect();
     for device in spec.devices.iter().chain(&nodes) {
-        granted.extend(device::resolve(device)?);
+        // A privileged container has the device at its own path anyway, or starts without it.
+        let is_renamed = !device.target.is_empty() && device.target != device.source;
+        if is_renamed || !spec.privileged {
+            granted.extend(device::resolve(device)?);
+        }
+    }
+    if spec.privileged {
+        // Of two nodes with the same path, the first is created.
+        granted.extend(device::host_devices()?);
     }
     Ok(granted)
 }
