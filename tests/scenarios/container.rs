@@ -167,6 +167,15 @@ fn a_privileged_container_also_has_the_devices_that_it_names() {
 }
 
 #[test]
+fn an_exec_without_a_terminal_has_term_only_if_the_user_set_it() {
+    let host = Host::new();
+    container(&host, "run -dt --name default busybox:1.35").succeeds();
+    container(&host, "run -dt --name own -e TERM=xterm busybox:1.35").succeeds();
+    (container(&host, "exec default env").succeeds()).never_says("TERM");
+    (container(&host, "exec own env").succeeds()).says("TERM=xterm");
+}
+
+#[test]
 fn an_image_that_the_node_lacks_is_pulled() {
     let host = Host::new();
     let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");

@@ -117,6 +117,8 @@ impl RunningContainer<'_> {
         let mut env = self.program.env.clone();
         if request.tty {
             set_default(&mut env, "TERM", "xterm");
+        } else if self.program.has_default_term {
+            env.retain(|line| !line.starts_with("TERM="));
         }
         if let Some(name) = &request.user {
             let files = UserFiles {
@@ -136,6 +138,7 @@ impl RunningContainer<'_> {
         }
         Ok(Program {
             has_own_home: self.program.has_own_home,
+            has_default_term: self.program.has_default_term,
             args: request.args.clone(),
             env,
             cwd: request

@@ -60,6 +60,10 @@ pub struct Process {
 /// Marks a configuration whose `HOME` applies to every user, including in an exec.
 pub(super) const OWN_HOME_ANNOTATION: &str = "wharfie.own-home";
 
+/// Marks a configuration whose `TERM` describes the container's terminal, and so does not apply to an
+/// exec.
+pub(super) const DEFAULT_TERM_ANNOTATION: &str = "wharfie.default-term";
+
 /// The size of a terminal in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsoleSize {

@@ -25,6 +25,8 @@ pub(super) struct Program {
     pub(super) cwd: String,
     /// Whether `HOME` was set by the image or the container, rather than looked up for the user.
     pub(super) has_own_home: bool,
+    /// Whether `TERM` is set only because the container has a terminal.
+    pub(super) has_default_term: bool,
 }
 
 impl Program {

@@ -29,7 +29,7 @@ use wharfie_sys::namespace::in_user_namespace;
 use super::cgroup::{Cgroup, CgroupEntry};
 use super::confine::Confinement;
 use super::kernel::{self, Forked, MountChange};
-use super::oci::{LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec};
+use super::oci::{DEFAULT_TERM_ANNOTATION, LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec};
 use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
@@ -83,6 +83,7 @@ pub(super) fn program_from(spec: &Spec) -> Program {
     let process = &spec.process;
     Program {
         has_own_home: spec.annotations.contains_key(OWN_HOME_ANNOTATION),
+        has_default_term: spec.annotations.contains_key(DEFAULT_TERM_ANNOTATION),
         args: process.args.clone(),
         env: process.env.clone(),
         cwd: process.cwd.display().to_string(),

@@ -71,7 +71,7 @@ pub struct SpecInput<'a> {
     pub device_env: Vec<String>,
     /// The limits from `container.resources.block_devices`, with their disks' device numbers.
     pub disks: Vec<DiskLimit>,
-    /// The device nodes of `container.devices`, or all of the host's for a privileged container.
+    /// The device nodes of `container.devices`, followed by all of the host's for a privileged container.
     pub devices: Vec<GrantedDevice>,
     /// The agent's own capabilities, from [`CapabilitySet::from_status`], which a container cannot
     /// exceed.
@@ -247,6 +247,10 @@ pub fn build(input: &SpecInput<'_>) -> Result<BuiltSpec, SpecError> {
             super::oci::OWN_HOME_ANNOTATION.to_owned(),
             "true".to_owned(),
         );
+    }
+    if command::has_default_term(input) {
+        let name = super::oci::DEFAULT_TERM_ANNOTATION;
+        annotations.insert(name.to_owned(), "true".to_owned());
     }
     let spec = Spec {
         version: "1.0.2".to_owned(),

@@ -82,16 +82,21 @@ pub(super) fn environment(input: &SpecInput<'_>) -> Result<Vec<String>, SpecErro
 /// Returns whether the container or its image sets `HOME`. As in runc, an empty value does not
 /// count.
 pub(super) fn has_own_home(input: &SpecInput<'_>) -> bool {
-    let mut lines = input
-        .device_env
-        .iter()
-        .rev()
-        .chain(input.image.env.iter().rev());
-    let value = match input.container.environment.get("HOME") {
+    own_value(input, "HOME").is_some_and(|value| !value.is_empty())
+}
+
+/// Returns whether `TERM` is set only because the container has a terminal.
+pub(super) fn has_default_term(input: &SpecInput<'_>) -> bool {
+    input.container.tty && own_value(input, "TERM").is_none()
+}
+
+/// Returns the value that the container, its devices or its image give to a variable.
+fn own_value<'a>(input: &'a SpecInput<'_>, name: &str) -> Option<&'a str> {
+    let mut lines = input.image.env.iter().chain(&input.device_env).rev();
+    match input.container.environment.get(name) {
         Some(value) => value.as_deref(),
-        None => lines.find_map(|line| line.strip_prefix("HOME=")),
-    };
-    value.is_some_and(|value| !value.is_empty())
+        None => lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('=')),
+    }
 }
 
 /// `KEY=VALUE` entries with unique keys.
