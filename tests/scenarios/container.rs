@@ -176,6 +176,15 @@ fn an_exec_without_a_terminal_has_term_only_if_the_user_set_it() {
 }
 
 #[test]
+fn a_port_that_is_published_twice_is_listed_with_both_host_ports() {
+    let host = Host::new();
+    container(&host, "run -dt --name app -p 8080:80 -p 80 busybox:1.35").succeeds();
+    let ports = &host.inspect("app")["NetworkSettings"]["Ports"]["80/tcp"];
+    let mut bindings = ports.as_array().unwrap().iter();
+    assert!(bindings.any(|it| it["HostPort"] != "8080"), "{ports}");
+}
+
+#[test]
 fn an_image_that_the_node_lacks_is_pulled() {
     let host = Host::new();
     let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");

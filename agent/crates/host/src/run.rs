@@ -438,10 +438,11 @@ fn upstream(run: &Run) -> Upstream {
     }
 }
 
-/// Returns the host port of each published port.
+/// Returns the host port of each published port. `ports` were bound in the order of `published`.
 fn bound(published: &[PublishedPort], ports: &[BoundPort]) -> BTreeMap<String, u16> {
+    let mut unclaimed = ports.to_vec();
     let host_port = |wanted: &PublishedPort| {
-        let is_meant = |bound: &&BoundPort| {
+        let is_meant = |bound: &BoundPort| {
             let in_range = |(first, last): (u16, u16)| (first..=last).contains(&bound.port);
             let is_same_ip = match wanted.host_ip {
                 Some(ip) => ip == bound.host_ip,
@@ -451,7 +452,10 @@ fn bound(published: &[PublishedPort], ports: &[BoundPort]) -> BTreeMap<String, u
                 && is_same_ip
                 && wanted.published.is_none_or(in_range)
         };
-        Some((wanted.key(), ports.iter().find(is_meant)?.port))
+        let number = unclaimed.iter().find(|bound| is_meant(bound))?.port;
+        // A container port may be published again, on a host port that the kernel chooses.
+        unclaimed.retain(|bound| !(bound.port == number && is_meant(bound)));
+        Some((wanted.key(), number))
     };
     published.iter().filter_map(host_port).collect()
 }
