@@ -9,7 +9,7 @@ use nix::pty::{Winsize, openpty};
 
 use crate::registry::Registry;
 use crate::support::cluster::Cluster;
-use crate::support::{Host, PATIENCE, binary, eventually};
+use crate::support::{Host, PATIENCE, binary, eventually, in_network_of};
 
 /// Runs `wharfie container` with a command line that is split as in a shell.
 fn container(host: &Host, line: &str) -> crate::support::Ran {
@@ -182,6 +182,21 @@ fn a_port_that_is_published_twice_is_listed_with_both_host_ports() {
     let ports = &host.inspect("app")["NetworkSettings"]["Ports"]["80/tcp"];
     let mut bindings = ports.as_array().unwrap().iter();
     assert!(bindings.any(|it| it["HostPort"] != "8080"), "{ports}");
+}
+
+#[test]
+fn a_udp_port_on_an_ipv6_address_reaches_a_container_without_ipv6() {
+    let host = Host::new();
+    let file = "services: {app: {image: busybox:1.35, tty: true, ports: ['[::1]:5353:53/udp']}}";
+    host.compose("shop", file, "up -d").succeeds();
+    let pid = host.inspect("shop-app-1")["State"]["Pid"].as_u64().unwrap();
+    let server = in_network_of(pid, || std::net::UdpSocket::bind("0.0.0.0:53").unwrap());
+    server.set_nonblocking(true).unwrap();
+    let client = host.udp_socket("[::1]:0");
+    eventually("the datagram arrives", || {
+        client.send_to(b"?", "[::1]:5353").unwrap();
+        server.recv(&mut [0]).map_err(|error| error.to_string())
+    });
 }
 
 #[test]

@@ -293,7 +293,7 @@ impl Networks {
         }
         let mut held = Vec::new();
         for port in ports {
-            let addresses = ports::host_addresses_towards(port, targets)?;
+            let addresses = ports::addresses_to_bind(port.host_ip);
             held.extend(self.hold(port, &addresses)?);
         }
         Ok(held)

@@ -34,11 +34,6 @@ pub enum NetworkError {
     #[error("cannot publish on {address}: the host does not have this address")]
     NotOurAddress { address: IpAddr },
     #[error(
-        "cannot publish on {address}: the container has no {} address there",
-        if address.is_ipv4() { "IPv4" } else { "IPv6" }
-    )]
-    NoSuchTarget { address: IpAddr },
-    #[error(
         "network `{network}` needs IPv6, which is disabled on this host (net.ipv6.conf.all.disable_ipv6 is 1, or the kernel has no IPv6)"
     )]
     NoIpv6 { network: String },

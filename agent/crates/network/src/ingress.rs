@@ -10,13 +10,13 @@
 //! running container, connections are refused.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use wharfie_model::assignment::IngressPort;
 use wharfie_model::container::{Protocol, PublishMode, PublishedPort};
 use wharfie_model::node_health::UnpublishedPort;
 
-use super::ports::{HeldPort, host_addresses_towards};
+use super::ports::{HeldPort, addresses_to_bind};
 use super::{BoundPort, HttpListener, NetworkError, Networks, PortOwner, kernel};
 
 /// Identifies a published port of the host.
@@ -156,7 +156,7 @@ impl Networks {
         self.state().ingress.held.retain(|held, _| is_wanted(held));
         let mut unpublished = BTreeMap::new();
         for port in ports {
-            let addresses = self.host_addresses_of(port);
+            let addresses = addresses_to_bind(port.host_ip);
             if self.state().ingress.holds(port, &addresses) {
                 continue;
             }
@@ -190,28 +190,11 @@ impl Networks {
     }
 
     fn has_bound_all(&self, ports: &[IngressPort]) -> bool {
-        let has = |port| {
-            let addresses = self.host_addresses_of(port);
+        let has = |port: &IngressPort| {
+            let addresses = addresses_to_bind(port.host_ip);
             self.state().ingress.holds(port, &addresses)
         };
         ports.iter().all(has)
-    }
-
-    /// Returns the host addresses to bind for a port, matching its network's address families.
-    fn host_addresses_of(&self, port: &IngressPort) -> Vec<IpAddr> {
-        let state = self.state();
-        let network = state.networks.get(&port.network);
-        let mut targets: Vec<IpAddr> = match network {
-            Some(network) => network.gateways().collect(),
-            None => port.backends.clone(),
-        };
-        // The network does not exist on this node yet, and the service has no containers. Assume
-        // IPv4, which most networks have.
-        if targets.is_empty() {
-            targets.push(Ipv4Addr::UNSPECIFIED.into());
-        }
-        // `host_ip` was checked against the network before the deployment.
-        host_addresses_towards(&as_published(port), &targets).unwrap_or_default()
     }
 }
 

@@ -613,8 +613,7 @@ impl Networks {
         let _binding = self.bind_lock();
         let mut unbound = (ports.iter()).filter(|port| !self.state().ingress.is_bound(port));
         unbound.try_for_each(|port| {
-            // Only the first address is tried: whether the port will be bound on `::` too depends on the
-            // networks.
+            // Only the first address is tried: a host without IPv6 does not bind the port on `::`.
             let address = host_addresses(port.host_ip).into_iter().take(1);
             match self.hold(port, &address.collect::<Vec<_>>()) {
                 // An update changes the address, and the node releases the old one first.

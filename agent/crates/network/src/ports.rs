@@ -85,6 +85,8 @@ impl HeldPort {
 /// the port with those copies.
 impl Drop for HeldPort {
     fn drop(&mut self) {
+        // The proxy would otherwise report that it cannot accept from the closed socket.
+        self.proxy = None;
         if self.port.protocol == Protocol::Tcp {
             // If these calls fail, the port is freed when the last copy is closed. A socket that is
             // not listening returns ENOTCONN.
@@ -191,33 +193,14 @@ pub(super) fn hold_again(port: &BoundPort) -> Result<Vec<HeldPort>, NetworkError
     hold(&published, &[port.host_ip])
 }
 
-/// Returns the host addresses from which one of the targets is reachable. The
-/// [`loopback_proxy`](super::loopback_proxy) forwards TCP connections between IPv4 and IPv6. UDP
-/// ports of a container without IPv4 are published on IPv6 only.
-///
-/// # Errors
-///
-/// [`NetworkError::NoSuchTarget`] when the port is published on an address of a family that none of
-/// the targets has.
-pub(super) fn host_addresses_towards(
-    published: &PublishedPort,
-    targets: &[IpAddr],
-) -> Result<Vec<IpAddr>, NetworkError> {
-    let mut addresses = host_addresses(published.host_ip);
-    if published.protocol == Protocol::Udp && !targets.iter().any(IpAddr::is_ipv4) {
-        addresses.retain(IpAddr::is_ipv6);
-    }
-    let has_ipv6_target = targets.iter().any(IpAddr::is_ipv6);
-    if published.protocol == Protocol::Udp && published.host_ip.is_some() && !has_ipv6_target {
+/// Returns the host addresses to bind for a port. They do not depend on the container's addresses,
+/// because the [`loopback_proxy`](super::loopback_proxy) forwards between IPv4 and IPv6.
+pub(super) fn addresses_to_bind(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
+    let mut addresses = host_addresses(host_ip);
+    if host_ip.is_none() && !has_ipv6() {
         addresses.retain(IpAddr::is_ipv4);
     }
-    if published.host_ip.is_none() && !has_ipv6() {
-        addresses.retain(IpAddr::is_ipv4);
-    }
-    match (published.host_ip, addresses.as_slice()) {
-        (Some(address), []) => Err(NetworkError::NoSuchTarget { address }),
-        _ => Ok(addresses),
-    }
+    addresses
 }
 
 /// Returns whether the `bound` host port must be released before `wanted` can be bound. A range has

@@ -265,7 +265,7 @@ async fn port_in_use(context: &Context, name: &str, port: &PublishedPort) -> Opt
         NetworkError::PrivilegedPort { .. } => {
             format!("Publish port 1024 or higher (left of the colon in `ports:` of `{name}`).")
         }
-        NetworkError::NotOurAddress { .. } | NetworkError::NoSuchTarget { .. } => {
+        NetworkError::NotOurAddress { .. } => {
             format!("Change the address in `ports:` of `{name}`.")
         }
         // A failed check does not prevent the deployment.

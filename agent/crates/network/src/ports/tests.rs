@@ -106,33 +106,3 @@ fn addresses_that_the_host_does_not_have_are_refused() {
     let astray = hold(&wanted(None), &["192.0.2.1".parse().unwrap()]);
     assert!(matches!(astray, Err(NetworkError::NotOurAddress { .. })));
 }
-
-#[track_caller]
-fn check_towards(host_ip: Option<&str>, targets: &[&str], expected: &str) {
-    let port = PublishedPort {
-        host_ip: host_ip.map(|ip| ip.parse().unwrap()),
-        ..wanted(None)
-    };
-    let targets: Vec<IpAddr> = targets
-        .iter()
-        .map(|target| target.parse().unwrap())
-        .collect();
-    let shown = match host_addresses_towards(&port, &targets) {
-        Ok(found) => found
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(" "),
-        Err(error) => error.to_string(),
-    };
-    assert_eq!(shown, expected);
-}
-
-#[test]
-fn ports_are_bound_on_addresses_that_can_reach_a_target() {
-    check_towards(None, &["10.1.0.2"], "0.0.0.0 ::");
-    check_towards(None, &["10.1.0.2", "fd00::2"], "0.0.0.0 ::");
-    check_towards(None, &["fd00::2"], "0.0.0.0 ::");
-    check_towards(Some("::1"), &["10.1.0.2", "fd00::2"], "::1");
-    check_towards(Some("::1"), &["10.1.0.2"], "::1");
-}

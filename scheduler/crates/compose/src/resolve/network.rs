@@ -152,7 +152,6 @@ impl Resolver<'_> {
         if let (Some(mac), Some(first)) = (mac, attachments.first_mut()) {
             first.mac_address.get_or_insert(mac);
         }
-        self.check_ports(service);
         for attachment in &attachments {
             self.check_mac(service, attachment.mac_address.as_deref());
         }

@@ -62,31 +62,6 @@ impl Resolver<'_> {
         }
     }
 
-    /// Checks that a UDP port on an IPv6 host address has a container with an IPv6 address: only
-    /// TCP is proxied.
-    pub(super) fn check_ports(&mut self, service: &Node) {
-        let declared = self.model.get("networks");
-        let mut networks = service
-            .get("networks")
-            .into_iter()
-            .flat_map(Node::entries)
-            .filter_map(|(key, _)| declared?.get(key));
-        if networks.any(|network| flag(network, "external") || flag(network, "enable_ipv6")) {
-            return;
-        }
-        for port in service.get("ports").map(Node::items).unwrap_or_default() {
-            let address = port.get_str("host_ip").and_then(|text| text.parse().ok());
-            if let Some(address @ IpAddr::V6(_)) = address
-                && port.get_str("protocol") == Some("udp")
-            {
-                let title =
-                    format!("the container has no IPv6 address for the UDP port on {address}");
-                let help = "set `enable_ipv6: true` on one of its networks";
-                self.problems.unsupported(port.span, title).set_help(help);
-            }
-        }
-    }
-
     fn report_disabled_version(&mut self, key: &str, span: Span, address: IpAddr) {
         let (version, help) = match address {
             IpAddr::V4(_) => ("IPv4", "remove `enable_ipv4: false` from the network"),
