@@ -107,7 +107,7 @@ fn load_alone(
     normalize::normalize(&mut model, context, problems);
     consistency::check(&model, &selection, problems);
     normalize::drop_unused(&mut model);
-    resolve::stack(&model, context, &selection, BTreeMap::new(), problems).1
+    resolve::stack(&model, context, &selection, problems).1
 }
 
 /// Replaces `service:OTHER` in the contexts with the other service's image.

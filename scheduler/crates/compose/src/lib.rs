@@ -189,8 +189,6 @@ fn load_into(
     }
     let merged = (merged_tree == MergedTree::Keep).then(|| model.clone());
     let written_name = model.get_str("name").map(str::to_owned);
-    // Include the links of excluded services: a container's aliases do not depend on the selection.
-    let link_aliases = resolve::link_aliases(&model);
 
     let all = base::has_bases(&model).then(|| model.clone());
     let selection = normalize::select(&mut model, options, problems);
@@ -218,8 +216,7 @@ fn load_into(
         };
     // Runs even after errors, because it may find more.
     let (stack, builds, base_builds) = if is_complete {
-        let (stack, mut builds) =
-            resolve::stack(&model, &context, &selection, link_aliases, problems);
+        let (stack, mut builds) = resolve::stack(&model, &context, &selection, problems);
         let mut base_builds = match &all {
             Some(all) => base::load_bases(&builds, all, options, &context, problems),
             None => BTreeMap::new(),

@@ -20,7 +20,7 @@ mod schedule;
 mod service;
 mod swarm_template;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wharfie_model::content::ContentSpec;
@@ -32,7 +32,6 @@ use super::diagnostic::Problems;
 use super::document::{Entry, Node};
 use super::normalize::Selection;
 pub use build::{Dockerfile, ServiceBuild};
-pub(super) use network::link_aliases;
 pub(super) use policy::SERVICE_SETTINGS;
 pub(super) use pre_start::step_name;
 
@@ -42,17 +41,12 @@ pub(super) struct Resolver<'a> {
     pub(super) context: &'a LoadContext<'a>,
     pub(super) problems: &'a mut Problems,
     selection: &'a Selection,
-    link_aliases: LinkAliases,
 }
-
-/// The aliases that `links` of other services give to each service.
-pub(super) type LinkAliases = BTreeMap<String, BTreeSet<String>>;
 
 pub(super) fn stack(
     model: &Node,
     context: &LoadContext<'_>,
     selection: &Selection,
-    link_aliases: LinkAliases,
     problems: &mut Problems,
 ) -> (Stack, BTreeMap<String, ServiceBuild>) {
     let mut resolver = Resolver {
@@ -60,7 +54,6 @@ pub(super) fn stack(
         context,
         problems,
         selection,
-        link_aliases,
     };
     let secrets = resolver.contents("secrets");
     let configs = resolver.contents("configs");

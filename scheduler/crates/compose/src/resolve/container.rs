@@ -14,6 +14,7 @@ use wharfie_syntax::suggest::nearest;
 use wharfie_syntax::value;
 
 use super::limits::ulimits;
+use super::network::links;
 use super::{Resolver, device, duration, flag, health, size, text, text_map, texts};
 use crate::document::{Node, Value};
 use crate::lint::Rule;
@@ -47,14 +48,14 @@ impl Resolver<'_> {
             init: flag(node, "init"),
             stop_signal: text(node, "stop_signal"),
             stop_grace: duration(node, "stop_grace_period"),
-            network: self.network_mode(name, node),
+            network: self.network_mode(node),
             ports: self.ports(node),
             expose: expose(node),
             dns: self.dns(node),
             dns_search: texts(node, "dns_search"),
             dns_options: texts(node, "dns_opt"),
             extra_hosts: self.extra_hosts(node),
-            links: BTreeMap::new(),
+            links: links(node),
             mounts: self.mounts(node),
             volumes_from: self.volumes_from(node),
             secrets: self.grants(node, "secrets", "/run/secrets/"),

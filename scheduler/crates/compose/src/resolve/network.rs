@@ -11,7 +11,7 @@ use wharfie_model::network_options::NetworkOptions;
 use wharfie_model::stack::COMPOSE_VERSION;
 use wharfie_model::volume::VolumeSpec;
 
-use super::{LinkAliases, Resolver, count, flag, text, text_map, texts};
+use super::{Resolver, count, flag, text, text_map, texts};
 use crate::document::Node;
 
 impl Resolver<'_> {
@@ -95,9 +95,9 @@ impl Resolver<'_> {
         volumes
     }
 
-    pub(super) fn network_mode(&mut self, name: &str, service: &Node) -> NetworkMode {
+    pub(super) fn network_mode(&mut self, service: &Node) -> NetworkMode {
         let Some(mode) = service.get("network_mode") else {
-            return NetworkMode::Attached(self.attachments(name, service));
+            return NetworkMode::Attached(self.attachments(service));
         };
         match mode.as_str().unwrap_or_default() {
             "bridge" | "default" => NetworkMode::Attached(vec![NetworkAttachment {
@@ -119,9 +119,8 @@ impl Resolver<'_> {
         }
     }
 
-    fn attachments(&mut self, name: &str, service: &Node) -> Vec<NetworkAttachment> {
+    fn attachments(&mut self, service: &Node) -> Vec<NetworkAttachment> {
         let mac = text(service, "mac_address");
-        let aliases = self.link_aliases.get(name).cloned().unwrap_or_default();
         let networks: BTreeMap<_, _> = service
             .get("networks")
             .into_iter()
@@ -130,7 +129,7 @@ impl Resolver<'_> {
         let mut attachments = Vec::new();
         for (key, entry) in networks {
             let node = &entry.node;
-            let mut attachment = NetworkAttachment {
+            let attachment = NetworkAttachment {
                 network: self.final_name("networks", key),
                 aliases: texts(node, "aliases"),
                 ipv4_address: self.parsed(node.get("ipv4_address"), "an IPv4 address"),
@@ -141,7 +140,6 @@ impl Resolver<'_> {
                 gateway_priority: count(node, "gw_priority").unwrap_or(0),
                 interface_name: text(node, "interface_name"),
             };
-            attachment.aliases.extend(aliases.iter().cloned());
             self.check_fixed(key, node, &attachment);
             self.check_single(service, node);
             attachments.push(attachment);
@@ -171,18 +169,12 @@ impl Resolver<'_> {
     }
 }
 
-/// Collects the aliases that `links` give to each service.
-pub(crate) fn link_aliases(model: &Node) -> LinkAliases {
-    let mut aliases = LinkAliases::new();
-    for (_, service) in model.get("services").into_iter().flat_map(Node::entries) {
-        for link in texts(&service.node, "links") {
-            if let Some((name, alias)) = link.split_once(':') {
-                aliases
-                    .entry(name.to_owned())
-                    .or_default()
-                    .insert(alias.to_owned());
-            }
-        }
-    }
-    aliases
+/// Returns the service that each alias in `links` stands for. Only the linking service sees an alias,
+/// so two services can use the same one for different targets.
+pub(super) fn links(service: &Node) -> BTreeMap<String, String> {
+    let alias = |link: &String| {
+        let (name, alias) = link.split_once(':')?;
+        Some((alias.to_owned(), name.to_owned()))
+    };
+    texts(service, "links").iter().filter_map(alias).collect()
 }

@@ -111,7 +111,7 @@ fn selects_dependencies_unless_they_are_excluded() {
         "api vpn web needs 2"
     );
     assert_eq!(names(&["web"], Dependencies::Ignore), "web needs 2");
-    // Aliases do not depend on the selection.
+    // A service's definition does not depend on the selection.
     let whole = load(text, &[], Dependencies::Include).unwrap().stack;
     let part = load(text, &["web"], Dependencies::Include).unwrap().stack;
     assert_eq!(part.services["api"], whole.services["api"]);
