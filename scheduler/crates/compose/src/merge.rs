@@ -98,11 +98,15 @@ fn merge_key_values(mut base: Node, over: Node) -> Node {
 
 fn merge_lists(base: Node, over: Node, merge: ListMerge) -> Node {
     let tag = base.tag;
-    let (Value::Seq(mut into), Value::Seq(from)) = (base.value, over.value.clone()) else {
+    let (Value::Seq(mut into), Value::Seq(mut from)) = (base.value, over.value.clone()) else {
         return over;
     };
-    if matches!(merge, ListMerge::Replace) {
-        return over;
+    match merge {
+        ListMerge::Replace => return over,
+        ListMerge::Append => {
+            from.retain(|item| !into.iter().any(|earlier| earlier.has_same_content(item)));
+        }
+        ListMerge::Unique | ListMerge::UniqueBy(_) => {}
     }
     into.extend(from);
     let items = deduplicate(into, merge);

@@ -74,6 +74,7 @@ pub(super) struct ShortSyntax {
 /// The rule for merging the lists of several files.
 #[derive(Clone, Copy)]
 pub(super) enum ListMerge {
+    /// Appends the items that the earlier list does not have yet.
     Append,
     Replace,
     /// Appends, and removes equal items.

@@ -135,9 +135,9 @@ proptest! {
 }
 
 #[test]
-fn concatenates_lists() {
-    let text = file(&["group_add: [a]"]);
-    let merged = over(tree(&text), tree(&text));
+fn concatenates_lists_without_repeating_an_item() {
+    let [first, second] = ["group_add: [a]", "group_add: [b, a]"].map(|line| file(&[line]));
+    let merged = over(tree(&first), tree(&second));
     let groups = merged
         .get("services")
         .and_then(|services| services.get("s")?.get("group_add"));

@@ -17,6 +17,26 @@ fn check(files: &str, expected: &str) {
 }
 
 #[test]
+fn a_hook_that_two_files_declare_runs_once() {
+    check(
+        "=== compose.yaml
+services: {a: {image: x, network_mode: none, post_start: [{command: p, user: u}]}}
+=== compose.override.yaml
+services: {a: {post_start: [{user: u, command: p}, {command: q}]}}
+",
+        "image: x
+network_mode: none
+post_start:
+  - command:
+      - p
+    user: u
+  - command:
+      - q
+",
+    );
+}
+
+#[test]
 fn a_later_subnet_replaces_the_earlier_one_of_its_family() {
     let project = Case::new(
         "=== compose.yaml
