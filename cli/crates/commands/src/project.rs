@@ -711,13 +711,9 @@ impl Context {
                         .into());
                 }
             };
-            let lookup = |name: &str| {
-                self.environment
-                    .get(name)
-                    .or_else(|| variables.get(name))
-                    .cloned()
-            };
-            let parsed = dotenv::parse(&text, dotenv::Format::Compose, &lookup)
+            let lookup = |name: &str| self.environment.get(name).cloned();
+            let earlier = |name: &str| variables.get(name).cloned();
+            let parsed = dotenv::parse_after(&earlier, &text, dotenv::Format::Compose, &lookup)
                 .with_context(|| path.display().to_string())?;
             variables.extend(
                 parsed
@@ -738,12 +734,12 @@ impl Context {
         Ok(self.load_names()?.environment)
     }
 
-    /// Reads an env file. A name without a value takes it from `environment`.
+    /// Reads an env file, whose values may refer to the variables in `environment`.
     pub(crate) fn variables_of(
         &self,
         path: &Path,
         environment: &BTreeMap<String, String>,
-    ) -> Result<BTreeMap<String, String>, CliError> {
+    ) -> Result<dotenv::Variables, CliError> {
         let path = self.directory.join(path);
         let text = File::open(&path)
             .and_then(disk::read_text)
@@ -751,10 +747,7 @@ impl Context {
         let lookup = |name: &str| environment.get(name).cloned();
         let parsed = dotenv::parse(&text, dotenv::Format::Compose, &lookup)
             .with_context(|| path.display().to_string())?;
-        let variables = parsed
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.clone(), value.or_else(|| lookup(&name))?)));
-        Ok(variables.collect())
+        Ok(parsed)
     }
 
     fn dotenv_files(&self, directory: &Path) -> Vec<(PathBuf, Presence)> {

@@ -44,7 +44,11 @@ pub enum DotenvErrorKind {
     Template(#[from] TemplateError),
 }
 
-/// Parses an env file. A name without a value maps to `None`: its value comes from the environment.
+/// The variables of an env file. A name without a value maps to `None`: its value comes from the
+/// environment.
+pub type Variables = IndexMap<String, Option<String>>;
+
+/// Parses an env file.
 ///
 /// `lookup` returns the variables that values may refer to, in addition to earlier variables in the
 /// same file.
@@ -56,8 +60,23 @@ pub fn parse(
     text: &str,
     format: Format,
     lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<IndexMap<String, Option<String>>, DotenvError> {
-    let mut values = IndexMap::new();
+) -> Result<Variables, DotenvError> {
+    parse_after(&|_| None, text, format, lookup)
+}
+
+/// Parses an env file that follows others. A value refers to a variable of the `earlier_files` only
+/// if neither `lookup` nor the file itself has it.
+///
+/// # Errors
+///
+/// Returns the error for the first invalid line.
+pub fn parse_after(
+    earlier_files: &dyn Fn(&str) -> Option<String>,
+    text: &str,
+    format: Format,
+    lookup: &dyn Fn(&str) -> Option<String>,
+) -> Result<Variables, DotenvError> {
+    let mut values = Variables::new();
     let mut rest = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut line = 1;
     let mut total_bytes = 0;
@@ -78,9 +97,13 @@ pub fn parse(
             }
             Some((name, Some(start))) => {
                 check_name(name, format).map_err(fail)?;
+                let find = |name: &str| {
+                    let own = || values.get(name).cloned().flatten();
+                    lookup(name).or_else(own).or_else(|| earlier_files(name))
+                };
                 let (value, length) = match format {
                     Format::Raw => (content[start..].to_owned(), current.len() - start),
-                    Format::Compose => value(&rest[start..], &values, lookup).map_err(fail)?,
+                    Format::Compose => value(&rest[start..], &find).map_err(fail)?,
                 };
                 total_bytes += value.len();
                 if total_bytes > MAX_TOTAL_VALUE_BYTES {
@@ -141,11 +164,9 @@ fn check_name(name: &str, format: Format) -> Result<(), DotenvErrorKind> {
 /// Parses a value; returns it with its length in the text, without the newline.
 fn value(
     text: &str,
-    earlier: &IndexMap<String, Option<String>>,
-    lookup: &dyn Fn(&str) -> Option<String>,
+    find: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(String, usize), DotenvErrorKind> {
-    let find = |name: &str| lookup(name).or_else(|| earlier.get(name).cloned().flatten());
-    let substitute = |text: &str| Template::parse(text)?.substitute(&find, &mut Vec::new());
+    let substitute = |text: &str| Template::parse(text)?.substitute(find, &mut Vec::new());
     let blank = text.len() - text.trim_start_matches([' ', '\t']).len();
     let body = &text[blank..];
     match body.chars().next() {

@@ -7,7 +7,7 @@ use wharfie_syntax::diagnostic::Span;
 
 use super::context::LoadContext;
 use super::document::{Entry, Map, Node, Tag, Value};
-use super::dotenv::{self, Format};
+use super::dotenv::{self, DotenvError, Format, Variables};
 use super::files::Files;
 use crate::diagnostic::Problems;
 
@@ -41,10 +41,11 @@ pub(super) fn resolve_environment(
             };
             let lookup = |name: &str| {
                 let own = || service.get("environment")?.get_str(name).map(str::to_owned);
-                let earlier = || from_files.get(name).map(|(value, _)| value.clone());
-                variables.get(name).cloned().or_else(own).or_else(earlier)
+                variables.get(name).cloned().or_else(own)
             };
-            for (name, value) in read(&path, span, format, &lookup, files, problems) {
+            let earlier = |name: &str| from_files.get(name).map(|(value, _)| value.clone());
+            let parse = |text: &str| dotenv::parse_after(&earlier, text, format, &lookup);
+            for (name, value) in read(&path, span, &parse, files, problems) {
                 // A name without a value takes the project's value, and is omitted if there is
                 // none.
                 if let Some(value) = value.or_else(|| variables.get(&name).cloned()) {
@@ -111,14 +112,10 @@ pub(super) fn resolve_labels(
     for item in entry.node.items() {
         let Some(path) = item.as_str() else { continue };
         let path = directory.join(path);
-        for (name, value) in read(
-            &path,
-            item.span,
-            Format::Compose,
-            &|_| None,
-            files,
-            problems,
-        ) {
+        // Unlike in env files, a label of an earlier file takes precedence over the file's own.
+        let earlier = |name: &str| Some(labels.get(name)?.node.as_str()?.to_owned());
+        let parse = |text: &str| dotenv::parse(text, Format::Compose, &earlier);
+        for (name, value) in read(&path, item.span, &parse, files, problems) {
             let Some(value) = value else { continue };
             let node = Node::text(value, item.span);
             labels.insert(
@@ -142,8 +139,7 @@ pub(super) fn resolve_labels(
 fn read(
     path: &Path,
     span: Span,
-    format: Format,
-    lookup: &dyn Fn(&str) -> Option<String>,
+    parse: &dyn Fn(&str) -> Result<Variables, DotenvError>,
     files: &dyn Files,
     problems: &mut Problems,
 ) -> Vec<(String, Option<String>)> {
@@ -163,7 +159,7 @@ fn read(
             return Vec::new();
         }
     };
-    match dotenv::parse(&text, format, lookup) {
+    match parse(&text) {
         Ok(values) => values.into_iter().collect(),
         Err(error) => {
             problems.error(span, format!("{}: {error}", path.display()));

@@ -4,7 +4,7 @@
 //! load ─► POST run ─► start dependencies ─► attach ─► wait ─► start ─► session ─► exit code
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) struct Args {
     /// Set environment variables; may be repeated
     #[arg(short, long, value_name = "KEY=VALUE")]
     env: Vec<String>,
-    /// Set environment variables from file; may be repeated, and -e takes precedence
+    /// Set environment variables from file; -e and earlier files take precedence
     #[arg(long, value_name = "PATH")]
     env_from_file: Vec<PathBuf>,
     /// Override the entrypoint of the image
@@ -244,22 +244,8 @@ impl Args {
         if !self.target.command.is_empty() {
             container.command = Some(self.target.command.clone());
         }
-        for path in &self.env_from_file {
-            container.environment.extend(
-                context
-                    .variables_of(path, &project.environment)?
-                    .into_iter()
-                    .map(|(name, value)| (name, Some(value))),
-            );
-        }
-        let lookup = |name: &str| project.environment.get(name).cloned();
-        for text in &self.env {
-            let (name, value) = variable::resolve(text, &lookup)?;
-            // A name without a value passes through the shell's variable, if it is set.
-            if value.is_some() || !container.environment.contains_key(&name) {
-                container.environment.insert(name, value);
-            }
-        }
+        let variables = self.variables(context, project)?.into_iter();
+        (container.environment).extend(variables.map(|(name, value)| (name, Some(value))));
         let labels = self.label.iter().map(|label| variable::parse_label(label));
         container.labels.extend(labels);
         container.user = self.user.clone().or(container.user);
@@ -301,6 +287,32 @@ impl Args {
             restart: RestartPolicy::default(),
             ..service.clone()
         })
+    }
+
+    /// Returns the variables of `--env` and `--env-from-file`. As in Docker Compose, `--env` and
+    /// earlier files take precedence, and a file can refer only to their variables and its own.
+    fn variables(
+        &self,
+        context: &Context,
+        project: &wharfie_compose::Project,
+    ) -> Result<BTreeMap<String, String>, CliError> {
+        // A name without a value takes the project's variable. If that is not set, the service's or
+        // the image's variable stays.
+        let lookup = |name: &str| project.environment.get(name).cloned();
+        let mut variables = BTreeMap::new();
+        for text in &self.env {
+            if let (name, Some(value)) = variable::resolve(text, &lookup)? {
+                variables.insert(name, value);
+            }
+        }
+        for path in &self.env_from_file {
+            for (name, value) in context.variables_of(path, &variables)? {
+                if let Some(value) = value.or_else(|| lookup(&name)) {
+                    variables.entry(name).or_insert(value);
+                }
+            }
+        }
+        Ok(variables)
     }
 
     /// Waits until the container is created and its dependencies meet their conditions.

@@ -116,14 +116,9 @@ impl Assembler<'_> {
             let Some(text) = self.read(&path, Some(span)) else {
                 continue;
             };
-            let lookup = |name: &str| {
-                scope
-                    .environment
-                    .get(name)
-                    .or_else(|| own.get(name))
-                    .cloned()
-            };
-            match dotenv::parse(&text, Format::Compose, &lookup) {
+            let lookup = |name: &str| scope.environment.get(name).cloned();
+            let earlier = |name: &str| own.get(name).cloned();
+            match dotenv::parse_after(&earlier, &text, Format::Compose, &lookup) {
                 Ok(values) => own.extend(
                     values
                         .into_iter()

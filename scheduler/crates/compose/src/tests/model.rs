@@ -134,12 +134,13 @@ fn attachments_are_sorted_by_priority() {
 }
 
 #[test]
-fn links_are_aliases_of_the_other_service() {
+fn only_the_linking_service_sees_the_alias_of_a_link() {
     let stack = load_stack("services: {a: {image: x, links: ['b:db']}, b: {image: y}}");
     let NetworkMode::Attached(attachments) = &stack.services["b"].container.network else {
         panic!("not attached")
     };
-    assert_eq!(attachments[0].aliases, ["db"]);
+    assert!(attachments[0].aliases.is_empty());
+    assert_eq!(stack.services["a"].container.links["db"], "b");
     assert!(stack.services["a"].depends_on.contains_key("b"));
 }
 
@@ -263,6 +264,16 @@ fn names_missing_files() {
         "compose.yaml:1:50 /shop/no.env cannot be read: no such file\n\
          compose.yaml:2:21 secret `s`: /shop/s.txt cannot be read: no such file\n"
     );
+}
+
+#[test]
+fn an_env_file_prefers_its_own_variables_to_those_of_earlier_files() {
+    let stack = load_stack(
+        "=== compose.yaml\nservices: {a: {image: x, env_file: [one.env, two.env]}}\n\
+         === one.env\nA=1\nB=1\n=== two.env\nA=2\nC=$A$B\n",
+    );
+    let environment = &stack.services["a"].container.environment;
+    assert_eq!(environment["C"].as_deref(), Some("21"));
 }
 
 #[test]
