@@ -188,3 +188,26 @@ fn run_replaces_the_dependencies_that_have_changed_and_waits_for_them() {
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn run_takes_from_the_service_and_the_image_what_docker_compose_takes() {
+    let host = Host::new();
+    host.import("busybox", "app", &["--change", "ENV OWN=image"]);
+    let file = "services: {db: {image: app}, alone: {image: app, network_mode: none}}";
+    let run = |words: &str| host.compose("app", file, &format!("run {words}"));
+    run("--rm -e OWN db env").succeeds().says("OWN=image");
+    let files = [("one", "A=first\nB=$C"), ("two", "A=second")].map(|(name, text)| {
+        std::fs::write(host.path(name), text).unwrap();
+        format!("--env-from-file {}", host.path(name).display())
+    });
+    let ran = run(&format!("--rm -e C=flag {} db env", files.join(" ")));
+    ran.succeeds().says("A=first").says("B=flag");
+    // A client must not connect to itself when the service is down.
+    run("--rm db ping -c1 db").fails_with(1).says("bad address");
+    run("-d --name once -p 8080:80 alone sleep 1000").succeeds();
+    let described = host.inspect("once");
+    assert!(described["NetworkSettings"]["Ports"]["80/tcp"].is_null());
+    assert!(described["Config"]["Labels"]["com.docker.compose.container-number"].is_null());
+    host.wharfie("-p app down -t 0").succeeds();
+    host.leaves_nothing();
+}

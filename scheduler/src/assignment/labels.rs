@@ -46,7 +46,9 @@ pub fn labels(
     compose("config-hash", config_hash(spec));
     compose("depends_on", depends_on(&spec.depends_on));
     compose("version", COMPOSE_VERSION.to_owned());
-    compose("container-number", task.slot.to_string());
+    if !service.is_one_off() {
+        compose("container-number", task.slot.to_string());
+    }
     if let Some(record) = state.stacks.get(stack) {
         compose("project.working_dir", record.working_dir.clone());
         compose("project.config_files", record.config_files.join(","));

@@ -411,13 +411,15 @@ fn own_names(run: &Run) -> BTreeMap<String, Vec<IpAddr>> {
     let NetworkMode::Attached(attachments) = &task.spec.network else {
         return names;
     };
-    let on_all_networks = [&task.name, &task.service];
+    // A `run` container is created from a service, but does not answer to its name.
+    let service = (!task.is_standalone).then_some(&task.service);
     for (interface, network) in task.interfaces.iter().zip(&run.networks) {
         let aliases = (attachments.iter())
             .filter(|attachment| attachment.network == network.name)
             .flat_map(|attachment| &attachment.aliases);
-        for name in on_all_networks
+        for name in [&task.name]
             .into_iter()
+            .chain(service)
             .chain(&task.spec.hostname)
             .chain(aliases)
         {

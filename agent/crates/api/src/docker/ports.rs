@@ -98,7 +98,8 @@ fn host_bindings(port: &PublishedPort, task: &Task) -> Vec<(String, u16)> {
         Some((first, last)) if first == last => Some(first),
         _ => task.status.ports.get(&port.key()).copied(),
     };
-    let Some(number) = number else {
+    // A container without a network of its own publishes nothing.
+    let Some(number) = number.filter(|_| !task.attachments.is_empty()) else {
         return Vec::new();
     };
     let addresses = match port.host_ip {
