@@ -36,9 +36,13 @@ pub(super) fn hosts(
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{address}\t{name}");
     }
-    let names = match domainname {
-        Some(domain) if !domain.is_empty() => format!("{hostname}.{domain} {hostname}"),
+    let full_name = match domainname {
+        Some(domain) if !domain.is_empty() => format!("{hostname}.{domain}"),
         _ => hostname.to_owned(),
+    };
+    let names = match full_name.split_once('.') {
+        Some((short_name, _)) => format!("{full_name} {short_name}"),
+        None => full_name,
     };
     for address in own {
         let _ = writeln!(text, "{address}\t{names}");
@@ -83,6 +87,12 @@ mod tests {
             text.strip_prefix(LOOPBACK).unwrap(),
             "10.9.9.9\tdb\n10.0.0.1\thost.docker.internal\n10.0.0.2\tweb.example.org web\nfd00::2\tweb.example.org web\n"
         );
+    }
+
+    #[test]
+    fn a_host_name_with_dots_also_resolves_by_its_first_label() {
+        let text = hosts("web.example", None, &[[10, 0, 0, 2].into()], &[], None);
+        assert!(text.ends_with("10.0.0.2\tweb.example web\n"), "{text}");
     }
 
     #[test]
