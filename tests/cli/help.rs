@@ -109,6 +109,7 @@ fn the_help_lists_every_command() {
           --tlscacert <PATH>          Trust certs signed only by this CA [default: ~/.docker/ca.pem]
           --tlscert <PATH>            Path to TLS certificate file [default: ~/.docker/cert.pem]
           --tlskey <PATH>             Path to TLS key file [default: ~/.docker/key.pem]
+          --dry-run                   Show what the command would change, without changing anything
       -h, --help                      Print help
       -V, --version                   Print version
 
@@ -154,6 +155,7 @@ fn the_help_of_a_command_explains_its_options() {
           --no-color       Produce monochrome output
           --no-log-prefix  Don't print prefix in logs
           --index <NUM>    Index of the container if the service has multiple replicas
+          --dry-run        Show what the command would change, without changing anything
       -h, --help           Print help
 
     Examples:

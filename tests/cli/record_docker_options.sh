@@ -1,5 +1,5 @@
 #!/bin/sh
-# Records the options in the --help of `docker-compose` and `docker` from the PATH, for the test in cli/crates/commands/src/cli.rs.
+# Records the options in the --help of `docker` from the PATH, for the test in cli/crates/commands/src/cli.rs.
 set -eu
 
 commands() {
@@ -16,10 +16,6 @@ record() {
 
 {
     echo "# Written by record_docker_options.sh: docs/reference/commands.md names the versions."
-    record "" docker-compose
-    for command in $(commands docker-compose); do
-        record "$command" docker-compose "$command"
-    done
     for group in container image network node secret system volume; do
         for command in $(commands docker "$group"); do
             record "$group $command" docker "$group" "$command"

@@ -48,7 +48,7 @@ pub(crate) struct Global {
     )]
     pub(crate) compatibility: bool,
     /// Show what the command would change, without changing anything
-    #[arg(long, global = true, hide = true)]
+    #[arg(long, global = true, display_order = 100)]
     pub(crate) dry_run: bool,
     /// Set type of progress output
     #[arg(

@@ -92,11 +92,12 @@ impl Cli {
     }
 }
 
-/// Enables the extra syntax that Docker's clients accept: flags with a value (`--rm=false`), and
-/// values that begin with a hyphen (`--entrypoint -x`). Help and error messages read better without
-/// it.
+/// Enables the extra syntax that Docker's clients accept: flags with a value (`--rm=false`), values
+/// that begin with a hyphen (`--entrypoint -x`), and repeated options, of which the last one counts.
+/// Help and error messages read better without it.
 fn with_docker_notation(command: clap::Command) -> clap::Command {
     command
+        .args_override_self(true)
         .mut_args(|arg| {
             if arg.is_positional() {
                 arg
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_of_docker_and_docker_compose_is_accepted_or_documented_as_missing() {
+    fn every_option_of_docker_is_accepted_or_documented_as_missing() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
         let mut own = Cli::command();
@@ -216,6 +217,7 @@ mod tests {
             true,
         );
         check("up --build=false -d", true);
+        check("up -d -d -t 1 -t 2", true);
         check("up --build false -d --bulid", false);
     }
 }
