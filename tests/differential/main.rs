@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod build;
+mod container;
+mod engine;
 mod intended;
 mod probe;
 #[path = "../support.rs"]
