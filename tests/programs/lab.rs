@@ -1,11 +1,13 @@
 //! Hosts that are used for one cell after another, because importing images costs more than a cell.
 //!
-//! Like real machines, the hosts have shared mounts, and each has its own files at [`Lab::srv`].
-//! Only the manager imports images. The workers fetch them from it.
+//! Like real machines, the hosts have different files at the same path, [`Lab::srv`]. Only the
+//! manager imports images, and the workers fetch them from it.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::support::cluster::Cluster;
 use crate::support::machine::Part;
@@ -24,38 +26,41 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) fn new(hosts: Hosts) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().display();
-        // The hosts start this script instead of the node, so that the mounts return after a boot.
-        let script = format!(
-            "#!/bin/sh -e
-if ! mountpoint -q {path}/srv; then
-    mkdir -p {path}/srv {path}/$(hostname)
-    mount --bind {path}/$(hostname) {path}/srv
-    mount --make-private {path}/srv
-    mount --make-shared {path}/srv
-fi
-exec {} \"$@\"
-",
-            binary()
-        );
-        let boot = directory.path().join("boot");
-        fs::write(&boot, script).unwrap();
-        fs::set_permissions(&boot, fs::Permissions::from_mode(0o755)).unwrap();
-        let workers = match hosts {
-            Hosts::One => 0,
-            Hosts::Several => 2,
+        let count = match hosts {
+            Hosts::One => 1,
+            Hosts::Several => 3,
         };
-        let cluster = Cluster::of_program(boot.to_str().unwrap(), 1, workers);
-        for index in 0..cluster.count() {
-            // Each trial compares these mounts itself: see `mount_points`.
-            (cluster.host(index)).may_change(Part::Mounts, &format!("{path}/srv"));
-        }
-        Self {
-            cluster,
+        let mut lab = Self {
+            cluster: Cluster::hosts(count),
             imported: Vec::new(),
-            directory,
+            directory: tempfile::tempdir().unwrap(),
+        };
+        for index in 0..count {
+            // rclone's mount may be there when the power fails. `down` is checked separately.
+            let mounts = format!("{}/", lab.srv().display());
+            lab.cluster.host(index).may_change(Part::Mounts, &mounts);
+            lab.start(index);
         }
+        if hosts == Hosts::Several {
+            lab.cluster.found(1);
+        }
+        lab
+    }
+
+    /// Kills everything on a host, including the shims and the DNS server.
+    pub(crate) fn power_off(&mut self, index: usize) {
+        let host = self.cluster.host(index);
+        for process in host.processes() {
+            if u64::from(process) != host.pid() {
+                let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
+            }
+        }
+        self.cluster.power_off(index);
+    }
+
+    pub(crate) fn power_on(&mut self, index: usize) {
+        self.cluster.boot(index);
+        self.start(index);
     }
 
     pub(crate) fn manager(&self) -> &Host {
@@ -99,6 +104,18 @@ exec {} \"$@\"
         let mut points: Vec<String> = (0..self.cluster.count()).flat_map(of_host).collect();
         points.sort();
         points
+    }
+
+    /// Mounts a host's own files, as if they were on another disk, and starts its node.
+    fn start(&mut self, index: usize) {
+        let (own, srv) = (self.srv_of(index), self.srv());
+        let (own, srv) = (own.display(), srv.display());
+        let mount = format!(
+            "mkdir -p {own} {srv} && mount --bind {own} {srv} \
+             && mount --make-private {srv} && mount --make-shared {srv}"
+        );
+        self.cluster.host(index).shell(&mount).succeeds();
+        self.cluster.start(index);
     }
 }
 

@@ -52,13 +52,11 @@ fn guarantees_hold() {
         };
         // After a failure, the hosts are in an unknown state, and are not used again.
         let mut lab = spare.take().unwrap_or_else(|| Lab::new(hosts));
-        let requests =
+        let account =
             trial::run(&mut lab, &plan, seed).map_err(|fault| format!("{plan}\n{fault}"))?;
         *spare = Some(lab);
         let seconds = started.elapsed().as_secs();
-        say(&format!(
-            "seed {seed} ({seconds} s, {requests} requests): {plan}"
-        ));
+        say(&format!("seed {seed} ({seconds} s): {plan}{account}"));
         Ok(())
     });
 }

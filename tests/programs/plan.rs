@@ -9,10 +9,14 @@
 //! - Neither the client nor a proxy needs a restart ("Stable addresses" in networking.md).
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::programs::{Kind, Medium, Replicas, Route, Server, Store};
 use crate::support::random::Random;
 use crate::table::{Cell, Hosts, Operation};
+
+/// A node that is silent for 5 seconds is marked as down, and it reports about once a second.
+const SHORT_ABSENCE: Duration = Duration::from_secs(3);
 
 pub(crate) struct Plan {
     pub(crate) cell: Cell,
@@ -28,6 +32,7 @@ pub(crate) enum Storage {
     BindMount,
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct Step {
     pub(crate) action: Action,
     pub(crate) requests: Requests,
@@ -112,15 +117,29 @@ impl Plan {
             steps: actions.into_iter().map(step).collect(),
         }
     }
+
+    /// Returns what still holds of a step's promises, given how long its action took. On a busy
+    /// machine, a node may restart so slowly that it counts as down, and loses its containers.
+    ///
+    /// Source: "When a node fails" in cluster.md.
+    pub(crate) fn after(&self, step: Step, duration: Duration) -> Step {
+        let is_cluster = self.cell.hosts == Hosts::Several;
+        if step.action != Action::RestartAgent || !is_cluster || duration <= SHORT_ABSENCE {
+            return step;
+        }
+        Step {
+            requests: Requests::MayFail("the node may have counted as down"),
+            keys: (step.keys).map(|keys| self.storage.map_or(Keys::Forgotten, |_| keys)),
+            ..step
+        }
+    }
 }
 
 /// Chooses among the kinds of storage for which the operation promises to keep the data.
 ///
 /// Source: "Where data lives" in cluster.md, and "Backup" in operating.md.
 fn storage(cell: &Cell, random: &mut Random) -> Option<Storage> {
-    let Kind::Store(store) = cell.program.kind else {
-        return None;
-    };
+    let store = cell.program.store()?;
     store.medium.directory()?;
     let is_shared = store.replicas == Replicas::SharedFiles;
     let choices: &[Storage] = match cell.operation {
@@ -246,10 +265,7 @@ fn keys(store: Store, action: Action) -> Keys {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.cell)?;
-        if let Some(storage) = self.storage {
-            write!(f, ", {storage:?}")?;
-        }
-        (self.steps.iter()).try_for_each(|step| write!(f, "\n  {step}"))
+        (self.storage).map_or(Ok(()), |storage| write!(f, ", {storage:?}"))
     }
 }
 

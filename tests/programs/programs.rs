@@ -66,6 +66,15 @@ pub(crate) enum Replicas {
     OneMount,
 }
 
+impl Program {
+    pub(crate) fn store(&self) -> Option<Store> {
+        match self.kind {
+            Kind::Server(_) => None,
+            Kind::Store(store) => Some(store),
+        }
+    }
+}
+
 impl Medium {
     pub(crate) fn directory(self) -> Option<&'static str> {
         match self {

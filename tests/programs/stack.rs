@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::judge::{self, Request};
 use crate::lab::Lab;
 use crate::plan::{Plan, Storage};
-use crate::programs::{Kind, Replicas, Store};
+use crate::programs::Replicas;
 use crate::support::{Ran, binary, finish, root};
 use crate::table::Hosts;
 
@@ -73,7 +73,7 @@ impl<'a> Stack<'a> {
             server["deploy"]["placement"] = json!({"constraints": ["node.role == worker"]});
         }
         let mut volumes = json!({});
-        if let Some((storage, store)) = self.plan.storage.zip(self.store()) {
+        if let Some((storage, store)) = self.plan.storage.zip(cell.program.store()) {
             let target = store.medium.directory().unwrap();
             let data = self.data("{{.Task.Slot}}");
             server["volumes"] = json!([match storage {
@@ -148,15 +148,8 @@ impl<'a> Stack<'a> {
         Ok(succeeded(read)?.stdout.lines().filter_map(pair).collect())
     }
 
-    pub(crate) fn store(&self) -> Option<Store> {
-        match self.plan.cell.program.kind {
-            Kind::Server(_) => None,
-            Kind::Store(store) => Some(store),
-        }
-    }
-
     fn replicas_are(&self, replicas: Replicas) -> bool {
-        self.store().is_some_and(|store| store.replicas == replicas)
+        (self.plan.cell.program.store()).is_some_and(|store| store.replicas == replicas)
     }
 
     /// Returns the name of the directory or volume with a slot's data.

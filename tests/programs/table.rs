@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use crate::programs::{Kind, Medium, PROGRAMS, Program, Replicas};
+use crate::programs::{Medium, PROGRAMS, Program, Replicas};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Cell {
@@ -65,10 +65,7 @@ impl Cell {
 
     /// Returns why this cell makes no sense, if it does not.
     fn exclusion(&self) -> Option<&'static str> {
-        let store = match self.program.kind {
-            Kind::Server(_) => None,
-            Kind::Store(store) => Some(store),
-        };
+        let store = self.program.store();
         let has_files = store.is_some_and(|store| store.medium != Medium::Memory);
         let replicas = store.map(|store| store.replicas);
         Some(match (self.operation, replicas) {

@@ -18,9 +18,6 @@ use crate::support::{PATIENCE, binary};
 /// How many requests in a row must succeed for the client to count as served: two for each replica.
 const STREAK: usize = 6;
 
-/// A node that is silent for 5 seconds is marked as down, and it reports about once a second.
-const SHORT_ABSENCE: Duration = Duration::from_secs(3);
-
 struct Trial<'a> {
     lab: &'a mut Lab,
     plan: &'a Plan,
@@ -38,8 +35,8 @@ struct Trial<'a> {
     has_crashed: bool,
 }
 
-/// Runs a plan. Returns the number of requests, or describes the promise that was broken.
-pub(crate) fn run(lab: &mut Lab, plan: &Plan, seed: u64) -> Result<usize, String> {
+/// Runs a plan. Describes what happened in each step, or else the promise that was broken.
+pub(crate) fn run(lab: &mut Lab, plan: &Plan, seed: u64) -> Result<String, String> {
     for image in plan.cell.program.images {
         lab.import(image);
     }
@@ -56,18 +53,28 @@ pub(crate) fn run(lab: &mut Lab, plan: &Plan, seed: u64) -> Result<usize, String
         has_crashed: false,
     };
     (trial.start()).map_err(|fault| trial.explain("the first `up`", &fault))?;
+    let mut account = String::new();
     for (number, step) in (1..).zip(&plan.steps) {
-        let name = format!("step {number}, {:?}", step.action);
+        let (start, clock) = (trial.now(), Instant::now());
+        let name = format!("step {number} ({step})");
         (trial.step(step)).map_err(|fault| trial.explain(&name, &fault))?;
+        let during = &trial.stack.journal()[start..];
+        let failed = during.iter().filter(|request| !request.is_ok).count();
+        let (count, seconds) = (during.len(), clock.elapsed().as_secs());
+        account += &format!("\n  {step}\n    {failed} of {count} requests failed in {seconds} s");
     }
     (trial.finish(&mount_points)).map_err(|fault| format!("In `down`: {fault}"))?;
-    Ok(trial.stack.journal().len())
+    Ok(account)
 }
 
 impl Trial<'_> {
     fn start(&mut self) -> Result<(), String> {
         self.deploy()?;
         self.wait_for_replicas()?;
+        // A JVM compiles its client first, which takes long on a busy machine.
+        wait_at_most(5 * PATIENCE, "the client starts", || {
+            require(self.now() > 0, || "its journal is empty".to_owned())
+        })?;
         self.wait_for_answers()
     }
 
@@ -79,14 +86,7 @@ impl Trial<'_> {
         let target = replicas.max_by_key(|it| it.host);
         let (start, clock) = (self.now(), Instant::now());
         self.act(step, target)?;
-        let promise = match step.action {
-            Action::RestartAgent
-                if self.lab.cluster.count() > 1 && clock.elapsed() > SHORT_ABSENCE =>
-            {
-                Requests::MayFail("the machine is so busy that the node may have counted as down")
-            }
-            _ => step.requests,
-        };
+        let step = self.plan.after(*step, clock.elapsed());
         if step.keys == Some(Keys::Forgotten) {
             self.wait_for_replicas()?;
             self.ledger.forget(self.now() + 1);
@@ -94,11 +94,11 @@ impl Trial<'_> {
         self.has_crashed |= step.keys == Some(Keys::Recovered);
 
         self.wait_for_replicas()?;
-        if matches!(promise, Requests::Suspended(_)) {
+        if matches!(step.requests, Requests::Suspended(_)) {
             return Ok(());
         }
         self.wait_for_answers()?;
-        judge::requests(promise, &self.stack.journal()[start..])?;
+        judge::requests(step.requests, &self.stack.journal()[start..])?;
         let is_off = matches!(step.action, Action::Reboot | Action::PowerFailure)
             && target.is_some_and(|it| it.host == 0);
         if !is_off && self.bystanders(&before) != bystanders {
@@ -191,13 +191,13 @@ impl Trial<'_> {
             host.path("run").display(),
             binary()
         )))?;
-        self.lab.cluster.power_off(index);
-        self.lab.cluster.power_on(index);
+        self.lab.power_off(index);
+        self.lab.power_on(index);
         self.wait_for_node(index, "Ready")
     }
 
     fn cut_power(&mut self, host: usize) -> Result<(), String> {
-        self.lab.cluster.power_off(host);
+        self.lab.power_off(host);
         if host != 0 {
             self.wait_for_node(host, "Down")?;
             if self.plan.storage.is_none() {
@@ -205,7 +205,7 @@ impl Trial<'_> {
                 self.wait_for_replicas()?;
             }
         }
-        self.lab.cluster.power_on(host);
+        self.lab.power_on(host);
         self.wait_for_node(host, "Ready")
     }
 
@@ -313,7 +313,7 @@ impl Trial<'_> {
     }
 
     fn check_keys(&self) -> Result<(), String> {
-        if self.stack.store().is_none() {
+        if self.plan.cell.program.store().is_none() {
             return Ok(());
         }
         let journal = self.stack.journal();
@@ -322,7 +322,7 @@ impl Trial<'_> {
     }
 
     fn check_shutdowns(&self) -> Result<(), String> {
-        let message = self.stack.store().and_then(|store| store.crash_message);
+        let message = (self.plan.cell.program.store()).and_then(|store| store.crash_message);
         let Some(message) = message.filter(|_| !self.has_crashed) else {
             return Ok(());
         };
@@ -355,13 +355,21 @@ fn require(condition: bool, otherwise: impl FnOnce() -> String) -> Result<(), St
 }
 
 /// Retries until the check succeeds, for at most [`PATIENCE`].
-fn wait<T>(what: &str, mut check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+fn wait<T>(what: &str, check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    wait_at_most(PATIENCE, what, check)
+}
+
+fn wait_at_most<T>(
+    limit: Duration,
+    what: &str,
+    mut check: impl FnMut() -> Result<T, String>,
+) -> Result<T, String> {
     let start = Instant::now();
     loop {
         match check() {
             Ok(value) => return Ok(value),
-            Err(why) if start.elapsed() > PATIENCE => {
-                return Err(format!("{what}: not within {PATIENCE:?}: {why}"));
+            Err(why) if start.elapsed() > limit => {
+                return Err(format!("{what}: not within {limit:?}: {why}"));
             }
             Err(_) => std::thread::sleep(Duration::from_millis(400)),
         }

@@ -10,14 +10,14 @@ services:
       - |
         cp /haproxy.cfg /tmp/haproxy.cfg
         for slot in $$(seq ${REPLICAS}); do
-          echo "  server replica$$slot ${COMPOSE_PROJECT_NAME}-server-$$slot:80" >>/tmp/haproxy.cfg
+          echo "  server replica$$slot ${COMPOSE_PROJECT_NAME}-server-$$slot:80 check" >>/tmp/haproxy.cfg
         done
         exec haproxy -f /tmp/haproxy.cfg
     configs: [haproxy.cfg]
   client:
     environment: {REQUEST: "wget -qO- http://proxy/"}
 configs:
-  # No retries, which would hide a connection that fails.
+  # No retries, which would hide a connection that fails. The checks only drop replicas that `scale` has removed.
   haproxy.cfg:
     content: |
       global
@@ -30,3 +30,4 @@ configs:
         timeout connect 10s
         timeout client 10s
         timeout server 10s
+        timeout check 10s

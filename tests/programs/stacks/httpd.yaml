@@ -2,7 +2,7 @@ services:
   server:
     image: busybox:1.35
     init: true
-    command: [sh, -c, "install -D /answer /www/cgi-bin/answer && exec httpd -f -h /www"]
+    command: [sh, -c, "mkdir -p /www/cgi-bin && cp /answer /www/cgi-bin && chmod +x /www/cgi-bin/answer && exec httpd -f -h /www"]
     configs: [answer]
     healthcheck: {test: [CMD, nc, 127.0.0.1, "80", -e, "true"]}
     # Only the draining protects its requests, so it must be long enough for a busy machine.
