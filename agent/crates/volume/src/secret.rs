@@ -133,7 +133,8 @@ fn write_all(directory: &Path, files: &[SecretFile]) -> Result<Vec<PathBuf>, Sec
 }
 
 fn mount_tmpfs(directory: &Path) -> io::Result<()> {
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    // Not `noexec`, which a bind mount would inherit: a config may be a script with `mode: 0555`.
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let mount = |options: &str| {
         mount(
             Some("secrets"),

@@ -62,6 +62,15 @@ fn files_are_on_a_tmpfs_with_their_owner_and_mode() {
 }
 
 #[test]
+fn a_file_with_an_executable_mode_can_be_executed() {
+    in_namespace(|root| async move {
+        let (secrets, script) = (Secrets::new(&root), file("#!/bin/sh\n", 0o555));
+        let paths = secrets.prepare(&ContainerId::new("abc"), &[script]).await;
+        nix::unistd::access(&paths.unwrap()[0], nix::unistd::AccessFlags::X_OK).unwrap();
+    });
+}
+
+#[test]
 fn removed_files_are_empty_for_processes_that_have_them_open() {
     in_namespace(|root| async move {
         let secrets = Secrets::new(&root);
