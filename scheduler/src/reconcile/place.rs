@@ -5,7 +5,7 @@
 //! service, breaking ties by the fewest containers in total. An existing container stays where its
 //! files are, and a container that shares a namespace or volumes with another follows it (see
 //! [`affinity`]). Containers of one service are placed together. Unhealthy nodes come last (see
-//! [`avoid`]).
+//! [`avoid`]). New data goes where the other services that mount it can follow (see [`sharers`]).
 
 mod affinity;
 mod avoid;
@@ -15,6 +15,7 @@ mod filter;
 mod generic_resources;
 mod node_tree;
 mod selection;
+mod sharers;
 pub mod unschedulable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,8 +137,28 @@ impl Placer {
             }
             return self.stay(state, spec, data, task, node);
         }
+        let preferences = sharers::preferences(state, service, spec);
+        if !preferences.is_empty() {
+            let preferred = [data.as_slice(), &preferences].concat();
+            if let Ok(node) = self.select(state, group, service, spec, &preferred, task) {
+                return Ok(node);
+            }
+        }
+        self.select(state, group, service, spec, data, task)
+    }
+
+    /// Chooses a node for a new container, among those that have this data.
+    fn select(
+        &mut self,
+        state: &State,
+        group: &mut Group,
+        service: &Service,
+        spec: &ServiceSpec,
+        data: &[Requirement],
+        task: &Task,
+    ) -> Result<NodeId, Unschedulable> {
         // The previous container may have bound data: that limits the choice of the next one.
-        if (group.selection.as_ref()).is_some_and(|(known, _)| known.data != *data) {
+        if (group.selection.as_ref()).is_some_and(|(known, _)| known.data != data) {
             self.end(std::mem::take(group));
         }
         if let Some(home) = affinity::home(state, service, spec, task)? {

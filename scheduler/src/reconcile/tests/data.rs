@@ -798,3 +798,19 @@ fn a_failed_move_does_not_delete_a_copy_that_was_there_before() {
     }
     assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
 }
+
+#[test]
+fn new_data_goes_to_a_node_that_suits_every_service_that_mounts_it() {
+    let check = |db: &str, app: &str, expected: &str| {
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        let services = format!("db v1 {db}\napp v1 needs db:started {app} on node.hostname==n3");
+        up(&mut fleet, &services, "");
+        assert_eq!(fleet.shown(), expected, "{services}");
+    };
+    let together = "n1: | n2: | n3: app.1 db.1";
+    check("volume data", "volume data", together);
+    check("writes /shop/data", "reads /shop/data/part", together);
+    check("reads /shop/data", "writes /shop/data", together);
+    let apart = "n1: db.1 | n2: | n3: app.1";
+    check("reads /shop/data", "reads /shop/data", apart);
+}

@@ -1,0 +1,76 @@
+//! Prefers a node for new data on which the other services that mount the data can run too.
+//!
+//! Data gets its node with its first container. If that container alone decided, a service that
+//! starts later and has placement constraints could be left without any node.
+
+use std::collections::BTreeSet;
+
+use wharfie_model::content_template::is_template;
+use wharfie_model::data::{Data, Location};
+use wharfie_model::id::NodeId;
+use wharfie_model::service::{Service, ServiceSpec};
+
+use super::filter::Filter;
+use crate::reconcile::data::{self, Access, Requirement, host_paths};
+use crate::state::State;
+
+/// Returns a requirement for each piece of a container's data that has no node yet, and that
+/// another service of the stack could not use on every node.
+pub(super) fn preferences(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Vec<Requirement> {
+    let Some(stack) = service.stack.as_deref().filter(|_| state.nodes.len() > 1) else {
+        return Vec::new();
+    };
+    let preference = |data: Data| {
+        let sharers = state.stack_services(stack).filter(|other| {
+            other.id != service.id && !other.is_on_each_node() && shares(spec, &other.spec, &data)
+        });
+        // An invalid constraint is reported when its own service is placed.
+        let filters: Vec<Filter> = sharers
+            .filter_map(|other| {
+                let needed = data::remaining_requirements(state, other, &other.spec, None);
+                Filter::new(&other.spec, &needed).ok()
+            })
+            .collect();
+        let nodes: BTreeSet<NodeId> = (state.nodes.values())
+            .filter(|node| filters.iter().all(|it| it.unsuitable(node).is_none()))
+            .map(|node| node.id.clone())
+            .collect();
+        (nodes.len() < state.nodes.len()).then_some(Requirement { data, nodes })
+    };
+    (data::mounted(stack, &spec.container, Access::Any).into_iter())
+        .filter(|data| has_no_node(state, data))
+        .filter_map(preference)
+        .collect()
+}
+
+/// Returns whether the data will be bound to the node of the next container that uses it. A
+/// template stands for data that a single container has.
+fn has_no_node(state: &State, data: &Data) -> bool {
+    match data {
+        Data::Volume { name } => (state.volumes.get(name)).is_some_and(|it| it.node.is_none()),
+        Data::HostPath { stack, path } => {
+            let location = host_paths::location(state, stack, path);
+            !is_template(path) && matches!(location, None | Some(Location::AnyOf(_)))
+        }
+        Data::AnonymousVolumes { .. } => false,
+    }
+}
+
+/// Returns whether data that `own` mounts ties `other` to the same node.
+fn shares(own: &ServiceSpec, other: &ServiceSpec, data: &Data) -> bool {
+    match data {
+        Data::Volume { name } => other.container.named_volumes().any(|used| used == name),
+        Data::HostPath { path, .. } => {
+            let mut own = host_paths::bind_mounts(&own.container);
+            let is_written = own.any(|mount| mount.is_writable && mount.path == *path);
+            host_paths::bind_mounts(&other.container).any(|mount| {
+                host_paths::overlaps(&mount.path, path) && (is_written || mount.is_writable)
+            })
+        }
+        Data::AnonymousVolumes { .. } => false,
+    }
+}
