@@ -631,6 +631,24 @@ fn streams_that_clients_abort_leave_nothing_behind() {
 }
 
 #[test]
+fn a_health_event_has_the_time_of_the_change() {
+    let host = Host::new();
+    let probe = json!({"Test": ["CMD", "test", "-e", "/ready"], "Interval": 200_000_000});
+    let body = json!({"Image": "busybox:1.35", "Cmd": ["sleep", "1000000"], "Healthcheck": probe});
+    create(&host, "box", &body);
+    post(&host, "/containers/box/start", &Value::Null);
+    let since = host.shell("date +%s.%N").stdout;
+    host.wharfie("container exec box touch /ready").succeeds();
+    let events = format!("system events --since {} --until 0s", since.trim());
+    eventually("the event follows the command", || {
+        let told = host.wharfie(&events).succeeds().stdout;
+        let is_told = told.contains("health_status: healthy");
+        is_told.then_some(()).ok_or(told)
+    });
+    host.wharfie("container rm -f box").succeeds();
+}
+
+#[test]
 fn resize_a_failed_exec_and_commit_emit_docker_events() {
     let host = Host::new();
     let body = json!({"Image": "busybox:1.35", "Cmd": ["sleep", "1000000"], "Tty": true});

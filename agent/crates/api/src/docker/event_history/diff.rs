@@ -187,8 +187,10 @@ impl Run<'_> {
             Some(HealthStatus::Unhealthy) => "health_status: unhealthy",
             Some(HealthStatus::Starting) | None => return,
         };
-        let at = self.task.status.at.max(self.task.created_at);
-        events.push(self.event(at, action, []));
+        // A change of health does not update the time of the status, which is that of the start.
+        let earliest = self.task.status.at.max(self.task.created_at);
+        let noticed = self.task.status.finished_at.unwrap_or(self.state.at);
+        events.push(self.event(noticed.max(earliest), action, []));
     }
 
     fn push_end(&self, events: &mut Vec<Event>) {
