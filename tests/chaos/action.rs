@@ -18,10 +18,7 @@ use crate::world::World;
 pub(crate) fn perform(world: &World, action: &Action) -> Option<Plan> {
     match action {
         Action::Update(definitions, replicas) => return update(world, definitions, *replicas),
-        Action::Scale(replicas) => {
-            world.intent.lock().stack.replicas = *replicas;
-            change_stack(world, &format!("scale web={replicas}"));
-        }
+        Action::Scale(replicas) => scale(world, *replicas),
         Action::Rollback(definition) => roll_back(world, definition),
         Action::Restart(service) => change_stack(world, &format!("restart {service}")),
         Action::Drain(host) => {
@@ -81,6 +78,15 @@ fn update(world: &World, definitions: &[Definition], replicas: Option<usize>) ->
     let plan = world.command(world.home, &with_file(world, &stack, "plan --format json"));
     change_stack(world, &with_file(world, &stack, "up --wait"));
     (plan.has_succeeded()).then(|| serde_json::from_str(&plan.stdout).unwrap())
+}
+
+fn scale(world: &World, replicas: usize) {
+    let stack = world.intent.lock().stack.clone();
+    world.intent.lock().stack.replicas = replicas;
+    change_stack(
+        world,
+        &with_file(world, &stack, &format!("scale web={replicas}")),
+    );
 }
 
 fn roll_back(world: &World, definition: &Definition) {

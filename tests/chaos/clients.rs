@@ -10,6 +10,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::history::Request;
+use crate::observe;
 use crate::stack::Service;
 use crate::world::World;
 
@@ -62,7 +63,7 @@ pub(crate) fn watch_node(world: &World, host: usize, is_over: &AtomicBool) {
     while !is_over.load(Ordering::Relaxed) {
         let has_responded = ping().is_ok();
         let (silence, is_faulty) = (world.since(last), world.faulty.lock().contains(&host));
-        if !is_faulty && silence.end - silence.start > STALL {
+        if !is_faulty && silence.end - silence.start > STALL && is_in_use(world, host) {
             let stalls = &mut world.history.lock().stalls;
             stalls.retain(|(other, span)| (*other, span.start) != (host, last));
             stalls.push((host, silence));
@@ -72,6 +73,13 @@ pub(crate) fn watch_node(world: &World, host: usize, is_over: &AtomicBool) {
         }
         sleep(PING_INTERVAL);
     }
+}
+
+/// Returns whether a host matters to the clients. A node restarts when it joins or leaves, but it
+/// does not matter then.
+fn is_in_use(world: &World, host: usize) -> bool {
+    let is_entry_point = world.entry_points.lock().contains(&host);
+    is_entry_point || observe::containers(world).iter().any(|it| it.host == host)
 }
 
 /// Sends a request to `app.sh`. The calling thread must be in the switch's network namespace.

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
@@ -12,7 +12,7 @@ use crate::clients::request;
 use crate::history::{Container, Node, Reading, Snapshot, Status};
 use crate::schedule::{HOSTS, MANAGERS};
 use crate::stack::Service;
-use crate::world::{PATIENCE, World};
+use crate::world::World;
 
 /// Returns the running containers, sorted.
 pub(crate) fn containers(world: &World) -> Vec<Container> {
@@ -75,13 +75,13 @@ pub(crate) fn during_fault(world: &World, expects_failover: bool) {
     let is_working = |host: &usize| goal.members.contains(host) && !faulty.contains(host);
     let managers = (0..MANAGERS).filter(|host| goal.members.contains(host));
     let has_quorum = (0..MANAGERS).filter(is_working).count() * 2 > managers.count();
-    let start = Instant::now();
+    let start = world.now();
     loop {
         let snapshot = Snapshot {
             failover: (expects_failover && has_quorum).then_some(goal.replicas),
             ..snapshot(world, manager)
         };
-        if is_good(&snapshot) || start.elapsed() > PATIENCE {
+        if is_good(&snapshot) || world.is_out_of_patience(start) {
             return world.history.lock().snapshots.push(snapshot);
         }
         sleep(Duration::from_secs(2));

@@ -12,9 +12,11 @@ use crate::stack::Stack;
 use crate::support::binary;
 use crate::testbed::Testbed;
 
-/// How long the cluster may take for anything, once no fault is in effect. It is far longer than
+/// How long the cluster may take for anything while its nodes are responsive. It is far longer than
 /// needed, since the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The same limit while nodes keep stalling. A node that hangs looks like one without CPU time.
+const PATIENCE_WITH_STALLS: Duration = Duration::from_secs(420);
 /// The time limit of a command, which includes the faults during it.
 const COMMAND_LIMIT: Duration = Duration::from_secs(240);
 /// The exit code of timeout(1) when the time is up.
@@ -134,14 +136,23 @@ impl World {
         }
     }
 
-    /// Repeats an attempt until it succeeds, or until the cluster has been free of faults for
-    /// [`PATIENCE`]. Returns whether it succeeded.
+    /// Returns whether a wait that began at this time has failed.
+    pub(crate) fn is_out_of_patience(&self, since: Duration) -> bool {
+        let history = self.history.lock();
+        let stalls = history.stalls.iter().map(|(_, span)| span.end);
+        let responsive_since = stalls.fold(since, Duration::max);
+        let now = self.now();
+        now > responsive_since + PATIENCE || now > since + PATIENCE_WITH_STALLS
+    }
+
+    /// Repeats an attempt until it succeeds, and returns whether it did. Time with a fault does not
+    /// count against [`PATIENCE`].
     pub(crate) fn persist(&self, mut attempt: impl FnMut() -> bool) -> bool {
-        let (mut since, mut pause) = (Instant::now(), Duration::from_millis(200));
+        let (mut since, mut pause) = (self.now(), Duration::from_millis(200));
         while !attempt() {
             if !self.faulty.lock().is_empty() {
-                since = Instant::now();
-            } else if since.elapsed() > PATIENCE || self.is_damaged() {
+                since = self.now();
+            } else if self.is_out_of_patience(since) || self.is_damaged() {
                 return false;
             }
             std::thread::sleep(pause);
