@@ -4,7 +4,7 @@ services:
     restart: always
     environment: {SLOT: "{{.Task.Slot}}"}
     # A program's file adds the test. Once the server is healthy, it is rarely probed, to save CPU time.
-    healthcheck: {start_interval: 500ms, start_period: 2m, interval: 10s, timeout: 30s}
+    healthcheck: {start_interval: 500ms, start_period: 10m, interval: 10s, timeout: 30s}
     stop_grace_period: 30s
   client:
     image: busybox:1.35
