@@ -687,9 +687,7 @@ fn devices(run: &Run, vendor: &ContainerEdits) -> Result<Vec<device::GrantedDevi
     let mut granted = Vec::new();
     let nodes: Vec<Device> = vendor.device_nodes.iter().map(vendor_node).collect();
     for device in spec.devices.iter().chain(&nodes) {
-        // A privileged container has the device at its own path anyway, or starts without it.
-        let is_renamed = !device.target.is_empty() && device.target != device.source;
-        if is_renamed || !spec.privileged {
+        if device::is_required(device, spec) {
             granted.extend(device::resolve(device)?);
         }
     }

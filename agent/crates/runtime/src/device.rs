@@ -13,7 +13,7 @@ mod filter;
 mod host;
 
 pub use filter::{attach as attach_v2, load as load_v2, program as v2_program};
-pub use host::{GrantedDevice, disk_number, host_devices, resolve};
+pub use host::{GrantedDevice, disk_number, host_devices, is_required, resolve};
 
 use std::path::PathBuf;
 use std::{fmt, io};

@@ -142,7 +142,8 @@ fn missing_devices(name: &str, service: &ServiceSpec) -> Vec<Problem> {
         hint: hint.clone(),
     };
     let mut problems = Vec::new();
-    for requested in &container.devices {
+    let devices = container.devices.iter();
+    for requested in devices.filter(|it| device::is_required(it, container)) {
         let resolved = device::resolve(requested);
         problems.extend(resolved.err().map(|error| problem(&error)));
     }

@@ -4,7 +4,7 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use wharfie_model::container::Device;
+use wharfie_model::container::{ContainerSpec, Device};
 
 use super::{DeviceAccess, DeviceError, DeviceRule, Permissions};
 use crate::oci::{DeviceKind, LinuxDevice};
@@ -35,6 +35,13 @@ impl GrantedDevice {
             permissions: self.permissions,
         }
     }
+}
+
+/// Returns whether a container needs the host to have this device. As in Docker, a privileged
+/// container gets a device at its own path along with all others, or starts without it.
+pub fn is_required(device: &Device, container: &ContainerSpec) -> bool {
+    let is_renamed = !device.target.is_empty() && device.target != device.source;
+    is_renamed || !container.privileged
 }
 
 /// Finds the device node at a host path, or all nodes under it if it is a directory.
