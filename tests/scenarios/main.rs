@@ -5,6 +5,7 @@
 #[path = "../support.rs"]
 mod support;
 
+mod access;
 mod address;
 mod attached;
 mod attributes;

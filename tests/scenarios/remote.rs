@@ -4,7 +4,7 @@ use crate::container::leaves_only_the_default_network;
 use crate::support::{Host, binary, root};
 
 /// A CA, and a certificate for each side.
-const CERTIFICATES: &str = r#"
+pub(crate) const CERTIFICATES: &str = r#"
 cd "$1"
 request="openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
 $request -x509 -subj /CN=ca -keyout ca-key.pem -out ca.pem

@@ -82,8 +82,7 @@ impl Task {
                 seconds,
                 seed,
             } => fuzz::run(seconds, seed, target.as_deref()),
-            Self::Generate => run(cargo("test --locked --package wharfie-api --lib openapi")
-                .env("WHARFIE_GENERATE", "1")),
+            Self::Generate => generate(),
         }
     }
 }
@@ -99,6 +98,16 @@ fn check() -> anyhow::Result<()> {
         cargo("doc --locked --workspace --no-deps --document-private-items --keep-going")
             .env("RUSTDOCFLAGS", "--deny warnings"),
     )
+}
+
+fn generate() -> anyhow::Result<()> {
+    for test in [
+        "wharfie-api --lib openapi",
+        "wharfie --test scenarios access::page",
+    ] {
+        run(cargo(&format!("test --locked --package {test}")).env("WHARFIE_GENERATE", "1"))?;
+    }
+    Ok(())
 }
 
 /// Returns a Cargo command with the given space-separated arguments.
