@@ -4,6 +4,7 @@
 use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use crate::support::{Host, PATIENCE, eventually};
 
@@ -120,6 +121,34 @@ fn a_request_arrives_as_it_was_sent_or_is_refused_in_time() {
     assert_eq!(response(first_byte), "");
     response(idle_http2);
     assert!(response(stalled_body).starts_with("http/1.1 408"));
+}
+
+#[test]
+fn the_ingress_retries_a_refused_request_and_then_gives_up() {
+    let host = Host::new();
+    let file = "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'touch index.html; test $$SLOT = 2 || httpd; exec sleep 1000000'
+    environment: {SLOT: '{{.Task.Slot}}'}
+    scale: 2
+    x-wharfie: {ingress: [{host: app.test, port: 80}]}
+";
+    host.compose("app", file, "up -d --wait").succeeds();
+    let request =
+        "POST / HTTP/1.1\r\nHost: app.test\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    // Only the first replica listens, and its server does not implement POST.
+    for _ in 0..4 {
+        let response = response(send(&host, 80, request));
+        assert!(response.starts_with("http/1.1 501"), "{response}");
+    }
+
+    host.exec("app", "web", "killall httpd").succeeds();
+    let start = Instant::now();
+    let response = response(send(&host, 80, request));
+    assert!(response.starts_with("http/1.1 503"), "{response}");
+    assert!(start.elapsed() >= Duration::from_secs(9));
 }
 
 #[test]

@@ -84,6 +84,7 @@ mod traffic;
 mod true_status;
 mod ui;
 mod updates;
+mod upgrade;
 mod user_namespaces;
 mod version_skew;
 mod view;

@@ -2,6 +2,7 @@
 //! send.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use crate::support::{Host, Ran, binary, eventually};
 
@@ -218,6 +219,23 @@ fn a_token_reads_the_api_and_changes_nothing() {
     host.wharfie("token rm eve").succeeds();
     run(&addresses[0], token, "node ls").fails_with(1);
     host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn an_invalid_token_delays_the_next_login() {
+    let mut host = Host::bare();
+    fs::write(host.path("agent.yaml"), "ui: {address: '127.0.0.1:8080'}\n").unwrap();
+    host.options = vec![format!(
+        "--config-file={}",
+        host.path("agent.yaml").display()
+    )];
+    host.start_agent();
+    let token = host.wharfie("token create ann").succeeds().stdout;
+    eventually("the web UI is served", || host.get(&format!("{VIEW}/ui")));
+    let start = Instant::now();
+    check(&host, "/ui/session", r#"-d '{"token": "guess"}'"#, 401);
+    log_in(&host, token.trim());
+    assert!(start.elapsed() >= Duration::from_secs(1));
 }
 
 #[test]

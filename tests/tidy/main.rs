@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod cycles;
+mod guarantees;
 mod imports;
 
 use std::fs;
