@@ -1,0 +1,84 @@
+//! Compares wharfie with Docker Compose on dockerd, for generated projects and commands.
+//!
+//! ```text
+//!                              ┌─► side: Docker Compose ─► observe ─┐
+//! seed ─► project, commands ─► case                                 ├─► judge ─► shrink
+//!                              └─► side: wharfie ────────► observe ─┘
+//! ```
+//!
+//! Only `side` and `observe` act. One dockerd and one node serve all cases of a test.
+
+mod attributes;
+mod case;
+mod commands;
+mod exceptions;
+mod help;
+mod judge;
+mod observe;
+mod project;
+mod reach;
+mod side;
+
+use std::ops::Range;
+use std::thread;
+
+use crate::support::docker::{self, Dockerd};
+use crate::support::random::Random;
+use crate::support::{Host, binary, soak};
+use case::Step;
+use judge::Fault;
+use reach::Upstream;
+use side::Side;
+
+/// How many smaller cases are tried, unless `WHARFIE_SHRINK_ATTEMPTS` says otherwise.
+const SHRINK_ATTEMPTS: usize = 60;
+
+#[test]
+fn agrees_with_docker_compose() {
+    compare("compose", 0..8, commands::session);
+}
+
+/// Runs only `config`, so a case costs a fraction of one with containers.
+#[test]
+fn loads_files_like_docker_compose() {
+    compare("compose-files", 0..40, commands::config_only);
+}
+
+fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>) {
+    let Some(compose) = docker::compose() else {
+        return;
+    };
+    let (dockerd, mut node) = (Dockerd::start(), Host::bare());
+    let _name_servers = [&dockerd.host, &node].map(Upstream::serve);
+    node.start_agent();
+    let theirs = Side::new(&dockerd.host, &compose, dockerd.socket());
+    let ours = Side::new(&node, binary(), node.socket());
+    let find_fault = |case: &[Step]| {
+        let (expected, found) = thread::scope(|scope| {
+            let expected = scope.spawn(|| theirs.play(case));
+            let found = ours.play(case);
+            (expected.join().unwrap(), found)
+        });
+        judge::first_fault(case, &expected, &found)
+    };
+    soak::run(name, slice, |seed| {
+        let case = generate(&mut Random::new(seed));
+        find_fault(&case).map_or(Ok(()), |fault| Err(shrink(&case, fault, find_fault)))
+    });
+    node.leaves_nothing();
+}
+
+/// Describes a small case that has the same fault.
+fn shrink(
+    case: &[Step],
+    mut fault: Fault,
+    find_fault: impl Fn(&[Step]) -> Option<Fault>,
+) -> String {
+    let attempts = std::env::var("WHARFIE_SHRINK_ATTEMPTS");
+    let attempts = attempts.map_or(SHRINK_ATTEMPTS, |text| text.parse().unwrap());
+    let smallest = soak::shrink(case[..=fault.step].to_vec(), attempts, |smaller| {
+        let same = find_fault(smaller).filter(|found| found.is_like(&fault));
+        same.map(|found| fault = found).is_some()
+    });
+    format!("{}{fault}", case::recipe(&smallest[..=fault.step]))
+}

@@ -1,0 +1,87 @@
+//! Decides whether wharfie's outcomes are the same as Docker Compose's.
+
+use super::case::{Files, Step};
+use super::exceptions::Scene;
+use super::side::Outcome;
+use crate::probe::Difference;
+
+/// The differences after one command.
+pub(super) struct Fault {
+    /// The position of the command among the case's steps.
+    pub(super) step: usize,
+    differences: Vec<Difference>,
+    /// What the two programs printed to standard error.
+    messages: [String; 2],
+}
+
+/// Returns the first command after which the sides differ in a way that is not intended.
+pub(super) fn first_fault(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Option<Fault> {
+    let commands = (case.iter().enumerate()).filter_map(|(position, step)| match step {
+        Step::Run(invocation) => Some((position, invocation)),
+        Step::Edit { .. } | Step::Tag(_) => None,
+    });
+    let mut files = Vec::new();
+    for ((step, invocation), (theirs, ours)) in commands.zip(theirs.iter().zip(ours)) {
+        files.push(Files::after(&case[..step]));
+        let scene = Scene {
+            files: &files,
+            invocation,
+            theirs,
+            ours,
+        };
+        let mut differences = theirs.facts.differences(&ours.facts);
+        differences.retain(|difference| !scene.accepts(difference));
+        if !differences.is_empty() && scene.has_diverged(&differences) {
+            return None;
+        }
+        let differences = without_consequences(differences);
+        if !differences.is_empty() {
+            let messages = [theirs, ours].map(|it| it.ran.stderr.clone());
+            return Some(Fault {
+                step,
+                differences,
+                messages,
+            });
+        }
+    }
+    None
+}
+
+/// Drops the details of containers that are not even in the same state.
+fn without_consequences(mut differences: Vec<Difference>) -> Vec<Difference> {
+    let names = differences
+        .iter()
+        .filter_map(|it| it.name.strip_suffix("state"));
+    let prefixes: Vec<String> = names
+        .filter(|it| it.ends_with(": "))
+        .map(str::to_owned)
+        .collect();
+    differences.retain(|it| {
+        let mut details = prefixes
+            .iter()
+            .filter_map(|prefix| it.name.strip_prefix(prefix));
+        details.all(|detail| detail == "state")
+    });
+    differences
+}
+
+impl Fault {
+    /// Returns whether this is probably the same fault as `other`.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let name = &other.differences[0].name;
+        self.differences.iter().any(|it| it.name == *name)
+    }
+}
+
+impl std::fmt::Display for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for difference in &self.differences {
+            writeln!(f, "  {difference}")?;
+        }
+        let [theirs, ours] = &self.messages;
+        write!(
+            f,
+            "--- Docker Compose said\n{theirs}--- wharfie said\n{ours}"
+        )
+    }
+}
