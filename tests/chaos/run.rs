@@ -58,27 +58,36 @@ pub(crate) fn run(schedule: &Schedule) -> Result<(), String> {
 }
 
 fn play(world: &World, schedule: &Schedule) -> Result<(), String> {
-    action::resolve_doubt(world);
-    observe::converge(world, Duration::ZERO);
-    judge(world)?;
-    let is_over = AtomicBool::new(false);
+    with_threads(world, 0..HOSTS, clients::watch_node, || {
+        action::resolve_doubt(world);
+        observe::converge(world, Duration::ZERO);
+        judge(world)?;
+        with_threads(world, Service::ALL, clients::use_service, || {
+            // The stores need something to lose.
+            sleep(Duration::from_secs(1));
+            (schedule.rounds.iter()).try_for_each(|round| play_round(world, round))
+        })?;
+        world.persist(|| world.command(world.home, "down --volumes").has_succeeded());
+        observe::leftovers(world);
+        judge(world)
+    })
+}
+
+/// Runs `work`, and meanwhile one thread for each subject.
+fn with_threads<T: Send>(
+    world: &World,
+    subjects: impl IntoIterator<Item = T>,
+    thread: fn(&World, T, &AtomicBool),
+    work: impl FnOnce() -> Result<(), String>,
+) -> Result<(), String> {
+    let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
-        let is_over = &is_over;
         let _stop = SetOnDrop(is_over);
-        for service in Service::ALL {
-            scope.spawn(move || clients::use_service(world, service, is_over));
+        for subject in subjects {
+            scope.spawn(move || thread(world, subject, is_over));
         }
-        for host in 0..HOSTS {
-            scope.spawn(move || clients::watch_node(world, host, is_over));
-        }
-        // The stores need something to lose.
-        sleep(Duration::from_secs(1));
-        (schedule.rounds.iter()).try_for_each(|round| play_round(world, round))
-    })?;
-    judge(world)?;
-    world.persist(|| world.command(world.home, "down --volumes").has_succeeded());
-    observe::leftovers(world);
-    judge(world)
+        work()
+    })
 }
 
 fn play_round(world: &World, round: &Round) -> Result<(), String> {
@@ -174,7 +183,7 @@ fn save_evidence(world: &World, seed: u64) -> PathBuf {
     directory
 }
 
-/// Ends the clients even if the run panics.
+/// Ends the threads even if the run panics.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -183,6 +192,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
+/// Marks all hosts as repaired.
 struct ClearFaults<'a>(&'a World);
 
 impl Drop for ClearFaults<'_> {
