@@ -55,11 +55,23 @@ pub(crate) fn contexts(checker: &mut Checker<'_>, mut node: Node) -> Node {
         }
         _ => {}
     }
+    for (name, entry) in node.as_map().iter().flat_map(|map| map.iter()) {
+        let is_empty = entry.node.is_null() || entry.node.as_str() == Some("");
+        if is_empty && entry.node.tag == Tag::None {
+            let title = format!("{}: the context `{name}` is empty", checker.describe());
+            let help = "write `.` for the project directory";
+            checker.problems.error(entry.key, title).set_help(help);
+        }
+    }
     node
 }
 
 fn context(checker: &Checker<'_>, text: &str) -> String {
-    if is_remote(text) || text.starts_with("service:") || text.starts_with("target:") {
+    if text.is_empty()
+        || is_remote(text)
+        || text.starts_with("service:")
+        || text.starts_with("target:")
+    {
         text.to_owned()
     } else {
         checker.absolute(text)

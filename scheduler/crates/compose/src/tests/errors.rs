@@ -405,6 +405,10 @@ fn rejects_the_values_that_docker_compose_rejects() {
         ),
         (service("build: {ssh: }"), "`ssh` is empty"),
         (
+            service("build: {additional_contexts: {k: ''}}"),
+            "the context `k` is empty",
+        ),
+        (
             service("volumes: [{type: tmpfs, target: /t, tmpfs: {size: 1.5}}]"),
             "`1.5` is not a size",
         ),
