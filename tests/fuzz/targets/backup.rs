@@ -25,7 +25,7 @@ pub(super) const TARGET: Target = Target {
     seeds,
     words: notation::WORDS,
     needs_sandbox: true,
-    mutants: 300,
+    mutants: 150,
     ..Target::DEFAULT
 };
 

@@ -17,6 +17,7 @@ pub(super) const TARGET: Target = Target {
     check,
     seeds: || repository_files(".yaml"),
     words: WORDS,
+    mutants: 400,
     ..Target::DEFAULT
 };
 
@@ -52,6 +53,8 @@ fn check(input: &[u8]) {
     let disk = Disk::with(printed.as_bytes());
     match load(&disk.options(), &disk) {
         Ok(again) => assert_eq!(again.canonical().to_yaml(), printed, "printed otherwise"),
+        // Like Docker Compose, `config` prints `ssh: {k: null}` as `[k]`, which neither of them loads.
+        Err(failure) if failure.to_string().contains("only `default` needs no path") => {}
         Err(failure) => panic!("what was printed does not load: {failure}\n{printed}"),
     }
 }

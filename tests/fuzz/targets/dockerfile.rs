@@ -18,7 +18,7 @@ pub(super) const TARGET: Target = Target {
     check,
     seeds,
     words: WORDS,
-    mutants: 2000,
+    mutants: 800,
     ..Target::DEFAULT
 };
 

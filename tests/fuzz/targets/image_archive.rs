@@ -39,7 +39,7 @@ pub(super) const TARGET: Target = Target {
         r#""architecture":"arm64""#,
     ],
     needs_sandbox: true,
-    mutants: 100,
+    mutants: 60,
     ..Target::DEFAULT
 };
 

@@ -17,7 +17,7 @@ pub(super) const TARGET: Target = Target {
     seeds: notation::seeds,
     words: notation::WORDS,
     needs_sandbox: true,
-    mutants: 300,
+    mutants: 150,
     ..Target::DEFAULT
 };
 

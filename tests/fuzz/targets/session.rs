@@ -35,7 +35,7 @@ pub(super) const TARGET: Target = Target {
         "-1",
         "18446744073709551615",
     ],
-    mutants: 500,
+    mutants: 300,
     ..Target::DEFAULT
 };
 

@@ -74,7 +74,12 @@ fn export_seeds(directory: &Path) -> anyhow::Result<Vec<String>> {
     if seeds.exists() {
         fs::remove_dir_all(&seeds)?;
     }
-    crate::run(program(directory).env_remove("WHARFIE_FUZZ_TARGET"))?;
+    let export = program(directory)
+        .env_remove("WHARFIE_FUZZ_TARGET")
+        .output();
+    let export = export.context("cannot run the fuzzer")?;
+    let reason = String::from_utf8_lossy(&export.stderr);
+    ensure!(export.status.success(), "cannot write the seeds: {reason}");
     let mut targets = Vec::new();
     for entry in fs::read_dir(seeds)? {
         targets.push(entry?.file_name().to_string_lossy().into_owned());
