@@ -137,6 +137,13 @@ impl Run<'_> {
         service(name, yaml.trim_start())
     }
 
+    /// Runs a script of the choice, if it has one, and stops at the first failure.
+    fn act(&self, host: &Host, script: &str) {
+        if !script.is_empty() {
+            in_project(host, &format!("set -e; {}", self.fill(script))).succeeds();
+        }
+    }
+
     /// Compares what is seen with what is expected.
     fn check(&self, host: &Host, expected: &str) -> Result<(), String> {
         let seen = match self.choice.look {
@@ -186,7 +193,9 @@ fn run(host: &Host, choices: &[Choice]) {
     if fs::create_dir(project.join("bin")).is_ok() {
         std::os::unix::fs::symlink(binary(), project.join("bin/wharfie")).unwrap();
     }
-    in_project(host, &script(&runs, |choice| choice.before)).succeeds();
+    for run in &runs {
+        run.act(host, run.choice.before);
+    }
 
     let mut wrong = String::new();
     let mut accepted = Vec::new();
@@ -207,7 +216,9 @@ fn check_together(host: &Host, runs: &[Run<'_>]) -> String {
     let up = host.compose(PROJECT, &file(runs), "up -d");
     host.is_undamaged();
     up.succeeds();
-    in_project(host, &script(runs, |choice| choice.after)).succeeds();
+    for run in runs {
+        run.act(host, run.choice.after);
+    }
     let deadline = Instant::now() + PATIENCE;
     let mut wrong = String::new();
     for run in runs {
@@ -238,12 +249,6 @@ fn file(runs: &[Run<'_>]) -> String {
         text.extend(section.iter().map(|(_, entry)| entry.as_str()));
     }
     text
-}
-
-/// Joins one of the commands of each run into a script that stops at the first failure.
-fn script(runs: &[Run<'_>], command: fn(&Choice) -> &'static str) -> String {
-    let lines = runs.iter().map(|run| run.fill(command(run.choice)) + "\n");
-    format!("set -e\n{}", lines.collect::<String>())
 }
 
 fn in_project(host: &Host, script: &str) -> Ran {

@@ -184,7 +184,7 @@ pub(super) const UPDATES: &[Choice] = &[
     Choice {
         attribute: "deploy.rollback_config.order",
         yaml: versioned!(
-            "{update_config: {monitor: 0s}, rollback_config: {order: VALUE, monitor: 0s}}"
+            "{update_config: {order: stop-first, monitor: 0s}, rollback_config: {order: VALUE, monitor: 0s}}"
         ),
         after: "wharfie up -d --wait NAME; VERSION=2 wharfie up -d --wait NAME; wharfie rollback NAME",
         look: OnHost("tail -n +4 diary/NAME"),
