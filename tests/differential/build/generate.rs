@@ -111,6 +111,10 @@ impl Generator {
             let command = self.context.change(&mut self.random);
             self.change_context(command, 0);
         }
+        while !self.context.has_regular_files() {
+            let command = self.context.create(&mut self.random);
+            self.change_context(command, 0);
+        }
         if self.random.happens(300) {
             let compress = self.random.pick(&["cat", "gzip"]);
             let command = format!("tar -c . | {compress} >/tmp/archive && mv /tmp/archive .");
@@ -143,6 +147,11 @@ impl Generator {
         let stages = *self.random.pick(&[1, 2, 2, 2, 3]);
         for number in 0..stages {
             self.stage(number, self.special_files(number + 1 == stages));
+        }
+        // Otherwise many edits of the context would not reach the image.
+        if self.random.happens(600) {
+            self.add(Kind::Step, "COPY . /t/context");
+            self.flags();
         }
         self.offer(Kind::Setting, "ONBUILD RUN echo $A", 50);
     }
@@ -210,6 +219,10 @@ impl Generator {
         self.offer(Kind::Command, record, 300);
         for _ in 0..self.random.between(4, 12) {
             let command = tree.change(&mut self.random);
+            self.add(Kind::Command, command);
+        }
+        while !tree.has_regular_files() {
+            let command = tree.create(&mut self.random);
             self.add(Kind::Command, command);
         }
     }
@@ -293,10 +306,10 @@ impl Generator {
     /// Makes one small change, which a cache could overlook.
     fn edit(&mut self, round: usize) {
         let command = match self.random.index(20) {
-            0..=4 => self.context.modify(&mut self.random),
-            5 => self.context.change(&mut self.random),
-            6 => self.ignore_file(),
-            7..=15 => return self.switch(round, |kind| kind == Kind::Command),
+            0..=7 => self.context.modify(&mut self.random),
+            8 => self.context.change(&mut self.random),
+            9 => self.ignore_file(),
+            10..=15 => return self.switch(round, |kind| kind == Kind::Command),
             _ => return self.switch(round, |kind| kind != Kind::Command),
         };
         self.change_context(command, round);

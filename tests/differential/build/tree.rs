@@ -164,6 +164,11 @@ impl Tree {
         }
     }
 
+    /// Returns whether there are regular files, which most properties need.
+    pub(super) fn has_regular_files(&self) -> bool {
+        self.files.values().any(|kind| *kind == Type::Regular)
+    }
+
     /// Returns a file of a wanted type, or a name that may not exist if there is none.
     pub(super) fn pick(&self, random: &mut Random, is_wanted: impl Fn(Type) -> bool) -> String {
         let files = self.files.iter().filter(|(_, kind)| is_wanted(**kind));
