@@ -3,7 +3,7 @@
 use super::generate::Case;
 use super::lab::Observed;
 use crate::intended::intended;
-use crate::probe::Difference;
+use crate::probe::{Difference, Facts};
 
 /// dockerd 20.10 predates `CAP_PERFMON` and the capabilities after it.
 const CAPABILITIES_OF_DOCKERD: u64 = (1 << 38) - 1;
@@ -11,7 +11,7 @@ const CAPABILITIES_OF_DOCKERD: u64 = (1 << 38) - 1;
 /// Describes each difference that is not intended.
 pub(super) fn faults(case: &Case, theirs: &Observed, ours: &Observed) -> Vec<String> {
     let mut differences = match (theirs, ours) {
-        (Ok(theirs), Ok(ours)) => theirs.differences(ours),
+        (Ok(theirs), Ok(ours)) => corrected(theirs).differences(ours),
         (Err(_), Err(_)) => return Vec::new(),
         // dockerd 20.10 cannot add all capabilities on a machine that lacks one itself.
         (Err(error), _) if error.contains("unable to apply caps") => return Vec::new(),
@@ -27,6 +27,14 @@ pub(super) fn faults(case: &Case, theirs: &Observed, ours: &Observed) -> Vec<Str
     };
     let distinct = differences.iter().filter(|it| !is_repeated(it));
     distinct.map(Difference::to_string).collect()
+}
+
+/// Debian 12's runc sometimes raises the soft limit for open files of an `exec` to the hard limit.
+/// The `exec` should have the container's limits.
+fn corrected(dockerd: &Facts) -> Facts {
+    let mut facts = dockerd.clone();
+    facts.set("exec limit open files", &dockerd.0["limit open files"]);
+    facts
 }
 
 fn is_accepted(case: &Case, difference: &Difference) -> bool {
