@@ -53,31 +53,38 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
     node.start_agent();
     let theirs = Side::new(&dockerd.host, &compose, dockerd.socket());
     let ours = Side::new(&node, binary(), node.socket());
-    let find_fault = |case: &[Step]| {
+    let find_faults = |case: &[Step]| {
         let (expected, found) = thread::scope(|scope| {
             let expected = scope.spawn(|| theirs.play(case));
             let found = ours.play(case);
             (expected.join().unwrap(), found)
         });
-        judge::first_fault(case, &expected, &found)
+        judge::faults(case, &expected, &found)
     };
     soak::run(name, slice, |seed| {
         let case = generate(&mut Random::new(seed));
-        find_fault(&case).map_or(Ok(()), |fault| Err(shrink(&case, fault, find_fault)))
+        let mut faults = find_faults(&case).into_iter();
+        let Some(first) = faults.next() else {
+            return Ok(());
+        };
+        let mut report = shrink(&case, first, find_faults);
+        for later in faults {
+            let command = case::recipe(&case[later.step..=later.step]);
+            report += &format!("\nLater in the whole case:\n{command}{later}");
+        }
+        Err(report)
     });
     node.leaves_nothing();
 }
 
 /// Describes a small case that has the same fault.
-fn shrink(
-    case: &[Step],
-    mut fault: Fault,
-    find_fault: impl Fn(&[Step]) -> Option<Fault>,
-) -> String {
+fn shrink(case: &[Step], mut fault: Fault, find_faults: impl Fn(&[Step]) -> Vec<Fault>) -> String {
     let attempts = std::env::var("WHARFIE_SHRINK_ATTEMPTS");
     let attempts = attempts.map_or(SHRINK_ATTEMPTS, |text| text.parse().unwrap());
     let smallest = soak::shrink(case[..=fault.step].to_vec(), attempts, |smaller| {
-        let same = find_fault(smaller).filter(|found| found.is_like(&fault));
+        let same = find_faults(smaller)
+            .into_iter()
+            .find(|found| found.is_like(&fault));
         same.map(|found| fault = found).is_some()
     });
     format!("{}{fault}", case::recipe(&smallest[..=fault.step]))

@@ -1,5 +1,7 @@
 //! Decides whether wharfie's outcomes are the same as Docker Compose's.
 
+use std::collections::BTreeSet;
+
 use super::case::{Files, Step};
 use super::exceptions::Scene;
 use super::side::Outcome;
@@ -14,13 +16,14 @@ pub(super) struct Fault {
     messages: [String; 2],
 }
 
-/// Returns the first command after which the sides differ in a way that is not intended.
-pub(super) fn first_fault(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Option<Fault> {
+/// Returns the unintended differences, each at the first command after which it shows. It goes on
+/// after a fault, so that one that every container has does not hide the others.
+pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec<Fault> {
     let commands = (case.iter().enumerate()).filter_map(|(position, step)| match step {
         Step::Run(invocation) => Some((position, invocation)),
         Step::Edit { .. } | Step::Tag(_) => None,
     });
-    let mut files = Vec::new();
+    let (mut files, mut faults, mut reported) = (Vec::new(), Vec::new(), BTreeSet::new());
     for ((step, invocation), (theirs, ours)) in commands.zip(theirs.iter().zip(ours)) {
         files.push(Files::after(&case[..step]));
         let scene = Scene {
@@ -32,19 +35,30 @@ pub(super) fn first_fault(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -
         let mut differences = theirs.facts.differences(&ours.facts);
         differences.retain(|difference| !scene.accepts(difference));
         if !differences.is_empty() && scene.has_diverged(&differences) {
-            return None;
+            break;
         }
-        let differences = without_consequences(differences);
+        let mut differences = without_consequences(differences);
+        let is_last = differences.iter().any(changes_later_commands);
+        differences.retain(|it| reported.insert(it.name.clone()));
         if !differences.is_empty() {
             let messages = [theirs, ours].map(|it| it.ran.stderr.clone());
-            return Some(Fault {
+            faults.push(Fault {
                 step,
                 differences,
                 messages,
             });
         }
+        if is_last {
+            break;
+        }
     }
-    None
+    faults
+}
+
+fn changes_later_commands(difference: &Difference) -> bool {
+    ["exit code", ": state", ": created"]
+        .iter()
+        .any(|it| difference.name.ends_with(it))
 }
 
 /// Drops the details of containers that are not even in the same state.
