@@ -126,10 +126,8 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     let may_be_kept = task.status.state == TaskState::Failed
         && !task.status.anonymous_volumes
         && service.is_some_and(|service| {
-            let proven_at = successor.status.at.plus(service.monitor(successor));
-            let is_proven = slot::is_serving(successor) && proven_at <= draft.now;
             service.rollout.phase == RolloutPhase::Updating
-                && !is_proven
+                && !rollout::is_proven(draft.state(), service, successor, draft.now)
                 && task.version != service.version
                 && task.status.at >= service.rollout.started_at
                 && service.spec.restart.condition != RestartCondition::Never

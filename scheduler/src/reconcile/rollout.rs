@@ -32,8 +32,8 @@ use wharfie_model::time::Timestamp;
 pub use self::order::of_service as update_order;
 use self::outcome::RolloutOutcome;
 pub use self::progress::{RolloutProgress, progress};
-pub(crate) use self::slots::failure;
 use self::slots::{RolloutMode, Slot, SlotState};
+pub(crate) use self::slots::{failure, is_proven};
 pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::gate::{self, Gate};
@@ -386,12 +386,12 @@ fn advance(
     }
     // Most errors make a container exit soon after it starts, and the old one must still be there
     // then.
-    let is_proven = order::of_service(service) == UpdateOrder::StopFirst
-        || slots::proven_at(draft.state(), service, new, draft.now) <= draft.now
+    let may_take_over = order::of_service(service) == UpdateOrder::StopFirst
+        || is_proven(draft.state(), service, new, draft.now)
         || !slot.is_serving();
     let has_done_its_work = slots::has_completed(draft.state(), new)
         && !slots::has_ended_too_early(draft.state(), service, slot);
-    if slot::is_serving(new) && is_proven || has_done_its_work {
+    if slot::is_serving(new) && may_take_over || has_done_its_work {
         stop(draft, service, &slot.old);
     }
 }

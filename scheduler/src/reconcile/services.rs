@@ -65,10 +65,12 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
             node.as_ref(),
         );
         let version = version_for(draft.state(), service, lost_version);
-        // Without a previous version to return to, the new one still waits for its migrations.
+        // Without a previous version to return to, the new one still waits for its migrations. The
+        // new version of a job has no update that would have waited for its dependencies.
         let is_early = version == service.version
             && lost_version != Some(version)
-            && (service.rollout.is_paused()
+            && (service.is_job()
+                || service.rollout.is_paused()
                 || gate::of_update(draft.state(), service) != Gate::Open);
         let replaces_lost = lost_version.is_some() && !is_early;
         if replaces_lost || version != made.version {

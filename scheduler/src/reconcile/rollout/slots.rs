@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use wharfie_model::node::{Availability, Node, NodeStatus};
+use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::Service;
@@ -220,8 +220,8 @@ pub(super) enum Recovery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureCause {
     Version,
-    /// The container has no node, and nodes that may be eligible are unavailable: the previous version would
-    /// have no node either.
+    /// The container's node, or the nodes that may be eligible, are unavailable: the previous version
+    /// would have no node either.
     Nodes,
 }
 
@@ -256,6 +256,9 @@ pub(super) fn slot_state(
     let is_serving = slot::is_serving(new);
     if is_serving && slot.must_complete {
         return SlotState::InProgress { until: None };
+    }
+    if is_serving && let Some(node) = silent_node(state, service, new) {
+        return unobserved(state, service, slot, node, now);
     }
     let good_at = proven_at(state, service, new, now);
     if is_serving && good_at <= now && slot.old.is_empty() {
@@ -312,11 +315,20 @@ pub(super) fn has_ended_too_early(state: &State, service: &Service, slot: &Slot)
     slot.still_serves() || service.rollout.has_replaced && ran < service.monitor(new).max(MIN_RUN)
 }
 
-/// Returns the end of a serving container's monitoring period.
+/// Returns whether a container has served for its whole monitoring period.
+pub(crate) fn is_proven(state: &State, service: &Service, new: &Task, now: Timestamp) -> bool {
+    slot::is_serving(new)
+        && silent_node(state, service, new).is_none()
+        && proven_at(state, service, new, now) <= now
+}
+
+/// Returns the end of a serving container's monitoring period. The period starts again when its node
+/// returns, since nobody has watched the container in the meantime.
 pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Timestamp) -> Timestamp {
     // A time in the future was written by another leader's clock: the period starts again.
     let reported = Some(new.status.at).filter(|at| *at <= now);
-    let since = reported
+    let returned = monitoring_node(state, service, new).map(|node| node.status_since);
+    let since = (reported.max(returned.filter(|at| *at <= now)))
         .unwrap_or_default()
         .max(state.steady_since.min(now));
     // The first version is not monitored, since there is no other to return to.
@@ -324,6 +336,48 @@ pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Times
         return since;
     }
     since.plus(service.monitor(new))
+}
+
+/// Returns a container's node, if its reports decide the outcome of an update or a rollback.
+fn monitoring_node<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Node> {
+    let rollout = &service.rollout;
+    let is_open = rollout.phase != RolloutPhase::Deploying && !rollout.is_finished();
+    let node = new.node.as_ref().filter(|_| is_open)?;
+    state.nodes.get(node).map(AsRef::as_ref)
+}
+
+/// Returns the [`monitoring_node`] if it is not responding. The container may have exited since its
+/// last report.
+fn silent_node<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Node> {
+    monitoring_node(state, service, new).filter(|node| node.state() != NodeState::Ready)
+}
+
+/// Returns the state of a slot whose new container was serving when its node stopped responding.
+fn unobserved(
+    state: &State,
+    service: &Service,
+    slot: &Slot,
+    node: &Node,
+    now: Timestamp,
+) -> SlotState {
+    // A time in the future was written by another leader's clock.
+    let silent_since = Some(node.status_since).filter(|at| *at <= now);
+    let since = (silent_since.unwrap_or_default())
+        .max(service.rollout.started_at)
+        .max(state.steady_since);
+    let until = since.plus(service.progress_deadline());
+    if until > now {
+        return SlotState::InProgress { until: Some(until) };
+    }
+    SlotState::Failed(SlotFailure {
+        reason: format!(
+            "container {}: its node {} is not responding",
+            slot.number,
+            node.name()
+        ),
+        recovery: Recovery::None,
+        cause: FailureCause::Nodes,
+    })
 }
 
 /// Returns the run that a failure refers to. A container that was restarted has a newer run by now.

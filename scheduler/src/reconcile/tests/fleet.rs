@@ -108,7 +108,11 @@ impl Fleet {
 
     pub(super) fn node(&mut self, name: &str, update: impl FnOnce(&mut Node)) {
         let mut node = (*self.state.nodes[&NodeId::new(name)]).clone();
+        let before = node.state();
         update(&mut node);
+        if node.state() != before {
+            node.status_since = self.now;
+        }
         self.change(|_| vec![Change::SetNode(Arc::new(node))]);
     }
 

@@ -904,3 +904,33 @@ fn no_new_version_starts_after_a_failed_migration() {
         "1:v1 | paused: the update of dependency migrate was paused"
     );
 }
+
+#[test]
+fn a_container_is_not_monitored_while_its_node_is_down() {
+    let mut fleet = updated("volume data monitor 6", &[], Leader::Stays);
+    fleet.down("n1");
+    fleet.run(60);
+    assert_eq!(shown(&fleet), " | updating");
+    fleet.back("n1");
+    fleet.run(5);
+    assert_eq!(shown(&fleet), "1:v2 | updating");
+    fleet.down("n1");
+    fleet.run(600);
+    assert_eq!(
+        shown(&fleet),
+        " | paused: container 1: its node n1 is not responding"
+    );
+    fleet.back("n1");
+    fleet.run(6);
+    assert_eq!(shown(&fleet), "1:v2 | completed");
+}
+
+#[test]
+fn a_container_on_an_unresponsive_node_does_not_replace_the_old_one() {
+    let mut fleet = updated("start-first monitor 6", &[], Leader::Stays);
+    for name in ["n1", "n2", "n3"] {
+        fleet.node(name, |node| node.health.is_unresponsive = true);
+    }
+    fleet.run(60);
+    assert_eq!(shown(&fleet), "1:v1 1:v2 | updating");
+}

@@ -150,3 +150,38 @@ proptest! {
         Run::check(settings, &steps);
     }
 }
+
+#[test]
+fn a_migration_waits_for_a_database_that_was_lost_during_its_update() {
+    let settings = Settings {
+        web: "",
+        needs: "",
+        db: "monitor 6 or-else rollback",
+        migration: None,
+        stop_seconds: 0,
+    };
+    let steps = [
+        (Action::UpdateDb(Some(Fate::Crashes)), Pause::Seconds(900)),
+        (Action::UpdateWeb(None), Pause::Decisions(2)),
+        (Action::LoseNode("n1"), Pause::Seconds(900)),
+        (Action::Migrate(Some(Fate::Completes)), Pause::Seconds(900)),
+    ];
+    Run::check(settings, &steps);
+}
+
+#[test]
+fn a_job_that_was_once_lost_with_its_node_still_waits_for_its_database() {
+    let settings = Settings {
+        web: "",
+        needs: "",
+        db: "",
+        migration: Some("job 1/1"),
+        stop_seconds: 0,
+    };
+    let steps = [
+        (Action::UpdateDb(None), Pause::Decisions(3)),
+        (Action::LoseNode("n2"), Pause::Seconds(900)),
+        (Action::UpdateAll(Some(Fate::Missing)), Pause::Seconds(900)),
+    ];
+    Run::check(settings, &steps);
+}
