@@ -136,7 +136,11 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
             continue;
         }
         let status = with_local_time(task, status, draft.now);
-        let status = task.status.followed_by(status);
+        let mut status = task.status.followed_by(status);
+        // A node that has already removed the container no longer knows that it has run.
+        if status.state == TaskState::Shutdown {
+            status.started_at = status.started_at.or(task.status.started_at);
+        }
         if is_newer_status(task, &status) {
             let status = restart::fail_if_unhealthy(task, status);
             draft.push(Change::Observe(id.clone(), Box::new(status)));

@@ -402,11 +402,10 @@ fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
     let Some(best) = longest_serving(&slot.old) else {
         return;
     };
-    for task in slot
-        .old
-        .iter()
-        .filter(|task| task.container != best.container)
-    {
+    // A container that is stopping for a prepared one stays until a successor has taken its address.
+    let is_handing_over = |task: &Task| task.desired == DesiredState::Shutdown && task.id < best.id;
+    let others = slot.old.iter().filter(|it| it.container != best.container);
+    for task in others.filter(|task| !is_handing_over(task)) {
         // A stopped container would be restarted, as the last one of its slot.
         slot::dismiss(draft, service, task, DesiredState::Remove);
     }

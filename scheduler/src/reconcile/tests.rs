@@ -7,6 +7,7 @@ mod overlapping_commands;
 mod restarts;
 mod rollouts;
 mod schedules;
+mod superseded_updates;
 mod sequences;
 mod sick_nodes;
 mod steps;

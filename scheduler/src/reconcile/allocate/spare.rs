@@ -58,9 +58,12 @@ pub(crate) fn kept<'a>(
     service: &'a Service,
     task: &'a Task,
 ) -> impl Iterator<Item = &'a Attachment> {
-    let last = state.slots(&service.id).get(&task.slot);
+    // After a failed or superseded update, the container that stays is the older one.
+    let last = slot::last(state, service, task.slot);
     let is_replaced = last.is_some_and(|last| last.container != task.container);
-    let is_kept = is_replaced && task.slot <= MAX_SLOT && slot::has_run(task);
+    // The last run may be a restart that has not started yet.
+    let has_run = || (state.container_tasks(&task.container)).any(|run| slot::has_run(run));
+    let is_kept = is_replaced && task.slot <= MAX_SLOT && has_run();
     task.attachments.iter().filter(move |attachment| {
         let network = state.networks.get(&attachment.network);
         let virtual_ip = service.virtual_addresses.get(&attachment.network);
