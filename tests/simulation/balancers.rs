@@ -5,9 +5,10 @@
 //! [`BALANCER_TIMEOUT`]. Containers that users stop or kill are not drained.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use wharfie_model::assignment::Assignment;
-use wharfie_model::id::TaskId;
+use wharfie_model::id::{NetworkId, TaskId};
 
 use crate::world::{SECOND, World};
 
@@ -73,7 +74,8 @@ impl DrainChecker {
                 .enumerate()
             {
                 let is_heard = checker.was_heard_since(other, since, world.now);
-                if is_heard && !world.removed.contains(&other) && machine.leads_to(&addresses) {
+                let is_target = (machine.applied()).is_some_and(|it| leads_to(&it, &addresses));
+                if is_heard && !world.removed.contains(&other) && is_target {
                     return Err(format!(
                         "{} on host {host} is stopped, and the load balancers of host {other} still lead to it",
                         task.name
@@ -83,4 +85,20 @@ impl DrainChecker {
         }
         Ok(())
     }
+}
+
+/// Returns whether a load balancer sends new connections to one of these addresses.
+fn leads_to(assignment: &Assignment, addresses: &[(NetworkId, IpAddr)]) -> bool {
+    let virtual_addresses = assignment.networks.iter().flat_map(|network| {
+        // A single replica's virtual IP routes to it until it has exited, unless another container
+        // is running.
+        let services = (network.virtual_addresses.iter()).filter(|service| !service.is_single);
+        let backends = services.flat_map(|service| &service.backends);
+        backends.map(|backend| (network.id.clone(), *backend))
+    });
+    let published = assignment.published.iter().flat_map(|port| {
+        let backends = port.backends.iter();
+        backends.map(|backend| (port.network.clone(), *backend))
+    });
+    (virtual_addresses.chain(published)).any(|target| addresses.contains(&target))
 }

@@ -1,25 +1,21 @@
-//! The commands of simulated clients: stacks that change, containers that must be created once, managers that are promoted
-//! and demoted.
+//! The commands of simulated clients: deployments and everything else that users do to a stack and
+//! its nodes, containers that must be created once, and the commands that set up the cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use scheduler::control_plane::Command;
-use scheduler::control_plane::command::{DeployOptions, NodeUpdate, Volumes};
-use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Secret};
-use wharfie_model::container::{ContainerSpec, Mount, MountSource, NetworkAttachment, NetworkMode};
-use wharfie_model::id::NodeId;
-use wharfie_model::network::NetworkSpec;
-use wharfie_model::node::{Availability, NodeDescription, Role};
-use wharfie_model::schedule::{MissedTimes, Overlap, Schedule, Times};
-use wharfie_model::service::{
-    FailureAction, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+use scheduler::control_plane::command::{
+    Dependencies, Dependents, DeployOptions, NodeUpdate, Orphans, Recreate, Start, Volumes,
 };
-use wharfie_model::stack::Stack;
+use wharfie_model::cluster::{CertificateAuthority, Cluster, ClusterSettings, Secret};
+use wharfie_model::container::ContainerSpec;
+use wharfie_model::id::NodeId;
+use wharfie_model::node::{Availability, NodeDescription, Role};
+use wharfie_model::service::{AnonymousVolumes, ServiceSpec};
 use wharfie_model::time::Timestamp;
-use wharfie_model::volume::VolumeSpec;
 
-use crate::random::Random;
+use crate::project::{Choices, Project, STACK};
 
 pub(crate) struct ClientCommand {
     pub(crate) command: Command,
@@ -40,23 +36,102 @@ pub(crate) fn node(host: usize) -> NodeId {
     NodeId::new(format!("n{host}"))
 }
 
-pub(crate) fn draw(random: &mut Random, number: u64) -> ClientCommand {
-    match random.index(8) {
-        0..3 => ClientCommand {
-            command: create_container(number),
-            label: Some(number),
-        },
-        3..7 => ClientCommand::from(Command::Deploy {
-            stack: stack(random, 400),
-            options: DeployOptions::default(),
-        }),
-        _ => ClientCommand::from(Command::RemoveStack {
-            stack: "shop".to_owned(),
-            services: Vec::new(),
-            volumes: Volumes::Keep,
-            grace_seconds: None,
-        }),
-    }
+/// Draws the command with this number.
+pub(crate) fn draw(project: &mut Project, number: u64, hosts: usize) -> ClientCommand {
+    let choices = &mut project.choices;
+    let command = match choices.random.index(10) {
+        0 | 1 => {
+            return ClientCommand {
+                command: create_container(number),
+                label: Some(number),
+            };
+        }
+        2..5 => stack_command(choices),
+        5 | 6 => node_command(choices, hosts),
+        _ => None,
+    };
+    ClientCommand::from(command.unwrap_or_else(|| Command::Deploy {
+        stack: project.edit(),
+        options: deploy_options(&mut project.choices),
+    }))
+}
+
+/// Draws a command for the running stack. Returns `None` if this seed does not use that command.
+fn stack_command(choices: &mut Choices) -> Option<Command> {
+    let (stack, by, grace_seconds) = (STACK.to_owned(), String::new(), None);
+    let service = vec![(*choices.random.pick(&["db", "web"])).to_owned()];
+    let services = if choices.random.happens(500) {
+        service.clone()
+    } else {
+        Vec::new()
+    };
+    let (replicas, volumes) = (
+        choices.random.index(4) as u32,
+        *(choices.random).pick(&[Volumes::Keep, Volumes::Keep, Volumes::Delete]),
+    );
+    #[rustfmt::skip]
+    let (feature, command) = match choices.random.index(14) {
+        0..3 => ("down", Command::RemoveStack { stack, services: Vec::new(), volumes, grace_seconds }),
+        3 | 4 => ("scale", Command::ScaleServices { stack, services: service, replicas, by }),
+        5 | 6 => ("rollback", Command::RollBack { stack, services, to: None, by }),
+        7 => ("stop", Command::StopServices { stack, services, grace_seconds }),
+        8 => ("stop", Command::StartServices { stack, services }),
+        9 => ("restart", Command::RestartServices { stack, services, grace_seconds, dependents: Dependents::Restart }),
+        10 => ("rollout", Command::PauseRollout { stack, services }),
+        11 => ("rollout", Command::ResumeRollout { stack, services }),
+        12 => ("rollout", Command::PromoteRollout { stack, services }),
+        _ => ("rollout", Command::AbortRollout { stack, services, by }),
+    };
+    choices.uses(feature).then_some(command)
+}
+
+/// Draws a change to a node. Returns `None` if this seed does not use that change.
+fn node_command(choices: &mut Choices, hosts: usize) -> Option<Command> {
+    use Availability::{Active, Drain, Pause};
+    let mut update = NodeUpdate::default();
+    let feature = if choices.random.happens(600) {
+        update.availability = Some(*choices.random.pick(&[Active, Active, Drain, Drain, Pause]));
+        "availability"
+    } else {
+        let zone = (*choices.random.pick(&["a", "a", "b"])).to_owned();
+        update.set_labels.insert("zone".to_owned(), zone);
+        "constraints"
+    };
+    let host = choices.random.index(hosts);
+    choices.uses(feature).then(|| update_node(host, update))
+}
+
+/// Draws the options of `up`. As with the attributes of a service, a new option must be listed here.
+fn deploy_options(choices: &mut Choices) -> DeployOptions {
+    let mut options = DeployOptions::default();
+    #[rustfmt::skip]
+    let DeployOptions {
+        services, dependencies, recreate, orphans, start, anonymous_volumes, grace_seconds,
+        // The manager that receives the command adds the survey.
+        host_paths: _,
+        // These have the same effect as another option, or as a change to the file.
+        rerun: _, recreate_dependencies: _, scale: _, disabled: _, pins: _,
+        // Neither placement nor updates depend on these.
+        all_resources: _, logins: _, by: _, planned_base: _, expected: _,
+    } = &mut options;
+    choices.vary("up SERVICE", services, |random| {
+        vec![(*random.pick(&["db", "web"])).to_owned()]
+    });
+    choices.vary("--no-deps", dependencies, |_| Dependencies::Ignore);
+    choices.vary("--force-recreate", recreate, |random| {
+        *random.pick(&[Recreate::Always, Recreate::Never])
+    });
+    choices.vary("--remove-orphans", orphans, |_| Orphans::Remove);
+    choices.vary("--no-start", start, |random| {
+        *random.pick(&[Start::Now, Start::Later])
+    });
+    choices.vary("--renew-anon-volumes", anonymous_volumes, |random| {
+        *random.pick(&[AnonymousVolumes::TakeOver, AnonymousVolumes::Renew])
+    });
+    choices.vary("--timeout", grace_seconds, |random| {
+        Some(random.index(3) as i64)
+    });
+    options
 }
 
 /// Returns a command that creates a container. The manager chooses the container's name, so a
@@ -79,146 +154,18 @@ pub(crate) fn create_container(number: u64) -> Command {
     }
 }
 
-/// Machines refuse to prepare a container of this image.
-pub(crate) const MISSING_IMAGE: &str = "missing";
-
 /// Deploys a stack that can run completely.
-pub(crate) fn deploy_valid_stack() -> ClientCommand {
-    let mut random = Random::new(0);
-    // Include all services, so that the services from earlier commands are updated as well.
-    let mut stack = stack(&mut random, 0);
-    for service in stack.services.values_mut() {
-        let mut container = (*service.container).clone();
-        container.image = "v1".to_owned();
-        service.container = Arc::new(container);
+pub(crate) fn deploy_valid_stack(project: &Project) -> Command {
+    Command::Deploy {
+        stack: project.valid_stack(),
+        options: DeployOptions::default(),
     }
-    let options = DeployOptions::default();
-    ClientCommand::from(Command::Deploy { stack, options })
-}
-
-/// Generates a random stack. Each service is omitted with the given probability.
-fn stack(random: &mut Random, omitted_per_mille: u64) -> Stack {
-    let mut stack = Stack {
-        name: "shop".to_owned(),
-        ..Stack::default()
-    };
-    let network = NetworkSpec {
-        name: "shop_default".to_owned(),
-        ..NetworkSpec::default()
-    };
-    stack.networks.insert("default".to_owned(), network);
-    let data = VolumeSpec {
-        name: "shop_data".to_owned(),
-        ..VolumeSpec::default()
-    };
-    stack.volumes.insert("data".to_owned(), data);
-    let replicas = 1 + random.index(4) as u32;
-    let replicated = |replicas| ServiceMode::Replicated { replicas };
-    let batch = ServiceMode::ReplicatedJob {
-        completions: 1 + random.index(3) as u32,
-        concurrent: random.index(3) as u32,
-    };
-    let services = [
-        ("web", replicated(replicas), None),
-        ("db", replicated(1), Some("shop_data")),
-        ("job", replicated(1), None),
-        ("each", ServiceMode::Global, None),
-        ("batch-job", batch, None),
-        ("each-job", ServiceMode::GlobalJob, None),
-    ];
-    for (name, mode, volume) in services {
-        if random.happens(omitted_per_mille) {
-            continue;
-        }
-        let image = if name.ends_with("job") {
-            "v1"
-        } else {
-            ["v1", "v2", "v3", MISSING_IMAGE][random.index(4)]
-        };
-        let mut spec = service(name, image, mode, volume);
-        // Without an update config, the scheduler chooses.
-        spec.update = random.happens(700).then(|| update_config(random));
-        stack.services.insert(name.to_owned(), spec);
-    }
-    stack
-}
-
-/// Adds a service that runs every few seconds to a deployment.
-pub(crate) fn add_schedule(command: &mut Command) {
-    let Command::Deploy { stack, .. } = command else {
-        return;
-    };
-    let once = ServiceMode::ReplicatedJob {
-        completions: 1,
-        concurrent: 0,
-    };
-    let mut spec = service("timed-job", "v1", once, None);
-    spec.restart.condition = RestartCondition::Never;
-    spec.schedule = Some(Arc::new(Schedule {
-        text: "@every 7s".to_owned(),
-        times: Times::Every(Duration::from_secs(7)),
-        time_zone: "UTC".to_owned(),
-        overlap: Overlap::Queue,
-        missed: MissedTimes::Run,
-    }));
-    stack.services.insert(spec.name.clone(), spec);
-}
-
-fn update_config(random: &mut Random) -> UpdateConfig {
-    UpdateConfig {
-        parallelism: random.index(3) as u32,
-        failure_action: match random.index(3) {
-            0 => FailureAction::Pause,
-            1 => FailureAction::Continue,
-            _ => FailureAction::Rollback,
-        },
-        monitor: Duration::from_millis(random.between(0, 3000)),
-        order: if random.happens(500) {
-            UpdateOrder::StartFirst
-        } else {
-            UpdateOrder::StopFirst
-        },
-        ..UpdateConfig::default()
-    }
-}
-
-fn service(name: &str, image: &str, mode: ServiceMode, volume: Option<&str>) -> ServiceSpec {
-    let mounts = volume.map(|volume| Mount {
-        target: "/data".into(),
-        read_only: false,
-        source: MountSource::Volume {
-            name: volume.to_owned(),
-            no_copy: false,
-            subpath: None,
-        },
-    });
-    let container = ContainerSpec {
-        image: image.to_owned(),
-        network: NetworkMode::Attached(vec![NetworkAttachment {
-            network: "shop_default".to_owned(),
-            ..NetworkAttachment::default()
-        }]),
-        mounts: mounts.into_iter().collect(),
-        ..ContainerSpec::default()
-    };
-    let mut spec = ServiceSpec {
-        name: name.to_owned(),
-        container: Arc::new(container),
-        mode,
-        ..ServiceSpec::default()
-    };
-    spec.restart.condition = if name.ends_with("job") {
-        RestartCondition::OnFailure
-    } else {
-        RestartCondition::Always
-    };
-    spec
 }
 
 pub(crate) fn register(host: usize) -> Command {
     Command::RegisterNode {
         node: node(host),
-        description: NodeDescription::default(),
+        description: description(host),
     }
 }
 
@@ -250,7 +197,7 @@ pub(crate) fn init_cluster() -> Command {
 pub(crate) fn join(host: usize, role: Role) -> Command {
     Command::JoinNode {
         node: node(host),
-        description: NodeDescription::default(),
+        description: description(host),
         role,
         address: ([10, 0, 0, host as u8 + 1], 2377).into(),
         public_key: "key".to_owned(),
@@ -259,11 +206,35 @@ pub(crate) fn join(host: usize, role: Role) -> Command {
 }
 
 pub(crate) fn set_role(host: usize, role: Role) -> Command {
-    Command::UpdateNode {
-        node: node(host).to_string(),
-        update: NodeUpdate {
-            role: Some(role),
-            ..NodeUpdate::default()
-        },
+    let update = NodeUpdate {
+        role: Some(role),
+        ..NodeUpdate::default()
+    };
+    update_node(host, update)
+}
+
+pub(crate) fn activate(host: usize) -> Command {
+    let update = NodeUpdate {
+        availability: Some(Availability::Active),
+        ..NodeUpdate::default()
+    };
+    update_node(host, update)
+}
+
+fn update_node(host: usize, update: NodeUpdate) -> Command {
+    let node = node(host).to_string();
+    Command::UpdateNode { node, update }
+}
+
+fn description(host: usize) -> NodeDescription {
+    let gpus: BTreeSet<String> = (0..4).map(|number| format!("gpu{number}")).collect();
+    NodeDescription {
+        hostname: format!("host{host}"),
+        architecture: ["amd64", "amd64", "arm64"][host % 3].to_owned(),
+        os: "linux".to_owned(),
+        cpu_millis: 4000,
+        memory: 4 << 30,
+        named_resources: [("gpu".to_owned(), gpus)].into(),
+        ..NodeDescription::default()
     }
 }

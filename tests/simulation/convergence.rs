@@ -22,6 +22,9 @@ pub(crate) fn check(world: &World, leader: usize, state: &State) -> Result<(), S
     for service in state.services.values() {
         check_service(state, service)?;
     }
+    if world.current_hosts().len() < state.nodes.len() {
+        return Err("a load balancer does not have its latest assignment".to_owned());
+    }
     Ok(())
 }
 
@@ -52,7 +55,8 @@ fn check_hosts(world: &World, leader: usize, state: &State) -> Result<(), String
             .filter(|task| task.status.state == TaskState::Running)
             .map(|task| task.id.clone())
             .collect();
-        let running = host.node.machine.running_tasks();
+        let processes = host.node.machine.processes();
+        let running: BTreeSet<TaskId> = processes.iter().map(|it| it.task.id.clone()).collect();
         if running != expected {
             return Err(format!(
                 "host {index} runs {running:?}, but the state has {expected:?}"
@@ -69,8 +73,10 @@ fn check_addresses(world: &World) -> Result<(), String> {
         if world.removed.contains(&index) {
             continue;
         }
-        for (network, address) in host.node.machine.addresses() {
-            if !seen.insert((network, address)) {
+        let processes = host.node.machine.processes();
+        for interface in processes.iter().flat_map(|it| &it.task.interfaces) {
+            let address = interface.address;
+            if !seen.insert((interface.network.clone(), address)) {
                 return Err(format!("address {address} on host {index} is used twice"));
             }
         }

@@ -5,6 +5,8 @@ use wharfie_model::node::Role;
 
 use crate::commands::{self, node};
 use crate::node_loss;
+use crate::project::is_global_volume;
+use crate::sabotage::Sabotage;
 use crate::world::{Event, MILLI, SECOND, World};
 
 /// A fault that lasts for a while.
@@ -16,6 +18,10 @@ pub(crate) enum Fault {
     },
     /// The whole host dies.
     PowerCut {
+        host: usize,
+    },
+    /// The host dies, and comes back without the named volumes that the cluster knows to be there.
+    LostVolumes {
         host: usize,
     },
     /// The processes are stopped, as by SIGSTOP; messages to them wait.
@@ -59,7 +65,7 @@ pub(crate) fn inject(world: &mut World) -> Result<(), String> {
     if world.is_healing {
         return Ok(());
     }
-    let pause = world.random.between(SECOND / 5, 5 * SECOND / 2);
+    let pause = world.random.between(SECOND / 5, 2 * world.fault_interval);
     world.schedule(pause, Event::Fault);
     world.faults += 1;
     let hosts = world.hosts.len();
@@ -69,7 +75,7 @@ pub(crate) fn inject(world: &mut World) -> Result<(), String> {
         _ => world.random.index(hosts),
     };
     let duration = world.random.between(SECOND / 5, 6 * SECOND);
-    let fault = match world.random.index(18) {
+    let fault = match world.random.index(19) {
         0 | 1 => Fault::Crash { host },
         2 => Fault::PowerCut { host },
         3 | 4 => Fault::Pause { host },
@@ -102,6 +108,7 @@ pub(crate) fn inject(world: &mut World) -> Result<(), String> {
             node_loss::lose_worker(world);
             return Ok(());
         }
+        17 => Fault::LostVolumes { host },
         _ => return change_managers(world),
     };
     start(world, fault, duration)
@@ -112,6 +119,7 @@ fn start(world: &mut World, fault: Fault, duration: u64) -> Result<(), String> {
     match &fault {
         Fault::Crash { host } => world.crash(*host),
         Fault::PowerCut { host } => cut_power(world, *host),
+        Fault::LostVolumes { host } => lose_volumes(world, *host),
         Fault::Pause { host } if world.hosts[*host].is_up => world.hosts[*host].is_paused = true,
         Fault::Pause { .. } => {}
         Fault::Isolate { host } => set_isolated(world, *host, true),
@@ -138,7 +146,7 @@ pub(crate) fn end(world: &mut World, fault: Fault) -> Result<(), String> {
             cut_power(world, host);
             world.schedule(SECOND, Event::EndFault(Fault::Crash { host }));
         }
-        Fault::Crash { host } | Fault::PowerCut { host } => {
+        Fault::Crash { host } | Fault::PowerCut { host } | Fault::LostVolumes { host } => {
             if !world.hosts[host].is_up {
                 world.boot(host);
             }
@@ -186,6 +194,23 @@ fn cut_power(world: &mut World, host: usize) {
     world.crash(host);
     let now = world.clock_of(host);
     world.hosts[host].node.machine.power_cut(now);
+}
+
+fn lose_volumes(world: &mut World, host: usize) {
+    cut_power(world, host);
+    let node = &world.hosts[host].node;
+    let known = node.assignment.volumes.iter().filter(|it| it.must_exist);
+    for spec in known.map(|volume| &volume.spec) {
+        // A global service starts again with an empty volume.
+        if is_global_volume(&spec.name) {
+            continue;
+        }
+        world.ledger.destroy(&spec.name, host);
+        node.machine.files().remove_volume(&spec.name);
+        if world.sabotage == Some(Sabotage::RecreateLostVolumes) {
+            node.machine.files().ensure_volume(spec);
+        }
+    }
 }
 
 fn set_isolated(world: &mut World, host: usize, is_isolated: bool) {

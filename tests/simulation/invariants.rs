@@ -1,4 +1,4 @@
-//! Checks the invariants after every event, and defines the rules that tests break on purpose.
+//! Checks the invariants of the replicated state after every event.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,8 @@ use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_model::time::Timestamp;
 
+use crate::project::is_static;
 use crate::update_availability;
-
-/// A deliberate bug that the checks must detect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sabotage {
-    /// The disk confirms writes before they are durable.
-    ConfirmWritesEarly,
-    /// A client retries a command with a different id.
-    NewIdForEachAttempt,
-    /// A node accepts assignments that are older than its own.
-    AcceptOldAssignments,
-    /// The leader claims that all load balancers have the latest assignment, without asking them.
-    AssumeBalancers,
-}
 
 /// Everything observed so far, across all managers and all their processes.
 #[derive(Default)]
@@ -205,7 +193,9 @@ fn check_tasks(state: &State) -> Result<(), String> {
             let known = owners
                 .entry((&attachment.network, attachment.address))
                 .or_insert(owner);
-            if *known != owner {
+            // A successor is prepared with its static address, and starts after the old container.
+            let is_successor = (known.0, known.1) == (owner.0, owner.1);
+            if *known != owner && !(is_successor && is_static(attachment.address)) {
                 return Err(format!("address {} is assigned twice", attachment.address));
             }
         }

@@ -11,26 +11,41 @@
 //! The machine's load balancers take a moment to apply each assignment, and route to the previous
 //! assignment's containers until then.
 
+mod files;
+mod operations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::mpsc;
-use wharfie_model::assignment::{AssignedNetwork, Assignment};
+use wharfie_model::assignment::{AssignedNetwork, AssignedTask, Assignment};
 use wharfie_model::id::{ContainerId, NetworkId, TaskId};
 use wharfie_model::run::Exit;
-use wharfie_model::service::RestartCondition;
+use wharfie_model::task::{Health, HealthStatus};
 use wharfie_model::time::Timestamp;
-use wharfie_model::volume::VolumeSpec;
 use wharfie_node::host::{
-    ContainerPhase, Done, Hooks, Host, HostContainer, HostEvent, Observed, Op, OpError, Run,
+    ContainerPhase, Done, Host, HostContainer, HostEvent, NamespaceIds, Observed, Op, OpError,
 };
 use wharfie_sys::clock::Clock;
 
-use crate::commands::MISSING_IMAGE;
+pub(crate) use self::files::{EMPTY, Files, Mounted, Place};
+use self::operations::failure;
 use crate::random::Random;
+
+/// The images that behave in a special way.
+pub(crate) mod image {
+    /// No container can be prepared.
+    pub(crate) const MISSING: &str = "missing";
+    /// The program fails soon after it has started.
+    pub(crate) const CRASHING: &str = "crashing";
+    /// A health check fails.
+    pub(crate) const UNHEALTHY: &str = "unhealthy";
+    /// The image declares a `VOLUME`.
+    pub(crate) const WITH_VOLUME: &str = "with-volume";
+}
 
 /// More events than a machine can have between two runs of the node loop.
 const EVENT_QUEUE_LEN: usize = 1024;
@@ -46,26 +61,19 @@ pub(crate) struct Machine {
 struct MachineState {
     containers: BTreeMap<ContainerId, Container>,
     networks: BTreeMap<NetworkId, Arc<AssignedNetwork>>,
-    volumes: BTreeMap<String, VolumeSpec>,
+    files: Files,
     random: Random,
     /// Whether operations have stopped failing.
     is_reliable: bool,
     last_pid: u32,
     starts: BTreeMap<TaskId, u32>,
     violation: Option<String>,
-    balancers: Balancers,
+    /// The assignment that the names and the load balancers follow.
+    applied: Option<Arc<Assignment>>,
     /// Tasks whose containers received a stop signal since the last check.
     signalled: Vec<TaskId>,
     /// `None` while the node's process is down.
     process: Option<NodeProcess>,
-}
-
-/// The epoch and generation of the assignment that the load balancers have applied, and the
-/// containers that they route to.
-#[derive(Debug, Default)]
-struct Balancers {
-    number: (u64, u64),
-    targets: BTreeSet<(NetworkId, IpAddr)>,
 }
 
 #[derive(Debug)]
@@ -76,12 +84,31 @@ struct NodeProcess {
 
 #[derive(Debug)]
 struct Container {
-    task: TaskId,
+    task: Arc<AssignedTask>,
     phase: ContainerPhase,
-    addresses: Vec<(NetworkId, IpAddr)>,
-    volumes: Vec<String>,
+    mounts: Vec<Mounted>,
+    namespaces: NamespaceIds,
+    health: Option<Health>,
+    /// The time of the first result of its health check.
+    probe_at: Option<Timestamp>,
     /// The time at which the container exits on its own, and its exit code.
     exit: Option<(Timestamp, i32)>,
+}
+
+/// A running container.
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+    /// The task as it was when the container started.
+    pub(crate) task: Arc<AssignedTask>,
+    pub(crate) mounts: Vec<Mounted>,
+}
+
+impl Process {
+    pub(crate) fn address_on(&self, network: &NetworkId) -> Option<IpAddr> {
+        let mut interfaces = self.task.interfaces.iter();
+        let interface = interfaces.find(|interface| interface.network == *network)?;
+        Some(interface.address)
+    }
 }
 
 impl Machine {
@@ -89,13 +116,13 @@ impl Machine {
         let state = MachineState {
             containers: BTreeMap::new(),
             networks: BTreeMap::new(),
-            volumes: BTreeMap::new(),
+            files: Files::default(),
             random,
             is_reliable: false,
             last_pid: 0,
             starts: BTreeMap::new(),
             violation: None,
-            balancers: Balancers::default(),
+            applied: None,
             signalled: Vec::new(),
             process: None,
         };
@@ -107,6 +134,10 @@ impl Machine {
 
     fn state(&self) -> MutexGuard<'_, MachineState> {
         self.state.lock()
+    }
+
+    pub(crate) fn files(&self) -> MappedMutexGuard<'_, Files> {
+        MutexGuard::map(self.state(), |state| &mut state.files)
     }
 
     /// Connects a new node process, which receives the machine's events.
@@ -135,8 +166,9 @@ impl Machine {
             let crashes = !state.is_reliable && state.random.happens(2);
             let due = state.containers[&id].exit.filter(|(at, _)| *at <= now);
             let code = due.map(|(_, code)| code).or(crashes.then_some(1));
-            if let Some(code) = code {
-                state.end_container(&id, code, now);
+            match code {
+                Some(code) => state.end_container(&id, code, now),
+                None => state.probe(&id, now),
             }
         }
     }
@@ -150,7 +182,7 @@ impl Machine {
         let mut state = self.state();
         state.process = None;
         state.networks.clear();
-        state.balancers = Balancers::default();
+        state.applied = None;
         let ids: Vec<ContainerId> = state.containers.keys().cloned().collect();
         for id in ids {
             state.end_container(&id, 255, now);
@@ -162,8 +194,8 @@ impl Machine {
         let mut state = self.state();
         state.containers.clear();
         state.networks.clear();
-        state.volumes.clear();
-        state.balancers = Balancers::default();
+        state.files = Files::default();
+        state.applied = None;
     }
 
     /// Returns the tasks whose containers received a stop signal since the last call.
@@ -171,31 +203,18 @@ impl Machine {
         std::mem::take(&mut self.state().signalled)
     }
 
-    /// Returns whether a load balancer still sends new connections to one of these addresses.
-    pub(crate) fn leads_to(&self, addresses: &[(NetworkId, IpAddr)]) -> bool {
-        let state = self.state();
-        (addresses.iter()).any(|address| state.balancers.targets.contains(address))
+    /// Returns the assignment that the names and the load balancers follow.
+    pub(crate) fn applied(&self) -> Option<Arc<Assignment>> {
+        self.state().applied.clone()
     }
 
-    fn apply_balancers(&self, assignment: &Assignment) {
+    fn apply_balancers(&self, assignment: Arc<Assignment>) {
         let number = assignment.number();
         let mut state = self.state();
-        if number < state.balancers.number {
+        if (state.applied.as_ref()).is_some_and(|applied| number < applied.number()) {
             return;
         }
-        let virtual_addresses = assignment.networks.iter().flat_map(|network| {
-            // A single replica's virtual IP routes to it until it has exited, unless another
-            // container is running.
-            let services = (network.virtual_addresses.iter()).filter(|service| !service.is_single);
-            let backends = services.flat_map(|service| &service.backends);
-            backends.map(|backend| (network.id.clone(), *backend))
-        });
-        let published = assignment.published.iter().flat_map(|port| {
-            let backends = port.backends.iter();
-            backends.map(|backend| (port.network.clone(), *backend))
-        });
-        let targets = virtual_addresses.chain(published).collect();
-        state.balancers = Balancers { number, targets };
+        state.applied = Some(assignment);
         if let Some(process) = &state.process {
             let event = HostEvent::BalancersApplied { number };
             let _ = process.event_tx.try_send(event);
@@ -207,30 +226,16 @@ impl Machine {
         self.state().violation.clone()
     }
 
-    pub(crate) fn running_tasks(&self) -> BTreeSet<TaskId> {
-        let state = self.state();
-        state
-            .running_containers()
-            .map(|container| container.task.clone())
-            .collect()
-    }
-
-    /// Returns the named volumes of running containers.
-    pub(crate) fn volumes_in_use(&self) -> BTreeSet<String> {
-        let state = self.state();
-        state
-            .running_containers()
-            .flat_map(|container| container.volumes.clone())
-            .collect()
-    }
-
-    /// Returns the addresses of running containers.
-    pub(crate) fn addresses(&self) -> Vec<(NetworkId, IpAddr)> {
-        let state = self.state();
-        state
-            .running_containers()
-            .flat_map(|container| container.addresses.clone())
-            .collect()
+    pub(crate) fn processes(&self) -> Vec<Process> {
+        let process = |container: &Container| match container.phase {
+            ContainerPhase::Running { pid, .. } => Some(Process {
+                pid,
+                task: container.task.clone(),
+                mounts: container.mounts.clone(),
+            }),
+            _ => None,
+        };
+        (self.state().containers.values().filter_map(process)).collect()
     }
 
     /// Checks that every container and network is in the assignment.
@@ -258,14 +263,17 @@ impl Container {
     }
 
     /// Returns the container as a new node process finds it.
-    fn observe(&self) -> HostContainer {
+    fn observe(&self, files: &Files) -> HostContainer {
         let phase = match &self.phase {
             ContainerPhase::Running { started_at, .. } => ContainerPhase::Unadopted {
                 started_at: *started_at,
             },
             other => other.clone(),
         };
-        HostContainer::new(Some(self.task.clone()), phase)
+        HostContainer {
+            anonymous_volumes: files.anonymous_of(&self.task.container).is_some(),
+            ..HostContainer::new(Some(self.task.id.clone()), phase)
+        }
     }
 }
 
@@ -292,9 +300,34 @@ impl MachineState {
         container.exit = None;
         let event = HostEvent::Ended {
             container: id.clone(),
-            task: container.task.clone(),
+            task: container.task.id.clone(),
             exit,
         };
+        self.send(event);
+    }
+
+    /// Reports the result of a container's health check once it is due.
+    fn probe(&mut self, id: &ContainerId, now: Timestamp) {
+        let Some(container) = self.containers.get_mut(id) else {
+            return;
+        };
+        let is_due = container.probe_at.take_if(|at| *at <= now).is_some();
+        let Some(health) = container.health.as_mut().filter(|_| is_due) else {
+            return;
+        };
+        health.status = match container.task.spec.image.as_str() {
+            image::UNHEALTHY => HealthStatus::Unhealthy,
+            _ => HealthStatus::Healthy,
+        };
+        let event = HostEvent::Health {
+            container: id.clone(),
+            task: container.task.id.clone(),
+            health: health.clone(),
+        };
+        self.send(event);
+    }
+
+    fn send(&mut self, event: HostEvent) {
         if let Some(process) = &self.process
             && process.event_tx.try_send(event).is_err()
         {
@@ -317,180 +350,6 @@ impl MachineState {
         let fails = !self.is_reliable && self.random.happens(5);
         (Duration::from_millis(millis), fails)
     }
-
-    fn execute(&mut self, op: &Op, now: Timestamp) -> Result<Done, OpError> {
-        match op {
-            Op::EnsureNetwork(network) => {
-                self.networks.insert(network.id.clone(), network.clone());
-            }
-            Op::RemoveNetwork(id) => {
-                let user = self
-                    .running_containers()
-                    .find(|container| container.addresses.iter().any(|(network, _)| network == id))
-                    .map(|container| container.task.clone());
-                if let Some(task) = user {
-                    self.report_violation(format!("network {id} is removed while {task} uses it"));
-                }
-                self.networks.remove(id);
-            }
-            Op::EnsureVolume(spec) => {
-                self.volumes.insert(spec.name.clone(), spec.clone());
-            }
-            Op::RemoveVolume(name) => {
-                let is_in_use = self
-                    .running_containers()
-                    .any(|container| container.volumes.contains(name));
-                if is_in_use {
-                    return Err(failure("the volume is in use"));
-                }
-                self.volumes.remove(name);
-            }
-            Op::Prepare(run) => return self.prepare(run),
-            Op::Start(run) => return self.start(run, now),
-            Op::Adopt(run) => return self.adopt(run, now),
-            Op::Reconnect(_) | Op::PostStart(_) | Op::PreStop { .. } | Op::Drain { .. } => {}
-            Op::Signal { container, .. } => {
-                let task = self.containers.get(container);
-                self.signalled
-                    .extend(task.map(|container| container.task.clone()));
-                let is_ignored = !self.is_reliable && self.random.happens(30);
-                let time_to_stop = Duration::from_millis(self.random.between(1, 1500));
-                if let Some(container) = self.containers.get_mut(container)
-                    && !is_ignored
-                {
-                    container.exit = Some((now.plus(time_to_stop), 143));
-                }
-            }
-            Op::Kill(container) => self.end_container(container, 137, now),
-            Op::Release(id) => self.release(id),
-            Op::Remove { container: id, .. } => {
-                if self.containers.get(id).is_some_and(Container::is_running) {
-                    self.report_violation(format!("container {id} is removed while it runs"));
-                }
-                self.containers.remove(id);
-            }
-        }
-        Ok(Done::Ok)
-    }
-
-    fn prepare(&mut self, run: &Run) -> Result<Done, OpError> {
-        let id = &run.task.container;
-        if self.containers.get(id).is_some_and(Container::is_running) {
-            self.report_violation(format!("{} is prepared while {id} runs", run.task.id));
-        }
-        if run.task.spec.image == MISSING_IMAGE {
-            return Err(failure("there is no such image"));
-        }
-        let container = Container {
-            task: run.task.id.clone(),
-            phase: ContainerPhase::Prepared,
-            addresses: (run.task.interfaces.iter())
-                .map(|interface| (interface.network.clone(), interface.address))
-                .collect(),
-            volumes: run.task.spec.named_volumes().map(str::to_owned).collect(),
-            exit: None,
-        };
-        self.containers.insert(id.clone(), container);
-        let image_id = format!("sha256:{}", run.task.spec.image);
-        Ok(Done::Prepared {
-            image_id,
-            anonymous_volumes: false,
-        })
-    }
-
-    fn start(&mut self, run: &Run, now: Timestamp) -> Result<Done, OpError> {
-        let task = &run.task;
-        let missing = run
-            .networks
-            .iter()
-            .find(|network| !self.networks.contains_key(&network.id));
-        if let Some(network) = missing {
-            self.report_violation(format!(
-                "{} is started without network {}",
-                task.id, network.id
-            ));
-        }
-        let starts = self.starts.entry(task.id.clone()).or_default();
-        *starts += 1;
-        if *starts > 1 && task.restart.condition == RestartCondition::Never {
-            self.report_violation(format!("{} must run once, and runs again", task.id));
-        }
-        self.last_pid += 1;
-        let pid = self.last_pid;
-        let job_duration = Duration::from_millis(self.random.between(100, 3000));
-        let Some(container) = self.containers.get_mut(&task.container) else {
-            return Err(failure("there is no such container"));
-        };
-        if container.phase != ContainerPhase::Prepared || container.task != task.id {
-            let violation = format!(
-                "{} is started while {} is {:?}",
-                task.id, container.task, container.phase
-            );
-            self.report_violation(violation);
-            return Err(failure("the container is not prepared"));
-        }
-        container.phase = ContainerPhase::Running {
-            pid,
-            started_at: now,
-        };
-        let is_job = task.service.ends_with("job");
-        container.exit = is_job.then_some((now.plus(job_duration), 0));
-        Ok(started(run, pid, now))
-    }
-
-    fn adopt(&mut self, run: &Run, now: Timestamp) -> Result<Done, OpError> {
-        let id = &run.task.container;
-        let phase = (self.containers.get(id)).map(|container| container.phase.clone());
-        match phase {
-            Some(ContainerPhase::Running { pid, started_at }) => Ok(started(run, pid, started_at)),
-            // The container has exited since the node observed it, so the node also gets the event.
-            Some(ContainerPhase::Ended(exit)) => {
-                let event = HostEvent::Ended {
-                    container: id.clone(),
-                    task: run.task.id.clone(),
-                    exit: exit.clone(),
-                };
-                if let Some(process) = &self.process {
-                    let _ = process.event_tx.try_send(event);
-                }
-                Ok(started(run, 1, exit.started_at.unwrap_or(now)))
-            }
-            _ => Err(failure("the container does not run")),
-        }
-    }
-
-    fn release(&mut self, id: &ContainerId) {
-        let Some(container) = self.containers.get_mut(id) else {
-            return;
-        };
-        if let ContainerPhase::Ended(exit) = &container.phase {
-            container.phase = ContainerPhase::Released(exit.clone());
-        } else if container.is_running() {
-            self.report_violation(format!("container {id} is released while it runs"));
-        }
-    }
-}
-
-fn started(run: &Run, pid: u32, started_at: Timestamp) -> Done {
-    Done::Started {
-        pid,
-        started_at,
-        ports: BTreeMap::new(),
-        health: None,
-        hooks: Hooks::Idle,
-        namespaces: BTreeMap::new(),
-        networks: (run.task.interfaces.iter())
-            .map(|interface| interface.network.clone())
-            .collect(),
-        warnings: Vec::new(),
-    }
-}
-
-fn failure(reason: &str) -> OpError {
-    OpError {
-        reason: reason.to_owned(),
-        exit_code: None,
-    }
 }
 
 impl Host for Machine {
@@ -498,11 +357,11 @@ impl Host for Machine {
         let state = self.state();
         Ok(Observed {
             containers: (state.containers.iter())
-                .map(|(id, container)| (id.clone(), container.observe()))
+                .map(|(id, container)| (id.clone(), container.observe(&state.files)))
                 .collect(),
             networks: state.networks.keys().map(|id| (id.clone(), None)).collect(),
-            volumes: (state.volumes.iter())
-                .map(|(name, volume)| (name.clone(), Some(volume.clone())))
+            volumes: (state.files.volumes())
+                .map(|volume| (volume.name.clone(), Some(volume.clone())))
                 .collect(),
             ..Observed::default()
         })
@@ -535,7 +394,7 @@ impl Host for Machine {
         tokio::runtime::Handle::current().spawn(async move {
             tokio::time::sleep(half_duration).await;
             if let Some(machine) = own.upgrade() {
-                machine.apply_balancers(&assignment);
+                machine.apply_balancers(assignment);
             }
         });
     }

@@ -11,7 +11,7 @@ use wharfie_model::assignment::Assignment;
 use wharfie_model::id::NodeId;
 use wharfie_model::time::Timestamp;
 
-use crate::invariants::Sabotage;
+use crate::sabotage::Sabotage;
 
 /// Small enough that a manager that was off for a few seconds needs a snapshot.
 const SNAPSHOT_INTERVAL: u64 = 12;

@@ -26,9 +26,9 @@ use wharfie_node::assignment_store::{LastKnown, OfflineRestarts};
 use wharfie_node::{ManagerLink, NodeChannels, SessionReport, run};
 use wharfie_sys::clock::Clock;
 
-use crate::invariants::Sabotage;
 use crate::machine::Machine;
 use crate::random::Random;
+use crate::sabotage::Sabotage;
 use crate::world::SECOND;
 
 /// Without a response for this long, the leader may consider this node down.
@@ -223,6 +223,11 @@ impl Node {
             .map(|task| &task.id)
             .collect();
         self.reported.tasks.retain(|(task, _)| tasks.contains(task));
+        // A later volume with the same name has not been removed.
+        self.reported.removed_volumes.retain(|name| {
+            let mut volumes = self.assignment.volumes.iter();
+            volumes.any(|volume| volume.remove && volume.spec.name == *name)
+        });
         self.reported.clone()
     }
 

@@ -3,6 +3,7 @@
 use scheduler::control_plane::command::{Command, Force};
 use scheduler::reconcile::data::loss;
 use scheduler::state::State;
+use wharfie_model::node::Availability;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
@@ -84,17 +85,26 @@ pub(crate) fn lose_majority(world: &mut World) -> Result<(), String> {
         .disk
         .force_new_cluster(&node(leader), now)?;
     world.checker.start_new_cluster(version);
+    world.committed.version = world.committed.version.min(version - 1);
     world.boot(leader);
     Ok(())
 }
 
-/// Deploys a valid stack once no other command is pending. Returns true if it did.
+/// Deploys a valid stack once no other command is pending, and all nodes are active. Returns true if
+/// it did.
 pub(crate) fn deploy_valid_stack(world: &mut World) -> bool {
-    let is_idle = world.is_idle();
-    if is_idle {
-        world.send_command(commands::deploy_valid_stack());
+    if !world.is_idle() {
+        return false;
     }
-    is_idle
+    let inactive =
+        (world.committed.nodes.values()).find(|node| node.availability != Availability::Active);
+    let inactive = inactive.and_then(|node| world.host_with(&node.id));
+    let command = match inactive {
+        Some(host) => commands::activate(host),
+        None => commands::deploy_valid_stack(&world.project),
+    };
+    world.send_command(command.into());
+    inactive.is_none()
 }
 
 /// Returns whether a container of the stack has failed because of a fault. The client then
@@ -127,23 +137,23 @@ fn is_paused_by_own_task(state: &State, service: &Service) -> bool {
 }
 
 /// Removes lost nodes from the cluster one by one, and discards their data.
-pub(crate) fn remove_lost_nodes(world: &mut World) {
+pub(crate) fn remove_lost_nodes(world: &mut World) -> Result<(), String> {
     if !world.is_idle() {
-        return;
+        return Ok(());
     }
-    let leader = world.leader();
-    let Some(control_plane) = leader.and_then(|leader| world.control_plane(leader)) else {
-        return;
-    };
-    if let Some(data) = loss::lost(control_plane.state()).first() {
+    let state = &world.committed;
+    if let Some(data) = loss::lost(state).first() {
+        if world.removed.is_empty() && !world.ledger.has_destroyed {
+            return Err(format!("{data} is said to be lost, but nothing is"));
+        }
+        world.ledger.discard(state, data);
         let name = data.name().to_owned();
-        assert!(!world.removed.is_empty(), "{data} is lost, but no node is");
-        return world.send_command(Command::DiscardData { name, survey: None }.into());
+        world.send_command(Command::DiscardData { name, survey: None }.into());
+        return Ok(());
     }
-    let nodes = &control_plane.state().nodes;
     let mut removed = world.removed.iter().copied();
-    let Some(host) = removed.find(|host| nodes.contains_key(&node(*host))) else {
-        return;
-    };
-    world.send_command(remove_node(host).into());
+    if let Some(host) = removed.find(|host| state.nodes.contains_key(&node(*host))) {
+        world.send_command(remove_node(host).into());
+    }
+    Ok(())
 }

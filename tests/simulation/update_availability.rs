@@ -4,14 +4,17 @@
 //! - with `stop-first`, only if fewer than `parallelism` other slots are empty because of the
 //!   update.
 //!
-//! Containers that are unhealthy, on a node that is down, or surplus stop for other reasons.
+//! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
+//! other reasons.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use scheduler::reconcile::slot;
+use scheduler::reconcile::allocate::virtual_ip;
+use scheduler::reconcile::{rollout, slot};
 use scheduler::state::State;
-use wharfie_model::node::NodeStatus;
+use wharfie_model::container::Resources;
+use wharfie_model::node::{Availability, NodeStatus};
 use wharfie_model::service::{Service, UpdateOrder};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
@@ -36,9 +39,9 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
         if !is_unchanged || !stops_for_update(after, service, task) {
             continue;
         }
-        let update = service.update_config();
+        let order = promised_order(after, service);
         let empty = slots_empty_for_update(after, service);
-        let is_violated = match update.order {
+        let is_violated = match order {
             UpdateOrder::StartFirst => !has_replacement(after, task),
             UpdateOrder::StopFirst => {
                 let max_empty = service.parallelism(slot::active(after, service).len());
@@ -56,7 +59,7 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
             return Err(format!(
                 "the update stops {} ({:?}), and too few containers serve: {:?} v{}, {:#?} before, {:#?} now",
                 task.name,
-                update.order,
+                order,
                 service.rollout.phase,
                 service.version,
                 describe(before),
@@ -65,6 +68,23 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns the order that users can rely on. Without `update_config`, it also depends on the
+/// containers and on the capacity of their nodes.
+fn promised_order(state: &State, service: &Service) -> UpdateOrder {
+    let mut specs = service.versions.values();
+    let may_stop_first = slot::is_one_shot(state, service)
+        || virtual_ip::lacking(state, service).is_some()
+        || (state.service_tasks(&service.id)).any(|task| task.status.anonymous_volumes)
+        || specs.any(|spec| {
+            spec.container.resources != Resources::default() || !spec.container.ports.is_empty()
+        });
+    if service.spec.shared_resource().is_some() || service.has_automatic_update() && may_stop_first
+    {
+        return UpdateOrder::StopFirst;
+    }
+    rollout::update_order(service)
 }
 
 fn describe_task(task: &Task) -> String {
@@ -79,6 +99,8 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
     task.version != service.version
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
+        && node.is_some_and(|node| node.availability != Availability::Drain)
+        && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
         && task.stopped_as_unhealthy.is_none()
         && service.removal.is_none()
         && !service.is_job()

@@ -13,26 +13,32 @@
 mod clients;
 mod hosts;
 mod network;
+mod observers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use scheduler::control_plane::{Command, ControlPlane, Input};
 use scheduler::raft::{self, Message, raft_id};
-use scheduler::state::RequestId;
+use scheduler::state::{RequestId, State};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::node::Role;
 use wharfie_model::task_report::Report;
 use wharfie_model::time::Timestamp;
 
+use crate::addresses::Clients;
 use crate::balancers::DrainChecker;
 use crate::commands::{self, ClientCommand, node};
+use crate::copies::Copies;
+use crate::data::Ledger;
 use crate::faults::{self, Fault};
-use crate::invariants::{InvariantChecker, Sabotage};
+use crate::invariants::InvariantChecker;
 use crate::manager::{Disk, Manager};
 use crate::node::Node;
 use crate::node_loss;
+use crate::project::Project;
 use crate::random::Random;
+use crate::sabotage::Sabotage;
 
 pub(crate) const MILLI: u64 = 1000;
 pub(crate) const SECOND: u64 = 1000 * MILLI;
@@ -40,10 +46,11 @@ pub(crate) const SECOND: u64 = 1000 * MILLI;
 const START_DATE: u64 = 1_790_000_000 * SECOND;
 const TICK: u64 = raft::TICK.as_micros() as u64;
 const NODE_RUN_INTERVAL: u64 = 250 * MILLI;
+const CLIENT_INTERVAL: u64 = 400 * MILLI;
 const HEARTBEAT_INTERVAL: u64 = SECOND;
 /// Event limit, far higher than any run has reached.
 const MAX_EVENTS: usize = 3_000_000;
-const TRACE_LINES: usize = 80;
+const TRACE_LINES: usize = 500;
 
 /// A scheduled event. `life` is the host's life when the event was scheduled; a crash voids the
 /// event.
@@ -82,6 +89,7 @@ pub(crate) enum Event {
         attempt: u32,
     },
     NewCommand,
+    RunClients,
     Read,
     Fault,
     EndFault(Fault),
@@ -191,9 +199,10 @@ pub(crate) struct World {
     pub(crate) demoted: Option<usize>,
     /// Hosts that have left, were removed, or are permanently lost.
     pub(crate) removed: BTreeSet<usize>,
-    sabotage: Option<Sabotage>,
-    /// Every other seed has a scheduled service.
-    has_schedule: bool,
+    pub(crate) sabotage: Option<Sabotage>,
+    pub(crate) project: Project,
+    /// The mean time between two faults. With many faults, few updates complete.
+    pub(crate) fault_interval: u64,
     setup: VecDeque<Command>,
     pending: BTreeMap<u64, PendingCommand>,
     last_command: u64,
@@ -203,6 +212,11 @@ pub(crate) struct World {
     pub(crate) confirmed_revision: u64,
     pub(crate) checker: InvariantChecker,
     pub(crate) drain_checker: DrainChecker,
+    /// The newest state that any manager has applied.
+    pub(crate) committed: State,
+    pub(crate) ledger: Ledger,
+    pub(crate) clients: Clients,
+    pub(crate) copies: Copies,
     pub(crate) trace: VecDeque<String>,
     pub(crate) events: usize,
     pub(crate) faults: u64,
@@ -215,24 +229,28 @@ pub(crate) struct World {
 /// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Summary {
-    pub(crate) seeds: u64,
     pub(crate) events: usize,
     pub(crate) faults: u64,
     pub(crate) versions: usize,
     pub(crate) reads: u64,
     pub(crate) simulated_micros: u64,
     pub(crate) snapshots_sent: u64,
+    /// How often a starting container has found its earlier data.
+    pub(crate) data_found: u64,
+    /// How often a held address has led to the right container.
+    pub(crate) connections: u64,
 }
 
 impl Summary {
     pub(crate) fn add(&mut self, other: Self) {
-        self.seeds += other.seeds;
         self.events += other.events;
         self.faults += other.faults;
         self.versions += other.versions;
         self.reads += other.reads;
         self.simulated_micros += other.simulated_micros;
         self.snapshots_sent += other.snapshots_sent;
+        self.data_found += other.data_found;
+        self.connections += other.connections;
     }
 }
 
@@ -273,7 +291,11 @@ impl World {
             demoted: None,
             removed: BTreeSet::new(),
             sabotage,
-            has_schedule: !seed.is_multiple_of(2),
+            project: Project::new(
+                Random::new(random.number()),
+                sabotage.map_or(&[], Sabotage::features),
+            ),
+            fault_interval: *random.pick(&[4 * SECOND / 3, 4 * SECOND / 3, 6 * SECOND]),
             setup,
             pending: BTreeMap::new(),
             last_command: 0,
@@ -281,6 +303,10 @@ impl World {
             confirmed_revision: 0,
             checker: InvariantChecker::default(),
             drain_checker: DrainChecker::default(),
+            committed: State::default(),
+            ledger: Ledger::default(),
+            clients: Clients::default(),
+            copies: Copies::default(),
             trace: VecDeque::new(),
             events: 0,
             faults: 0,
@@ -333,7 +359,8 @@ impl World {
         };
         let with_faults = self.random.between(8, 20) * SECOND;
         self.send_next_setup_command();
-        self.schedule(without_faults, Event::NewCommand);
+        self.schedule(SECOND, Event::NewCommand);
+        self.schedule(SECOND, Event::RunClients);
         self.schedule(without_faults, Event::Read);
         self.schedule(without_faults, Event::Fault);
         self.run_until(without_faults + with_faults)?;
@@ -346,29 +373,29 @@ impl World {
         loop {
             self.run_until(self.now + SECOND / 2)?;
             self.promote_demoted();
-            node_loss::remove_lost_nodes(self);
+            node_loss::remove_lost_nodes(self)?;
             is_valid = is_valid && !node_loss::has_failed_deployment(self)
                 || node_loss::deploy_valid_stack(self);
-            let Err(reason) = self.check_convergence() else {
-                break;
+            let reason = match self.check_convergence() {
+                Ok(()) if is_valid => break,
+                Ok(()) => "the valid stack is not deployed".to_owned(),
+                Err(reason) => reason,
             };
             if self.now > deadline {
                 return Err(format!("two minutes after the last fault: {reason}"));
             }
         }
-        let leader = self.leader().ok_or("there is no leader")?;
-        if let Some(manager) = &self.hosts[leader].manager {
-            self.checker
-                .check_durability(manager.control_plane.state())?;
-        }
+        self.checker.check_durability(&self.committed)?;
+        (self.clients).check_reachable(&self.committed, &self.current_hosts())?;
         Ok(Summary {
-            seeds: 1,
             events: self.events,
             faults: self.faults,
             versions: self.checker.versions(),
             reads: self.finished_reads,
             simulated_micros: self.now,
             snapshots_sent: self.snapshots_sent,
+            data_found: self.ledger.finds,
+            connections: self.clients.connections,
         })
     }
 
@@ -449,6 +476,7 @@ impl World {
                 self.send_random_command();
                 Ok(())
             }
+            Event::RunClients => self.run_clients(),
             Event::Read => self.start_read(),
             Event::Fault => faults::inject(self),
             Event::EndFault(fault) => faults::end(self, fault),
@@ -467,6 +495,7 @@ impl World {
             Event::Packet { to, .. } => Some(*to).filter(|to| *to < self.hosts.len()),
             Event::CommandAttempt { .. }
             | Event::NewCommand
+            | Event::RunClients
             | Event::Read
             | Event::Fault
             | Event::EndFault(_) => None,
@@ -482,27 +511,18 @@ impl World {
         Timestamp::from_nanos(self.date(host) * 1000)
     }
 
-    /// Checks that no node has violated a rule, and that every volume is used on one host only.
-    fn check_machines(&self) -> Result<(), String> {
-        let mut owners: BTreeMap<String, usize> = BTreeMap::new();
-        for (index, host) in self.hosts.iter().enumerate() {
-            // The administrator who removes a node is responsible for its containers.
-            if self.removed.contains(&index) {
-                continue;
-            }
-            if let Some(violation) = host.node.machine.violation() {
-                return Err(format!("host {index}: {violation}"));
-            }
-            for volume in host.node.machine.volumes_in_use() {
-                let owner = *owners.entry(volume.clone()).or_insert(index);
-                if owner != index {
-                    return Err(format!(
-                        "volume {volume} is used on hosts {owner} and {index}"
-                    ));
-                }
-            }
+    /// Checks that a node has violated no rule, and that its containers find their data.
+    fn check_machine(&mut self, host: usize) -> Result<(), String> {
+        // The administrator who removes a node is responsible for its containers.
+        if self.removed.contains(&host) {
+            return Ok(());
         }
-        Ok(())
+        let machine = &self.hosts[host].node.machine;
+        let result = match machine.violation() {
+            Some(violation) => Err(violation),
+            None => self.ledger.check(host, machine),
+        };
+        result.map_err(|fault| format!("host {host}: {fault}"))
     }
 
     /// Repairs all faults.

@@ -4,9 +4,9 @@ use scheduler::control_plane::{Command, Input};
 use scheduler::state::RequestId;
 
 use super::{Event, MILLI, Outcome, Packet, PendingCommand, SECOND, World};
-use crate::commands::{self, ClientCommand, node};
-use crate::invariants::Sabotage;
-use crate::node_loss;
+use crate::commands::{self, ClientCommand};
+use crate::sabotage::Sabotage;
+use crate::{copies, node_loss};
 
 impl World {
     pub(crate) fn send_command(&mut self, command: ClientCommand) {
@@ -16,6 +16,12 @@ impl World {
     fn start_command(&mut self, command: ClientCommand, is_setup: bool) {
         self.last_command += 1;
         let number = self.last_command;
+        self.ledger.record_command(&command.command);
+        let changes = std::mem::take(&mut self.project.choices.changes).join(" ");
+        if !is_setup {
+            let command = describe(&command.command);
+            self.log(format!("r{number}: {command} {changes}"));
+        }
         let pending = PendingCommand {
             id: RequestId(format!("r{number}").into()),
             command,
@@ -41,10 +47,11 @@ impl World {
             return;
         }
         let number = self.last_command + 1;
-        let mut command = commands::draw(&mut self.random, number);
-        if self.has_schedule {
-            commands::add_schedule(&mut command.command);
-        }
+        let is_copy = self.project.choices.uses("copies") && self.random.happens(250);
+        let command = match is_copy.then(|| copies::begin(self, number)).flatten() {
+            Some(copy) => copy.into(),
+            None => commands::draw(&mut self.project, number, self.hosts.len()),
+        };
         self.send_command(command);
         let delay = self.random.between(SECOND / 4, 2 * SECOND);
         self.schedule(delay, Event::NewCommand);
@@ -104,7 +111,7 @@ impl World {
         let answered = self.pending.remove(&number);
         let command = answered.map(|pending| pending.command.command);
         if let Some(Command::LeaveCluster { node: id, .. }) = command
-            && let Some(host) = (0..self.hosts.len()).find(|host| node(*host) == id)
+            && let Some(host) = self.host_with(&id)
         {
             node_loss::finish_leave(self, host, outcome == Outcome::Refused);
         }
@@ -132,5 +139,14 @@ impl World {
     pub(super) fn any_manager(&mut self) -> usize {
         let managers: Vec<usize> = self.present_managers().collect();
         managers[self.random.index(managers.len())]
+    }
+}
+
+/// Formats a command for the trace, without the definitions in it.
+fn describe(command: &Command) -> String {
+    match command {
+        Command::Deploy { .. } => "Deploy".to_owned(),
+        Command::CreateContainer { .. } => "CreateContainer".to_owned(),
+        other => format!("{other:?}"),
     }
 }

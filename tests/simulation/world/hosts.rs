@@ -9,8 +9,8 @@ use wharfie_model::time::Timestamp;
 use super::{Event, MILLI, NODE_RUN_INTERVAL, Outcome, Packet, TICK, World};
 use crate::commands::node;
 use crate::faults::Fault;
-use crate::invariants::Sabotage;
 use crate::manager::Manager;
+use crate::sabotage::Sabotage;
 
 impl World {
     pub(crate) fn boot(&mut self, index: usize) {
@@ -97,6 +97,7 @@ impl World {
             inputs.extend(manager.confirm_early(sabotage));
             self.checker.check_manager(host, &manager.control_plane)?;
             let has_changed = manager.has_new_balancers();
+            self.observe_commit(host);
             for output in outputs {
                 self.handle_output(host, output, time)?;
             }
@@ -136,7 +137,7 @@ impl World {
                 self.send(index, to, Packet::Raft(message));
             }
             Output::Assign { node: id } => {
-                let to = (0..self.hosts.len()).find(|host| node(*host) == id);
+                let to = self.host_with(&id);
                 let manager = self.hosts[index].manager.as_mut();
                 let assignment = manager.and_then(|manager| manager.assign(&id));
                 self.send(
@@ -147,6 +148,9 @@ impl World {
             }
             Output::Reply { id, result } => {
                 let outcome = self.outcome_of(&result);
+                if let (Outcome::Refused, Err(error)) = (outcome, &result) {
+                    self.log(format!("{} is refused: {error}", id.0));
+                }
                 if let Some(caller) = self.hosts[index].callers.remove(&id) {
                     self.send(index, caller, Packet::Answer { id, outcome });
                 }

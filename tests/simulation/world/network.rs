@@ -77,7 +77,11 @@ impl World {
                 };
                 self.handle_input(to, Input::Message(message))
             }
-            Packet::Command { id, command } => {
+            Packet::Command { id, mut command } => {
+                self.add_survey(to, &mut command);
+                if let Some(sabotage) = self.sabotage {
+                    sabotage.distort_command(&mut command);
+                }
                 self.hosts[to].callers.insert(id.clone(), from);
                 self.handle_input(to, Input::Command { id, command })
             }
@@ -96,9 +100,15 @@ impl World {
                 let newest = self.newest_heartbeats.entry(from).or_default();
                 report.volumes = report.volumes.take().filter(|_| serial > *newest);
                 *newest = serial.max(*newest);
+                if let Some(sabotage) = self.sabotage {
+                    sabotage.distort_report(&mut report);
+                }
                 self.receive_heartbeat(from, to, session, assignment, *report)
             }
-            Packet::Assign(assignment) => {
+            Packet::Assign(mut assignment) => {
+                if let Some(sabotage) = self.sabotage {
+                    sabotage.distort_assignment(&mut assignment);
+                }
                 let receiver = &mut self.hosts[to].node;
                 if receiver.leader != from {
                     receiver.connect(from);
@@ -138,7 +148,7 @@ impl World {
         if host.node.run(date, now) && host.is_up {
             self.send_heartbeat(index);
         }
-        self.check_machines()?;
+        self.check_machine(index)?;
         DrainChecker::check(self, index)
     }
 

@@ -1,0 +1,115 @@
+//! Shows the committed state and the machines to the checks of data and addresses.
+
+use scheduler::control_plane::Command;
+use scheduler::reconcile::data::survey::{self, Listing, Survey};
+use scheduler::state::State;
+use wharfie_model::id::NodeId;
+
+use super::{CLIENT_INTERVAL, Event, World};
+use crate::addresses::CurrentHost;
+use crate::commands::node;
+use crate::copies;
+
+impl World {
+    /// Takes over a manager's state if it is the newest one.
+    pub(super) fn observe_commit(&mut self, host: usize) {
+        let state = self.control_plane(host).map(|manager| manager.state());
+        let Some(after) = state.filter(|state| state.version > self.committed.version) else {
+            return;
+        };
+        let after = after.clone();
+        let before = std::mem::replace(&mut self.committed, after.clone());
+        self.log_changes(&before, &after);
+        self.ledger.observe(&before, &after);
+        self.clients.observe(&before, &after);
+        copies::observe(self, &before, &after);
+    }
+
+    /// Lets the clients of the services connect, and the copies of volumes proceed.
+    pub(super) fn run_clients(&mut self) -> Result<(), String> {
+        self.schedule(CLIENT_INTERVAL, Event::RunClients);
+        copies::advance(self);
+        let hosts = self.current_hosts();
+        self.clients.check(&self.committed, &hosts)
+    }
+
+    /// Returns the hosts that have applied their assignment for the committed state.
+    pub(crate) fn current_hosts(&self) -> Vec<CurrentHost> {
+        let leader = self.leader().and_then(|it| self.hosts[it].manager.as_ref());
+        let leader = leader.filter(|it| it.control_plane.state().version == self.committed.version);
+        let current = |index: usize| {
+            let machine = &self.hosts[index].node.machine;
+            let (latest, applied) = (leader?.assignments.get(&node(index))?, machine.applied()?);
+            (latest.number() == applied.number()).then(|| CurrentHost {
+                index,
+                applied,
+                processes: machine.processes(),
+            })
+        };
+        let present = (0..self.hosts.len()).filter(|host| !self.removed.contains(host));
+        present.filter_map(current).collect()
+    }
+
+    /// Adds what the reachable hosts have at a deployment's paths, as the API on this host would.
+    pub(super) fn add_survey(&self, host: usize, command: &mut Command) {
+        let (Command::Deploy { stack, options }, Some(manager)) =
+            (command, self.control_plane(host))
+        else {
+            return;
+        };
+        let paths = survey::paths_of(manager.state(), stack);
+        let listing = |other: usize| -> Listing {
+            let files = self.hosts[other].node.machine.files();
+            let found = |path: &String| Some((path.clone(), files.survey(path)?));
+            paths.iter().filter_map(found).collect()
+        };
+        let responsive = (0..self.hosts.len()).filter(|other| self.can_call(host, *other));
+        options.host_paths = Some(Survey {
+            origin: node(host),
+            found: (responsive.map(|other| (node(other), listing(other)))).collect(),
+            paths,
+        });
+    }
+
+    /// Returns whether a request from one host to another gets a response.
+    pub(crate) fn can_call(&self, from: usize, to: usize) -> bool {
+        let host = &self.hosts[to];
+        let is_connected = !self.blocked[from][to] && !self.blocked[to][from];
+        is_connected && host.is_up && !host.is_paused && !self.removed.contains(&to)
+    }
+
+    pub(crate) fn host_with(&self, id: &NodeId) -> Option<usize> {
+        (0..self.hosts.len()).find(|host| node(*host) == *id)
+    }
+
+    fn log_changes(&mut self, before: &State, after: &State) {
+        for row in after.nodes.values() {
+            if (before.nodes.get(&row.id)).is_some_and(|old| old.state() != row.state()) {
+                self.log(format!("  {} is {:?}", row.id, row.state()));
+            }
+        }
+        for service in after.services.values().filter(|it| !it.is_standalone()) {
+            let (version, rollout) = (service.version, &service.rollout);
+            let old = before.service(&service.id);
+            if old.is_none_or(|old| (old.version, old.rollout.phase) != (version, rollout.phase)) {
+                let (name, phase, reason) = (&service.spec.name, rollout.phase, &rollout.reason);
+                self.log(format!("  {name} v{version} is {phase:?} {reason}"));
+            }
+        }
+        // The runs of a scheduled service would push everything else out of the trace.
+        let services = after.services.values().filter(|it| !it.is_scheduled());
+        for task in services.flat_map(|service| after.service_tasks(&service.id)) {
+            let now = (task.desired, task.status.state, &task.node);
+            let old = before.tasks.get(&task.id);
+            if old.is_none_or(|old| (old.desired, old.status.state, &old.node) != now) {
+                let (name, container, version) = (&task.name, task.container.short(), task.version);
+                let node = task.node.as_ref().map_or("no node", NodeId::as_str);
+                let addresses: Vec<_> = task.attachments.iter().map(|it| it.address).collect();
+                self.log(format!(
+                    "    {name} {container:.4} v{version} on {node} {addresses:?}: {:?}/{:?} {}",
+                    task.desired, task.status.state, task.status.reason
+                ));
+            }
+        }
+    }
+}
