@@ -324,6 +324,10 @@ fn advance(
     let Some(new) = &slot.new else {
         return remove_duplicates(draft, service, slot);
     };
+    if is_away_from_its_data(service, slot, new) {
+        // The next successor stays with the volumes.
+        return slot::dismiss(draft, service, new, DesiredState::Remove);
+    }
     // After a rollback the newer containers are removed, once the old version serves again or has completed.
     let is_back = slot::is_serving(new) || slots::has_completed(draft.state(), new);
     for task in &slot.newer {
@@ -394,6 +398,17 @@ fn advance(
     if slot::is_serving(new) && may_take_over || has_done_its_work {
         stop(draft, service, &slot.old);
     }
+}
+
+/// Returns whether a successor was placed on another node before the old container's node reported
+/// its anonymous volumes.
+fn is_away_from_its_data(service: &Service, slot: &Slot, new: &Task) -> bool {
+    slot.old.iter().any(|old| {
+        new.replaces.as_ref() == Some(&old.container)
+            && data::keeps_anonymous_volumes(service, old)
+            && (new.node.is_some() && new.node != old.node)
+            && (new.desired == DesiredState::Ready || old.desired == DesiredState::Running)
+    })
 }
 
 /// Removes all but one of the old containers of a slot that has not been started: a deployment has

@@ -14,9 +14,9 @@ use wharfie_model::network::{Attachment, Network, mac_of};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::pool::{Addresses, Pool};
-use super::{lease, requested_attachments};
+use super::{lease, requested_attachments, spare};
 use crate::reconcile::slot;
-use crate::state::{Draft, State};
+use crate::state::{Draft, State, is_on_node};
 
 /// Gives a prepared container that is about to start the former addresses of its slot or its name.
 pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
@@ -86,15 +86,19 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
 /// they run again.
 pub(super) fn detach_predecessors(draft: &mut Draft<'_>, task: &Task) {
     let is_taken = |old: &Attachment| task.has_address(old);
-    let detached: Vec<Task> = predecessors(draft.state(), task)
+    let detached: Vec<Arc<Task>> = predecessors(draft.state(), task)
         .filter(|other| other.status.state.is_terminal() && other.attachments.iter().any(is_taken))
-        .map(|other| Task {
-            attachments: Vec::new(),
-            ..Task::clone(other)
-        })
+        .cloned()
         .collect();
-    for task in detached {
-        draft.set_task(task);
+    for old in detached {
+        // A task without a node may be dropped before it starts, and the slot must keep the addresses.
+        if !is_on_node(task) {
+            spare::record(draft, &old);
+        }
+        draft.set_task(Task {
+            attachments: Vec::new(),
+            ..Task::clone(&old)
+        });
     }
 }
 
