@@ -76,6 +76,7 @@ pub(crate) fn inject(world: &mut World) -> Result<(), String> {
     };
     let duration = world.random.between(SECOND / 5, 6 * SECOND);
     let fault = match world.random.index(19) {
+        _ if world.sabotage == Some(Sabotage::RecreateLostVolumes) => Fault::LostVolumes { host },
         0 | 1 => Fault::Crash { host },
         2 => Fault::PowerCut { host },
         3 | 4 => Fault::Pause { host },

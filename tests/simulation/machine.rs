@@ -66,6 +66,8 @@ struct MachineState {
     /// Whether operations have stopped failing.
     is_reliable: bool,
     last_pid: u32,
+    /// The time since the simulation began. Unlike the date, it never jumps.
+    elapsed: Duration,
     starts: BTreeMap<TaskId, u32>,
     violation: Option<String>,
     /// The assignment that the names and the load balancers follow.
@@ -90,9 +92,9 @@ struct Container {
     namespaces: NamespaceIds,
     health: Option<Health>,
     /// The time of the first result of its health check.
-    probe_at: Option<Timestamp>,
+    probe_at: Option<Duration>,
     /// The time at which the container exits on its own, and its exit code.
-    exit: Option<(Timestamp, i32)>,
+    exit: Option<(Duration, i32)>,
 }
 
 /// A running container.
@@ -120,6 +122,7 @@ impl Machine {
             random,
             is_reliable: false,
             last_pid: 0,
+            elapsed: Duration::ZERO,
             starts: BTreeMap::new(),
             violation: None,
             applied: None,
@@ -154,8 +157,9 @@ impl Machine {
 
     /// Exits the containers whose time has come, and some others, whether or not the node's process
     /// is running.
-    pub(crate) fn run_containers(&self, now: Timestamp) {
+    pub(crate) fn run_containers(&self, now: Timestamp, elapsed: Duration) {
         let mut state = self.state();
+        state.elapsed = elapsed;
         let running: Vec<ContainerId> = state
             .containers
             .iter()
@@ -164,11 +168,11 @@ impl Machine {
             .collect();
         for id in running {
             let crashes = !state.is_reliable && state.random.happens(2);
-            let due = state.containers[&id].exit.filter(|(at, _)| *at <= now);
+            let due = state.containers[&id].exit.filter(|(at, _)| *at <= elapsed);
             let code = due.map(|(_, code)| code).or(crashes.then_some(1));
             match code {
                 Some(code) => state.end_container(&id, code, now),
-                None => state.probe(&id, now),
+                None => state.probe(&id),
             }
         }
     }
@@ -307,11 +311,14 @@ impl MachineState {
     }
 
     /// Reports the result of a container's health check once it is due.
-    fn probe(&mut self, id: &ContainerId, now: Timestamp) {
+    fn probe(&mut self, id: &ContainerId) {
         let Some(container) = self.containers.get_mut(id) else {
             return;
         };
-        let is_due = container.probe_at.take_if(|at| *at <= now).is_some();
+        let is_due = container
+            .probe_at
+            .take_if(|at| *at <= self.elapsed)
+            .is_some();
         let Some(health) = container.health.as_mut().filter(|_| is_due) else {
             return;
         };

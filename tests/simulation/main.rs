@@ -118,7 +118,7 @@ fn detects_a_disk_that_confirms_writes_too_early() {
 
 #[test]
 fn detects_a_command_that_is_executed_twice() {
-    check_detected(Sabotage::NewIdForEachAttempt, 0, "was executed twice");
+    check_detected(Sabotage::NewIdForEachAttempt, 17, "was executed twice");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn detects_a_container_that_is_stopped_while_others_connect_to_it() {
 
 #[test]
 fn detects_a_container_that_leaves_its_data_behind() {
-    check_detected(Sabotage::HideAnonymousVolumes, 0, "left its data behind");
+    check_detected(Sabotage::HideAnonymousVolumes, 4, "left its data behind");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn detects_a_container_that_starts_without_its_lost_data() {
 
 #[test]
 fn detects_a_container_that_starts_on_stale_data() {
-    check_detected(Sabotage::CopyIncompletely, 0, "stale data");
+    check_detected(Sabotage::CopyIncompletely, 7, "stale data");
 }
 
 #[test]

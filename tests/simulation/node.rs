@@ -195,7 +195,8 @@ impl Node {
 
     /// Lets the machine and the node loop run up to now. Returns true if the node has new reports.
     pub(crate) fn run(&mut self, date: Timestamp, now: u64) -> bool {
-        self.machine.run_containers(date);
+        self.machine
+            .run_containers(date, Duration::from_micros(now));
         let Some(process) = &mut self.process else {
             return false;
         };

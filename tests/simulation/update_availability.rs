@@ -5,7 +5,7 @@
 //!   update.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
-//! other reasons.
+//! other reasons. So do the users of a volume that is being copied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -101,6 +101,7 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
         && node.is_some_and(|node| node.availability != Availability::Drain)
         && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
+        && state.volumes.values().all(|volume| volume.copy.is_none())
         && task.stopped_as_unhealthy.is_none()
         && service.removal.is_none()
         && !service.is_job()

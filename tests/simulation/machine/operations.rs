@@ -56,7 +56,7 @@ impl MachineState {
                 if let Some(container) = self.containers.get_mut(container)
                     && !is_ignored
                 {
-                    container.exit = Some((now.plus(time_to_stop), 143));
+                    container.exit = Some((self.elapsed + time_to_stop, 143));
                 }
             }
             Op::Kill(container) => self.end_container(container, 137, now),
@@ -182,10 +182,10 @@ impl MachineState {
         };
         container.namespaces = namespaces;
         container.health = task.spec.healthcheck.as_ref().map(|_| starting());
-        container.probe_at = Some(now.plus(lifetime / 3));
+        container.probe_at = Some(self.elapsed + lifetime / 3);
         container.exit = match task.spec.image.as_str() {
-            image::CRASHING => Some((now.plus(lifetime), 1)),
-            _ => is_job(&task.service).then_some((now.plus(lifetime), 0)),
+            image::CRASHING => Some((self.elapsed + lifetime, 1)),
+            _ => is_job(&task.service).then_some((self.elapsed + lifetime, 0)),
         };
         Ok(container.started(pid, now, Hooks::after_start_of(task)))
     }

@@ -52,8 +52,13 @@ impl World {
             Some(copy) => copy.into(),
             None => commands::draw(&mut self.project, number, self.hosts.len()),
         };
+        // Otherwise the next deployment would interrupt nearly every `down`.
+        let longest = match command.command {
+            Command::RemoveStack { .. } => 8 * SECOND,
+            _ => 2 * SECOND,
+        };
         self.send_command(command);
-        let delay = self.random.between(SECOND / 4, 2 * SECOND);
+        let delay = self.random.between(SECOND / 4, longest);
         self.schedule(delay, Event::NewCommand);
     }
 
