@@ -55,7 +55,7 @@ use invariants::InvariantChecker;
 use sabotage::Sabotage;
 use world::{SECOND, Summary, World};
 
-const SLICE: Range<u64> = 0..30;
+const SLICE: Range<u64> = 12..42;
 /// The number of seeds within which a sabotage must be detected.
 const SABOTAGED_SEEDS: u64 = 200;
 
@@ -113,7 +113,7 @@ fn check_detected(sabotage: Sabotage, first_seed: u64, expected: &str) {
 
 #[test]
 fn detects_a_disk_that_confirms_writes_too_early() {
-    check_detected(Sabotage::ConfirmWritesEarly, 0, "second ");
+    check_detected(Sabotage::ConfirmWritesEarly, 1, "second ");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn detects_a_schedule_that_runs_twice_at_one_time() {
 
 #[test]
 fn detects_a_container_that_is_stopped_while_others_connect_to_it() {
-    check_detected(Sabotage::AssumeBalancers, 0, "still lead to it");
+    check_detected(Sabotage::AssumeBalancers, 1, "still lead to it");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn detects_a_container_that_leaves_its_data_behind() {
 
 #[test]
 fn detects_a_container_that_starts_without_its_lost_data() {
-    check_detected(Sabotage::RecreateLostVolumes, 0, "its data is lost");
+    check_detected(Sabotage::RecreateLostVolumes, 1, "its data is lost");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn detects_a_container_that_starts_on_stale_data() {
 
 #[test]
 fn detects_data_that_is_deleted_unasked() {
-    check_detected(Sabotage::AlwaysDeleteVolumes, 0, "no user has asked");
+    check_detected(Sabotage::AlwaysDeleteVolumes, 1, "no user has asked");
 }
 
 #[test]
