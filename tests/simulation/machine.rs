@@ -275,6 +275,7 @@ impl Container {
             other => other.clone(),
         };
         HostContainer {
+            image_id: Some(format!("sha256:{}", self.task.spec.image)),
             anonymous_volumes: files.anonymous_of(&self.task.container).is_some(),
             ..HostContainer::new(Some(self.task.id.clone()), phase)
         }
