@@ -96,7 +96,10 @@ impl Image {
             ("time", _) if !is_generated(name) => true,
             // As in BuildKit, the times of copied files are not part of the cache key.
             ("time", Check::Cache) => true,
-            ("time", Check::Dockerd) if seconds(theirs) == seconds(ours) => true,
+            // dockerd sets the time again for each hard link, whose entry has only whole seconds.
+            ("time", Check::Dockerd | Check::Export) if seconds(theirs) == seconds(ours) => true,
+            // dockerd drops an attribute with an empty value when it loads an image.
+            ("user.x", Check::Export) => theirs.as_deref() == Some("") && ours.is_none(),
             ("time", Check::Dockerd) if is_directory && seconds(theirs) == Some(CLOCK_SECONDS) => {
                 intended("build-directory-time")
             }
