@@ -7,10 +7,10 @@ mod overlapping_commands;
 mod restarts;
 mod rollouts;
 mod schedules;
-mod superseded_updates;
 mod sequences;
 mod sick_nodes;
 mod steps;
+mod superseded_updates;
 mod volume_copies;
 
 use std::net::{IpAddr, SocketAddr};
