@@ -1,6 +1,8 @@
 #!/bin/sh
 # Installs what the tests need. Needs root on Debian 12 or 13. `tests/run.sh` and `cargo xtask soak` run it.
 #
+#   tests/install.sh [soak]      with `soak`, also what only a soak needs
+#
 # Docker is unpacked into target/docker instead of being installed, because its package would start a service and
 # change the machine's firewall. Docker Compose comes from conda-forge. Without micromamba, the tests that need it are
 # skipped, and say so.
@@ -11,6 +13,8 @@ cd "$(dirname "$0")/.."
 
 install_packages() {
     wanted="gcc libc6-dev nftables iptables iproute2 e2fsprogs procps curl git util-linux busybox-static runc docker-registry openssl pebble nghttp2-client nghttp2-server socat acl attr libcap2-bin tcpdump zstd slirp4netns uidmap python3-pip libdevmapper1.02.1"
+    # libFuzzer is written in C++.
+    [ "${1:-}" != soak ] || wanted="$wanted g++"
     missing=
     for package in $wanted; do
         dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'install ok installed' || missing="$missing $package"
@@ -49,7 +53,7 @@ install_docker_compose() {
     fi
 }
 
-install_packages
+install_packages "$@"
 unpack_docker
 [ -n "${DOCKER_COMPOSE:-}" ] || install_docker_compose
 mkdir -p target/images

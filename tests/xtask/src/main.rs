@@ -1,10 +1,11 @@
 //! `cargo xtask`: the entry point for checks, tests, benchmarks and generated files.
 //!
-//! Each task is a list of commands that run in the repository's root until one fails. Tasks do not
-//! install test dependencies; `tests/run.sh` does that before it runs `cargo xtask test all`.
+//! Each task is a list of commands that run in the repository's root until one fails. Only `soak`
+//! installs test dependencies; `tests/run.sh` does that before it runs `cargo xtask test all`.
 #![allow(clippy::print_stderr)]
 
 mod fuzz;
+mod soak;
 mod tier;
 
 use std::process::{Command, ExitCode};
@@ -12,6 +13,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, ensure};
 use clap::Parser;
 
+use crate::soak::Soak;
 use crate::tier::{Runner, Tier};
 
 /// Run the checks, tests and benchmarks of wharfie
@@ -26,6 +28,8 @@ enum Task {
         /// Run only the tests whose names contain one of these strings
         filters: Vec<String>,
     },
+    /// Search for new faults with generated input; needs root
+    Soak(Soak),
     /// Run a benchmark of docs/reference/benchmarks.md with the `dist` profile
     Bench {
         /// peers, cluster, fleet, encryption, placement, updates or ingress
@@ -74,6 +78,7 @@ impl Task {
                     .collect();
                 results.into_iter().collect()
             }
+            Self::Soak(soak) => soak.run(),
             Self::Bench { name, args } => run(cargo("bench --locked --profile dist --bench")
                 .args([&name, "--"])
                 .args(args)),
