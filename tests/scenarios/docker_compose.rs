@@ -19,6 +19,12 @@ services:
 volumes: {data: }
 ";
 
+/// conda-forge's buildx does not report its version in the form that Docker Compose checks.
+const BUILDX: &str = r#"#!/bin/sh
+[ "$1" = docker-cli-plugin-metadata ] || exec PROGRAM "$@"
+echo '{"SchemaVersion": "0.1.0", "Vendor": "Docker Inc.", "Version": "v0.34.1"}'
+"#;
+
 /// The real Docker Compose, as a client of a host's socket.
 pub(crate) struct DockerCompose {
     pub(crate) program: String,
@@ -42,7 +48,11 @@ impl DockerCompose {
         if !plugins.exists() {
             fs::create_dir_all(&plugins).unwrap();
             let buildx = root().join("target/conda/bin/docker-buildx");
-            symlink(buildx, plugins.join("docker-buildx")).unwrap();
+            let plugin = plugins.join("docker-buildx");
+            let script = BUILDX.replace("PROGRAM", &buildx.to_string_lossy());
+            fs::write(&plugin, script).unwrap();
+            host.shell(&format!("chmod +x {}", plugin.display()))
+                .succeeds();
         }
         let (socket, program, file) = (host.socket(), &self.program, file.display());
         host.shell(&format!(
