@@ -37,6 +37,8 @@ pub(crate) struct Soak {
 enum Suite {
     /// Projects and commands, compared with Docker Compose
     Compose,
+    /// Compose files, compared with how Docker Compose loads them
+    ComposeFiles,
     /// One container through a file, the command line, the Engine API and dockerd
     Container,
     /// Builds, compared with each other and with BuildKit
@@ -55,7 +57,7 @@ impl Suite {
     /// Returns the suite's part of the time, relative to the others.
     fn weight(self) -> u64 {
         match self {
-            Self::Container | Self::Simulation => 1,
+            Self::ComposeFiles | Self::Container | Self::Simulation => 1,
             Self::Build | Self::Fuzz => 2,
             Self::Compose | Self::Programs => 3,
             Self::Chaos => 5,
@@ -66,6 +68,7 @@ impl Suite {
     fn test(self) -> Option<(&'static str, &'static str)> {
         Some(match self {
             Self::Compose => ("differential", "compose::agrees_with_docker_compose"),
+            Self::ComposeFiles => ("differential", "compose::loads_files_like_docker_compose"),
             Self::Container => ("differential", "container::is_the_same_by_every_route"),
             Self::Build => ("differential", "build::agrees_with_buildkit"),
             Self::Chaos => ("chaos", "history_is_consistent"),
@@ -114,9 +117,10 @@ impl Soak {
 
         eprintln!("\nSoak from seed {seed}:");
         for (suite, seconds, result) in &summary {
-            let name = format!("{suite:?}").to_lowercase();
+            let value = suite.to_possible_value().context("a suite has no name")?;
+            let name = value.get_name();
             let verdict = if result.is_ok() { "quiet" } else { "FAILED" };
-            eprintln!("  {name:<12}{verdict:<8}{seconds:>6} s");
+            eprintln!("  {name:<15}{verdict:<8}{seconds:>6} s");
         }
         summary.into_iter().try_for_each(|(_, _, result)| result)
     }
