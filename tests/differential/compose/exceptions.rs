@@ -111,9 +111,6 @@ impl Scene<'_> {
             ("cgroup memory/memory.swappiness", _, Some("0")) => {
                 self.mentions("mem_swappiness: 0") && intended("zero-values")
             }
-            ("env TERM", None, Some("xterm")) if self.invocation.command() == "exec" => {
-                self.mentions("tty: true") && intended("exec-environment")
-            }
             _ => false,
         }
     }
