@@ -19,7 +19,7 @@ use crate::support::{Host, Ran, binary, eventually, root};
 const BY_HAND: &str = "by hand, before a release";
 
 /// Commands that change the whole machine, or take long, and what runs them.
-const RUN_ELSEWHERE: [(&str, &str); 42] = [
+const RUN_ELSEWHERE: [(&str, &str); 43] = [
     ("wharfie container run -it", "tests/scenarios/container.rs"),
     ("wharfie image build -t app:1 .", "tests/scenarios/build.rs"),
     (
@@ -39,6 +39,7 @@ const RUN_ELSEWHERE: [(&str, &str); 42] = [
     ("cli/debian/build.sh", "tests/peers/package.sh"),
     ("apt-get install ./target/wharfie", "tests/peers/package.sh"),
     ("cargo build --profile dist", BY_HAND),
+    ("cargo xtask soak", BY_HAND),
     (
         "install target/dist/wharfie /usr/local/bin/",
         "tests/peers/service.sh",
