@@ -20,10 +20,10 @@ mod slots;
 mod stalled;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wharfie_model::id::ContainerId;
+use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use wharfie_model::service::{AnonymousVolumes, Service, UpdateOrder};
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, WaitsFor};
@@ -237,7 +237,36 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     for slot in &slots {
         advance(draft, service, slot, mode, &mut free);
     }
-    start_slots(draft, service, &slots, mode)
+    let wake = start_slots(draft, service, &slots, mode);
+    remember_proven_runs(draft, service, &slots);
+    wake
+}
+
+/// Records the updated containers that are bound to their nodes. If such a node fails later, it must
+/// not hold up the other slots. Any other container is then replaced on another node.
+fn remember_proven_runs(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]) {
+    let state = draft.state();
+    // This step may have changed the row.
+    let Some(service) = state.services.get(&service.id) else {
+        return;
+    };
+    if service.rollout.phase == RolloutPhase::Deploying || service.rollout.has_ended() {
+        return;
+    }
+    let proven_run = |slot: &Slot| {
+        let new = (slot.new.as_ref()).filter(|new| slot::is_serving(new))?;
+        let is_updated = || {
+            let slot_state = slots::slot_state(state, service, slot, draft.now);
+            matches!(slot_state, SlotState::Updated { .. })
+        };
+        (nodes::is_bound(state, service, new) && is_updated()).then(|| new.id.clone())
+    };
+    let proven_runs: BTreeSet<TaskId> = slots.iter().filter_map(proven_run).collect();
+    if !proven_runs.is_subset(&service.rollout.proven_runs) {
+        let mut changed = Service::clone(service);
+        changed.rollout.proven_runs = proven_runs;
+        draft.push(Change::SetService(Arc::new(changed)));
+    }
 }
 
 /// Resumes a finished rollout when a node that it skipped returns. Returns the service's current

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::id::TaskId;
 use super::task::Task;
 use super::time::Timestamp;
 
@@ -73,6 +74,10 @@ pub struct Rollout {
     /// The slots whose old containers were lost with their nodes during the update.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_slots: BTreeSet<u32>,
+    /// The runs that have passed their monitoring period and cannot leave their nodes. They still
+    /// count as updated if their node stops responding.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub proven_runs: BTreeSet<TaskId>,
 }
 
 /// The point at which a rollout phase starts.

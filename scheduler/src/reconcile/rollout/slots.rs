@@ -341,7 +341,9 @@ pub(super) fn proven_at(state: &State, service: &Service, new: &Task, now: Times
 /// Returns a container's node, if its reports decide the outcome of an update or a rollback.
 fn monitoring_node<'a>(state: &'a State, service: &Service, new: &Task) -> Option<&'a Node> {
     let rollout = &service.rollout;
-    let is_open = rollout.phase != RolloutPhase::Deploying && !rollout.is_finished();
+    let is_open = rollout.phase != RolloutPhase::Deploying
+        && !rollout.is_finished()
+        && !rollout.proven_runs.contains(&new.id);
     let node = new.node.as_ref().filter(|_| is_open)?;
     state.nodes.get(node).map(AsRef::as_ref)
 }

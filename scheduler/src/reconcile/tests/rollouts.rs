@@ -926,6 +926,16 @@ fn a_container_is_not_monitored_while_its_node_is_down() {
 }
 
 #[test]
+fn a_node_that_fails_after_its_container_was_monitored_does_not_hold_up_the_update() {
+    let mut fleet = updated("global one-by-one monitor 6", &[], Leader::Stays);
+    fleet.run(8);
+    assert_eq!(shown(&fleet), "1:v2 2:v2 3:v1 | updating");
+    fleet.node("n1", |node| node.health.is_unresponsive = true);
+    fleet.run(60);
+    assert_eq!(shown(&fleet), "1:v2 2:v2 3:v2 | completed");
+}
+
+#[test]
 fn a_container_on_an_unresponsive_node_does_not_replace_the_old_one() {
     let mut fleet = updated("start-first monitor 6", &[], Leader::Stays);
     for name in ["n1", "n2", "n3"] {
