@@ -70,13 +70,16 @@ fn post_start_hooks_are_not_lost_when_the_node_dies_meanwhile() {
     let mut host = Host::new();
     let text = DIARY.replace(
         "echo $$WHO",
-        "test -e /data/go || sleep 1000000; echo $$WHO",
+        "test -e /data/go || { touch /data/waiting; sleep 1000000; }; echo $$WHO",
     );
     host.compose("app", &text, "up -d --wait --wait-timeout 1")
         .fails_with(1);
+    let data = host.project("app", &text).with_file_name("data");
+    eventually("the first hook waits", || {
+        std::fs::metadata(data.join("waiting")).map_err(|error| error.to_string())
+    });
     host.kill_agent();
-    let file = host.project("app", &text).with_file_name("data/go");
-    std::fs::write(file, "").expect("a file for the container");
+    std::fs::write(data.join("go"), "").expect("a file for the container");
     host.start_agent();
     eventually("they have run", || {
         reads(&host, "started 0 /tmp\nprivileged\n")
