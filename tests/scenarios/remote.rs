@@ -1,7 +1,7 @@
 //! Tests the API from another machine, over TCP with mutual TLS.
 
 use crate::container::leaves_only_the_default_network;
-use crate::support::{Host, binary, root};
+use crate::support::{Host, binary, docker};
 
 /// A CA, and a certificate for each side.
 pub(crate) const CERTIFICATES: &str = r#"
@@ -87,8 +87,7 @@ fn clients_with_a_certificate_work_from_other_machines() {
     let warning = "cannot load the changed TLS files";
     assert_eq!(log.matches(warning).count(), 1, "{log}");
 
-    let docker = root().join("target/docker/usr/bin/docker");
-    let docker = std::env::var("DOCKER_CLI").unwrap_or(docker.display().to_string());
+    let docker = docker::client();
     host.shell(&format!(
         "echo typed | {with_certificate} {docker} run -i --rm busybox:1.35 cat"
     ))

@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::container::leaves_only_the_default_network;
 use crate::support::cluster::Cluster;
-use crate::support::{Host, Ran, eventually, root};
+use crate::support::docker::client;
+use crate::support::{Host, Ran, eventually};
 
 const STACK: &str = r#"
 version: "3.8"
@@ -32,17 +33,12 @@ configs: {words: {file: words}}
 networks: {front: {}}
 "#;
 
-fn program() -> String {
-    let fetched = root().join("target/docker/usr/bin/docker");
-    std::env::var("DOCKER_CLI").unwrap_or(fetched.display().to_string())
-}
-
 /// Runs the docker command on the host's socket.
 pub(crate) fn docker(host: &Host, words: &str) -> Ran {
     host.shell(&format!(
         "DOCKER_HOST={} {} {words}",
         host.socket(),
-        program()
+        client()
     ))
 }
 
@@ -420,5 +416,5 @@ fn docker_node_and_service_work_on_a_cluster() {
 /// Checks that the program is installed: a test that cannot run must not pass.
 #[test]
 fn the_docker_command_is_installed() {
-    assert!(Path::new(&program()).exists(), "run tests/run.sh once");
+    assert!(Path::new(&client()).exists(), "run tests/run.sh once");
 }
