@@ -16,7 +16,7 @@
 //! | bind mount | `volume discard` |
 //! | anonymous volume | the removal of the service or the slot, `--renew-anon-volumes`, `volume discard` |
 //!
-//! The anonymous volumes of jobs do not count. Nor do those of a container that no manager has seen
+//! The anonymous volumes of jobs do not count. Nor do the volumes of a container that no manager has seen
 //! running: only its node knows about the `VOLUME` of its image.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -230,7 +230,7 @@ pub(super) fn describe(damage: &[String]) -> String {
 
 /// Spawns a process that holds new namespaces open, with a table in their firewall.
 fn spawn_anchor(table: &str) -> io::Result<Child> {
-    // Making the mounts private first separates them from those of the real machine.
+    // Making the mounts private first separates them from the real machine's mounts.
     let script = r#"mount --make-rshared / && ip link set lo up && nft "$1" && echo up && exec sleep infinity"#;
     let mut anchor = Command::new("unshare")
         .args(["--net", "--mount", "--uts", "--propagation", "private"])

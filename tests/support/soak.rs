@@ -15,7 +15,7 @@ pub(crate) fn is_soak() -> bool {
     number("WHARFIE_SOAK_SEED").is_some() || number("WHARFIE_SOAK_SECONDS").is_some()
 }
 
-/// Returns the seeds to run, which are those of `slice` unless the environment selects others.
+/// Returns the seeds to run: `slice`, unless the environment selects other seeds.
 pub(crate) fn seeds(slice: Range<u64>) -> impl Iterator<Item = u64> {
     let limit = number("WHARFIE_SOAK_SECONDS").map(Duration::from_secs);
     let seeds = match (number("WHARFIE_SOAK_SEED"), limit) {

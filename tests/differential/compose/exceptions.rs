@@ -71,7 +71,7 @@ impl Scene<'_> {
         command == "run" && self.mentions("post_start") && has_lost_race
     }
 
-    /// Returns whether only Docker Compose has replaced a container along with that of `db`.
+    /// Returns whether only Docker Compose has replaced a container along with the `db` container.
     fn is_restarted_sharer(&self, Difference { name, theirs, ours }: &Difference) -> bool {
         let created = |db: &str| self.theirs.facts.0.get(&format!("{db}: created"));
         let db_created = ["shop-db-1", "named0", "renamed0"]

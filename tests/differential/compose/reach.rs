@@ -14,7 +14,7 @@ use super::project::SERVICES;
 use crate::probe::Facts;
 use crate::support::{Host, PATIENCE, in_network_of};
 
-/// The names that generated files can define, besides those of services.
+/// The names that generated files can define, besides service names.
 const NAMES: [&str; 7] = [
     "alias",
     "other",

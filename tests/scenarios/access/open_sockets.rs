@@ -1,4 +1,4 @@
-//! Finds the sockets that a host listens on, in its own network namespace and in those of its containers.
+//! Finds the sockets that a host listens on, in its own and its containers' network namespaces.
 //!
 //! Source: proc_net(5).
 
@@ -18,7 +18,7 @@ const UNIX_DATAGRAM: &str = "0002";
 
 /// Returns names such as `tcp 0.0.0.0:80`, `unix dns` and `container udp 127.0.0.11:4`.
 ///
-/// Nothing but wharfie runs on a test host, so all its sockets count, including those of the kernel's tunnels. In a
+/// Nothing but wharfie runs on a test host, so all its sockets count, including the kernel's tunnel sockets. In a
 /// container, only those count that a process of the host holds.
 pub(super) fn of(host: &Host) -> BTreeSet<String> {
     let processes = processes();

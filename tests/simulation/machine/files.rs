@@ -1,6 +1,6 @@
 //! The volumes and directories on a machine's disk.
 //!
-//! The content of each is one number: that of the last write to it, or [`EMPTY`].
+//! The content of each is the number of the last write to it, or [`EMPTY`].
 
 use std::collections::BTreeMap;
 

@@ -36,7 +36,7 @@ const OTHER_SYSCTLS: &[&str] = &[
 /// the loggers of the modules that are loaded.
 const SET_BY_KERNEL: &[&str] = &["tcp_fastopen_key", "netdev_rss_key", "mtu", "nf_log"];
 
-/// The interfaces of the host itself, as opposed to those of wharfie.
+/// The interfaces of the host itself, as opposed to wharfie's interfaces.
 const HOST_INTERFACES: &[&str] = &["all", "default", "lo", "cable0"];
 
 /// The directories of the data root in which images and containers choose the modes.
