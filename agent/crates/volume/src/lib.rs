@@ -4,7 +4,6 @@
 //! root/<name>/volume.json    the volume's record, with a copy in `volume.json.copy`: see [`durable`]
 //! root/<name>/_data/         its data, and the mount point for its `driver_opts`
 //! root/<name>/subpaths/…     bind mounts of subdirectories, for containers that use `subpath`
-//! root/<name>/populating     exists while the volume is being populated from an image
 //! root/.removing-<name>/     a volume that is being deleted
 //! root/.copy-<id>/           a copy of a volume's data that is not complete yet: see [`staging`]
 //! root/.restored-<name>/     a volume from a backup, which the next start moves into place
@@ -294,8 +293,8 @@ impl Volumes {
     /// attributes.
     ///
     /// `layers` are the image's unpacked layers, uppermost first. The volume must be attached. Does
-    /// nothing if the volume is not empty, or the image has no directory there. An interrupted copy
-    /// restarts from the beginning.
+    /// nothing if the volume is not empty, or the image has no directory there. The next call
+    /// finishes or repeats an interrupted copy, and keeps whatever else has been written meanwhile.
     pub async fn populate(
         &self,
         name: &str,
@@ -304,13 +303,9 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         let (layers, target) = (layers.to_vec(), target.to_owned());
         self.with_data(name, move |volumes, name| {
-            volumes.read(name)?;
-            populate::populate(
-                &volumes.root.join(name),
-                &volumes.data_path(name),
-                &layers,
-                &target,
-            )
+            let hidden =
+                populate::HiddenCopy::new(volumes.data_path(name), volumes.read(name)?.created_at);
+            populate::populate(&volumes.root.join(name), &hidden, &layers, &target)
         })
         .await
     }

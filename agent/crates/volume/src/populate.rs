@@ -4,6 +4,8 @@
 //! namespace. Files are copied through directory descriptors, never by paths that the image
 //! controls, so its links cannot reach host files.
 
+mod hidden_copy;
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::ffi::OsString;
@@ -27,61 +29,44 @@ use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{belongs_to_file, overlay_options};
 use xattr::FileExt;
 
+pub(super) use self::hidden_copy::HiddenCopy;
 use super::{VolumeError, io_error};
 
 /// Maximum directory depth. The kernel's longest path (4,096 bytes) cannot hold more directories.
 const MAX_DEPTH: u32 = 2048;
 
-/// Populates the data directory if it is empty.
+/// Populates the data directory if it is empty, or finishes an earlier attempt.
 pub(super) fn populate(
     volume: &Path,
-    data: &Path,
+    hidden: &HiddenCopy,
     layers: &[PathBuf],
     target: &str,
 ) -> Result<(), VolumeError> {
-    let marker = volume.join("populating");
-    if marker.exists() {
-        empty(data).map_err(io_error("empty", data))?;
-    }
+    let data = hidden.data();
+    hidden.recover().map_err(io_error("fill", data))?;
     if !is_empty(data).map_err(io_error("read", data))? {
         return Ok(());
     }
-    File::create(&marker)
-        .and_then(|file| file.sync_all())
-        .map_err(io_error("create", &marker))?;
     let mount_point = volume.join("image");
     let copied = thread::scope(|scope| {
-        let copy = || copy_from_image(&mount_point, data, layers, target);
+        let copy = || copy_from_image(&mount_point, hidden, layers, target);
         let panicked = |_| Err(io::Error::other("the copying thread panicked"));
         scope.spawn(copy).join().unwrap_or_else(panicked)
     });
     // The overlay was mounted in the thread's own namespace, so the directory is empty here.
     let _ = fs::remove_dir(&mount_point);
-    copied.map_err(io_error("fill", data))?;
-    fs::remove_file(&marker).map_err(io_error("remove", &marker))
+    copied.map_err(io_error("fill", data))
 }
 
 fn is_empty(directory: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(directory)?.next().is_none())
 }
 
-fn empty(directory: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
-        } else {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
-}
-
 /// Copies the image's files. Runs on a dedicated thread, since it may change the thread's mount
 /// namespace.
 fn copy_from_image(
     mount_point: &Path,
-    data: &Path,
+    hidden: &HiddenCopy,
     layers: &[PathBuf],
     target: &str,
 ) -> io::Result<()> {
@@ -104,13 +89,26 @@ fn copy_from_image(
         Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => return Ok(()),
         Err(errno) => return Err(errno.into()),
     };
-    let target = open(data, directory, Mode::empty())?;
-    let mut copy = TreeCopy {
-        root: target.try_clone()?,
-        directory: PathBuf::from("."),
-        first_links: HashMap::new(),
-    };
-    copy.copy_directory(source, target, 0)
+    // A database in another container may insist on an empty directory, so no hidden one appears.
+    if walk::names(open_in_root(
+        &source,
+        Path::new("."),
+        directory,
+        ResolveFlag::empty(),
+    )?)?
+    .is_empty()
+    {
+        let properties = Properties::of_file(&fstat(&source)?);
+        return copy_metadata(&source.into(), &File::open(hidden.data())?, &properties);
+    }
+    hidden.fill(|target| {
+        let mut copy = TreeCopy {
+            root: target.try_clone()?,
+            directory: PathBuf::from("."),
+            first_links: HashMap::new(),
+        };
+        copy.copy_directory(source, target, 0)
+    })
 }
 
 enum Merged<'a> {

@@ -420,16 +420,57 @@ fn an_interrupted_copy_starts_from_the_beginning() {
         tree(&layer, &[("srv/a", "whole"), ("srv/b", "whole")]);
         let volumes = Volumes::open(&root.join("volumes")).unwrap();
         let data = volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
-        tree(
-            &root,
-            &[
-                ("volumes/data/populating", ""),
-                ("volumes/data/_data/a", "hal"),
-            ],
-        );
+        tree(&data, &[(".populating-7/a", "hal")]);
         volumes.populate("data", &[layer], "/srv").await.unwrap();
         assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "whole");
         assert_eq!(fs::read_to_string(data.join("b")).unwrap(), "whole");
+    });
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let name = |entry: io::Result<fs::DirEntry>| entry.unwrap().file_name().into_string().unwrap();
+    let mut names: Vec<String> = fs::read_dir(directory).unwrap().map(name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn data_written_after_a_failed_copy_is_kept() {
+    in_namespace(|root| async move {
+        let layers = [root.join("layer")];
+        tree(&layers[0], &[("srv/large", &"x".repeat(1 << 20))]);
+        let volumes = Volumes::open(&root.join("volumes")).unwrap();
+        let small = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=64k")];
+        volumes.ensure(&spec("data", &small), NOW).await.unwrap();
+        let data = volumes.attach("data", None).await.unwrap();
+        volumes.populate("data", &layers, "/srv").await.unwrap_err();
+        assert_eq!(names(&data), [""; 0]);
+
+        // A container with `nocopy` uses the volume.
+        tree(&data, &[("rows", "precious")]);
+        volumes.populate("data", &layers, "/srv").await.unwrap();
+        assert_eq!(names(&data), ["rows"]);
+        volumes.remove("data").await.unwrap();
+    });
+}
+
+#[test]
+fn an_interrupted_move_is_finished_and_replaces_nothing() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root).unwrap();
+        let data = volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
+        let files = [
+            (".populated-7/a", "image"),
+            (".populated-7/b/c", "image"),
+            (".populating-8/a", "another node's"),
+            ("a", "precious"),
+        ];
+        tree(&data, &files);
+        chown(data.join(".populated-7"), Some(33), None).unwrap();
+        volumes.populate("data", &[], "/srv").await.unwrap();
+        assert_eq!(names(&data), [".populating-8", "a", "b"]);
+        assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "precious");
+        assert_eq!(fs::metadata(&data).unwrap().uid(), 33);
     });
 }
 
