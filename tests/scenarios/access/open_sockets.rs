@@ -73,7 +73,13 @@ fn held_inodes(pid: u64) -> impl Iterator<Item = String> {
 fn listening(pid: u64) -> impl Iterator<Item = (String, String)> {
     let files = ["tcp", "tcp6", "udp", "udp6", "raw", "raw6", "unix"].into_iter();
     files.flat_map(move |file| {
-        let text = fs::read_to_string(format!("/proc/{pid}/net/{file}")).unwrap_or_default();
+        let path = format!("/proc/{pid}/net/{file}");
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| {
+            let lacks_ipv6 = file.ends_with('6') && error.kind() == std::io::ErrorKind::NotFound;
+            let has_exited = namespace(pid, "net").is_none();
+            assert!(lacks_ipv6 || has_exited, "cannot read {path}: {error}");
+            String::new()
+        });
         let protocol = file.trim_end_matches('6');
         let lines = text.lines().skip(1);
         lines
