@@ -18,6 +18,7 @@ use scheduler::reconcile::data::host_paths::{bind_mounts, overlaps};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::container::{BindCopy, ContainerSpec};
 use wharfie_node::host::{OpError, Run};
+use wharfie_sys::durable;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::host_paths::has_files;
 use wharfie_sys::tasks::blocking;
@@ -157,7 +158,7 @@ fn unpack(content: &[u8], directory: &Path) -> io::Result<PathBuf> {
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(true);
     archive.unpack(&unfinished)?;
-    fs::rename(&unfinished, directory)?;
+    durable::rename_tree(&unfinished, directory)?;
     Ok(root)
 }
 

@@ -101,6 +101,29 @@ pub fn lock_replacement(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// Renames a small directory tree, so that after a power failure the new name is either missing or
+/// has all the files with their contents.
+///
+/// # Errors
+///
+/// Returns the first error. The tree then still has its old name.
+pub fn rename_tree(from: &Path, to: &Path) -> io::Result<()> {
+    let mut pending = vec![from.to_owned()];
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(&directory)? {
+            let entry = entry?;
+            let kind = entry.file_type()?;
+            if kind.is_dir() {
+                pending.push(entry.path());
+            } else if kind.is_file() {
+                File::open(entry.path())?.sync_all()?;
+            }
+        }
+        File::open(directory)?.sync_all()?;
+    }
+    fs::rename(from, to)
+}
+
 /// Minimum size at which [`start_writeback`] is worth its system call.
 pub const WRITEBACK_BYTES: u64 = 1 << 20;
 

@@ -102,7 +102,7 @@ impl StagingDirectory {
     }
 
     fn publish(self) -> io::Result<()> {
-        match fs::rename(&self.path, &self.target) {
+        match wharfie_sys::durable::rename_tree(&self.path, &self.target) {
             // Another command has published the same content first.
             Err(_) if self.target.is_dir() => Ok(()),
             done => done,
