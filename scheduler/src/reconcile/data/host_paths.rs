@@ -21,6 +21,7 @@ use wharfie_model::task::{DesiredState, Task};
 
 use super::standalone::{NO_STACK, is_of_project};
 use crate::assignment::{filled_container, filled_for_slot, spec_of};
+use crate::reconcile::slot;
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// System directory trees. Every host has its own, and they describe the host rather than hold
@@ -139,6 +140,22 @@ pub(crate) fn project_users<'a>(state: &'a State, stack: &str, path: &str) -> Ve
     let services = state.services.values();
     let services = services.filter(|service| service.stack.as_deref() == Some(stack));
     users_among(state, services, path)
+}
+
+/// Returns whether one of a stack's containers may still write to a path. A database may write its
+/// first file only when it is stopped, so containers that are being removed count too.
+pub(super) fn has_writer(state: &State, stack: &str, path: &str) -> bool {
+    let writes = |task: &Arc<Task>| {
+        let mounts = spec_of(state, task).map(|spec| mounts_of(state, spec, Some(task)));
+        (mounts.iter().flatten()).any(|mount| mount.is_writable && overlaps(&mount.path, path))
+    };
+    (state.services.values())
+        .filter(|service| service.stack.as_deref() == Some(stack) && !service.is_on_each_node())
+        .flat_map(|service| state.service_tasks(&service.id))
+        .filter(|task| {
+            slot::is_live(task) || is_on_node(task) && task.desired != DesiredState::Remove
+        })
+        .any(writes)
 }
 
 fn users_among<'a>(

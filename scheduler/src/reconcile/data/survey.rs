@@ -25,8 +25,8 @@ use wharfie_model::task::Task;
 
 use super::devices;
 use super::host_paths::{
-    StackMounts, bind_mounts, current_mounts, data, overlaps, possible_mounts, set, set_pending,
-    users,
+    StackMounts, bind_mounts, current_mounts, data, has_writer, overlaps, possible_mounts, set,
+    set_pending, users,
 };
 use crate::assignment::spec_of;
 use crate::reconcile::place;
@@ -292,6 +292,12 @@ fn locate(
     let known = known_location(state, stack, path, survey);
     let (origin, mut holders) = (&survey.origin, survey.holders(path));
     let is_kept = match known {
+        // The first files may appear at any moment.
+        Some(Location::Node(home))
+            if !survey.may_have_files(home, path) && has_writer(state, &stack.name, path) =>
+        {
+            true
+        }
         Some(Location::Node(home)) if is_stateful => {
             // An empty directory may be the mount point of a disk that will come back.
             let has_no_rival = || {
@@ -331,6 +337,7 @@ fn forget_emptied(draft: &mut Draft<'_>, stack: &Stack, survey: &Survey) {
     let emptied: Vec<Data> = unmounted(state, stack)
         .filter(|(path, home, _)| !survey.may_have_files(home, path))
         .filter(|(path, ..)| users(state, &stack.name, path).is_empty())
+        .filter(|(path, ..)| !has_writer(state, &stack.name, path))
         .map(|(.., record)| record.data.clone())
         .collect();
     for data in emptied {

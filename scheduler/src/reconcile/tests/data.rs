@@ -814,3 +814,20 @@ fn new_data_goes_to_a_node_that_suits_every_service_that_mounts_it() {
     let apart = "n1: db.1 | n2: | n3: app.1";
     check("reads /shop/data", "reads /shop/data", apart);
 }
+
+#[test]
+fn a_directory_that_is_still_empty_keeps_its_node_while_a_container_can_write_to_it() {
+    for next in ["db v2 x2 reads /shop/data", "db v2"] {
+        for is_removed in [false, true] {
+            let mut fleet = with_db("writes /shop/data");
+            fleet.stop_time = Duration::from_secs(3600);
+            if is_removed {
+                down(&mut fleet);
+            }
+            up(&mut fleet, next, "n1:/shop/data/");
+            let location = host_paths::location(&fleet.state, "shop", "/shop/data");
+            let home = Location::Node(NodeId::new("n1"));
+            assert_eq!(location, Some(&home), "{next}, {is_removed}");
+        }
+    }
+}
