@@ -164,6 +164,13 @@ pub fn reconnect(
     Ok(())
 }
 
+/// Keeps a container's addresses for its slot, before the state forgets that it has run. A
+/// container that waits for a node is dropped without a trace when a deployment replaces it.
+pub(super) fn keep_addresses(draft: &mut Draft<'_>, task: &Task) {
+    lease::record_container(draft, task);
+    spare::reserve(draft, task);
+}
+
 fn new_attachment(
     state: &State,
     pool: &mut Pool,

@@ -25,7 +25,7 @@ use wharfie_model::volume::{Volume, VolumeCopy};
 
 use super::data::{self, MAX_SHARING_DEPTH};
 use super::slot::{self, RerunCause};
-use super::{own_volumes, place};
+use super::{allocate, own_volumes, place};
 use crate::assignment::{joined_containers, spec_of};
 use crate::state::{Change, Draft, State};
 
@@ -202,6 +202,7 @@ pub(super) fn move_container(draft: &mut Draft<'_>, container: &ContainerId, to:
     if (draft.state().service_of(last)).is_some_and(|service| service.is_standalone()) {
         return;
     }
+    allocate::keep_addresses(draft, last);
     for run in earlier {
         draft.push(Change::RemoveTask(run.id.clone()));
     }

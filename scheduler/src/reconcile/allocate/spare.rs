@@ -32,10 +32,18 @@ const MAX_PER_SLOT: usize = 3;
 /// Keeps the addresses of a container that is being removed, if another one has replaced it.
 pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
+    if (state.service_of(task)).is_some_and(|service| is_replaced(state, service, task)) {
+        reserve(draft, task);
+    }
+}
+
+/// Keeps the addresses of a container for its slot, whether or not it has a successor yet.
+pub(super) fn reserve(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
     let Some(service) = state.service_of(task) else {
         return;
     };
-    let mut spare: Vec<Attachment> = kept(state, service, task).cloned().collect();
+    let mut spare: Vec<Attachment> = forwardable(state, service, task).cloned().collect();
     if !spare.is_empty() {
         for known in service.spare_attachments(task.slot) {
             let on_network = || spare.iter().filter(|other| other.network == known.network);
@@ -58,12 +66,25 @@ pub(crate) fn kept<'a>(
     service: &'a Service,
     task: &'a Task,
 ) -> impl Iterator<Item = &'a Attachment> {
+    let addresses = is_replaced(state, service, task).then(|| forwardable(state, service, task));
+    addresses.into_iter().flatten()
+}
+
+fn is_replaced(state: &State, service: &Service, task: &Task) -> bool {
     // After a failed or superseded update, the container that stays is the older one.
     let last = slot::last(state, service, task.slot);
-    let is_replaced = last.is_some_and(|last| last.container != task.container);
+    last.is_some_and(|last| last.container != task.container)
+}
+
+/// Returns the addresses of a container that clients may know, and that can be forwarded.
+fn forwardable<'a>(
+    state: &'a State,
+    service: &'a Service,
+    task: &'a Task,
+) -> impl Iterator<Item = &'a Attachment> {
     // The last run may be a restart that has not started yet.
     let has_run = || (state.container_tasks(&task.container)).any(|run| slot::has_run(run));
-    let is_kept = is_replaced && task.slot <= MAX_SLOT && has_run();
+    let is_kept = task.slot <= MAX_SLOT && has_run();
     task.attachments.iter().filter(move |attachment| {
         let network = state.networks.get(&attachment.network);
         let virtual_ip = service.virtual_addresses.get(&attachment.network);

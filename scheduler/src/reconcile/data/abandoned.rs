@@ -17,7 +17,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::time::Timestamp;
 
 use super::{anonymous_volumes, awaited, inventory};
-use crate::reconcile::slot;
+use crate::reconcile::{allocate, slot};
 use crate::state::{Change, Draft, State};
 
 /// Applies the container names that a node reports, each with the creation time of the container
@@ -110,6 +110,7 @@ pub(crate) fn is_on_live_node(state: &State, task: &Task) -> bool {
 }
 
 fn relocate(draft: &mut Draft<'_>, last: &Task, node: &NodeId) {
+    allocate::keep_addresses(draft, last);
     let runs = draft.state().container_tasks(&last.container);
     let earlier: Vec<_> = runs
         .filter(|run| run.id != last.id)

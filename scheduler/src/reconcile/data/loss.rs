@@ -17,7 +17,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
 use super::{held_by, host_paths, keeps_anonymous_volumes, standalone};
-use crate::reconcile::own_volumes;
+use crate::reconcile::{allocate, own_volumes};
 use crate::state::{Change, Draft, State};
 
 /// Returns the data that only this node has.
@@ -147,6 +147,7 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
     if last.status.state.is_terminal() || last.desired > DesiredState::Running {
         return;
     }
+    allocate::keep_addresses(draft, last);
     for run in earlier {
         draft.push(Change::RemoveTask(run.id.clone()));
     }

@@ -663,6 +663,37 @@ fn a_volume_that_is_missing_on_its_node_is_not_created_again() {
 }
 
 #[test]
+fn a_replica_keeps_its_address_if_it_is_replaced_while_its_volume_is_lost() {
+    for options in ["", "named db"] {
+        let mut fleet = with_db(&format!("volume data {options}"));
+        let known = db(&fleet).attachments[0].address;
+        reports_volumes(&mut fleet, "n1", &["shop_data"]);
+        reports_volumes(&mut fleet, "n1", &[]);
+        up(&mut fleet, &format!("db v2 volume data {options}"), "");
+        discard(&mut fleet, "shop_data").unwrap();
+        assert_eq!(fleet.serving("db"), "1:v2");
+        assert_eq!(db(&fleet).attachments[0].address, known, "{options}");
+    }
+}
+
+#[test]
+fn a_replica_keeps_its_address_if_it_is_replaced_before_it_has_followed_its_volume() {
+    let mut fleet = with_db("volume data");
+    let known = db(&fleet).attachments[0].address;
+    let to = Some(NodeId::new("n2"));
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
+        let (volume, copy) = ("shop_data".to_owned(), "c1".to_owned());
+        run(&mut fleet, Command::CopyVolume { volume, copy, step }).unwrap();
+        fleet.node("n2", |node| node.availability = Availability::Pause);
+    }
+    up(&mut fleet, "db v2 volume data", "");
+    fleet.node("n2", |node| node.availability = Availability::Active);
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: | n2: db.1 | n3:");
+    assert_eq!(db(&fleet).attachments[0].address, known);
+}
+
+#[test]
 fn a_restored_cluster_trusts_the_volumes_that_its_workers_report() {
     let (old, new) = (("n1", &[][..]), ("n2", &["shop_data", "later"][..]));
     for reports in [[old, new], [new, old]] {
