@@ -22,6 +22,7 @@ pub mod standalone;
 pub mod survey;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
@@ -163,25 +164,50 @@ pub fn drained_node<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
 /// Returns whether a container that shares a namespace with this one has data, and so could not
 /// follow it to another node.
 pub(super) fn hosts_stateful_container(state: &State, task: &Task) -> bool {
-    let Some(node) = &task.node else {
-        return false;
+    stateful_joiners(state, task).next().is_some()
+}
+
+/// Returns whether a container's successor must stay on its node for a container with data that
+/// shares a namespace with it.
+///
+/// A container whose next version no longer does so keeps it there only if it can run there.
+/// Otherwise both updates could wait for each other.
+pub(super) fn stays_for_joiner(state: &State, service: &Service, old: &Task) -> bool {
+    let can_stay = || {
+        let node = old.node.as_ref().and_then(|node| state.nodes.get(node));
+        let needed = remaining_requirements(state, service, &service.spec, Some(old));
+        node.is_some_and(|node| {
+            !place::violates_constraints(&service.spec, node)
+                && needed.iter().all(|data| data.nodes.contains(&node.id))
+        })
     };
-    let joins_it = |other: &Task| {
-        let (Some(service), Some(spec)) = (state.service_of(other), spec_of(state, other)) else {
-            return false;
-        };
-        if service.is_standalone() || !spec.container.shares_with_others() {
-            return false;
-        }
-        let owners = joined_containers(state, service, &spec.container, other);
-        let mut owners = owners.values().filter_map(|id| state.container(id));
-        owners.any(|owner| owner.service == task.service && owner.slot == task.slot)
-    };
-    state.node_tasks(node).any(|other| {
+    stateful_joiners(state, old).any(|other| {
+        let next = state.service_of(other).map(|service| &service.spec);
+        next.is_some_and(|next| joins(state, other, next, old)) || can_stay()
+    })
+}
+
+/// Returns the containers with data that share a namespace or volumes with this one.
+fn stateful_joiners<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
+    let neighbors = task.node.iter().flat_map(|node| state.node_tasks(node));
+    neighbors.filter(move |other| {
         other.desired != DesiredState::Remove
-            && joins_it(other)
+            && spec_of(state, other).is_some_and(|spec| joins(state, other, spec, task))
             && !held_by(state, other).is_empty()
     })
+}
+
+/// Returns whether a container with this definition shares something with the owner's slot.
+fn joins(state: &State, task: &Task, spec: &ServiceSpec, owner: &Task) -> bool {
+    let Some(service) = state.service_of(task) else {
+        return false;
+    };
+    if service.is_standalone() || !spec.container.shares_with_others() {
+        return false;
+    }
+    let joined = joined_containers(state, service, &spec.container, task);
+    let mut joined = joined.values().filter_map(|id| state.container(id));
+    joined.any(|other| other.service == owner.service && other.slot == owner.slot)
 }
 
 /// Returns whether a template names a volume or a writable path after the node. On another node,

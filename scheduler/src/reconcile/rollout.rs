@@ -357,6 +357,12 @@ fn advance(
         // The next successor stays with the volumes.
         return slot::dismiss(draft, service, new, DesiredState::Remove);
     }
+    if waits_for_node_in_vain(draft.state(), service, new) {
+        return draft.set_task(Task {
+            node: None,
+            ..Task::clone(new)
+        });
+    }
     // After a rollback the newer containers are removed, once the old version serves again or has completed.
     let is_back = slot::is_serving(new) || slots::has_completed(draft.state(), new);
     for task in &slot.newer {
@@ -438,6 +444,20 @@ fn is_away_from_its_data(service: &Service, slot: &Slot, new: &Task) -> bool {
             && (new.node.is_some() && new.node != old.node)
             && (new.desired == DesiredState::Ready || old.desired == DesiredState::Running)
     })
+}
+
+/// Returns whether a successor was tied to a node for a container that shared a namespace with it,
+/// and that has changed since.
+fn waits_for_node_in_vain(state: &State, service: &Service, new: &Task) -> bool {
+    let has_own_reason = service.is_standalone()
+        || service.is_on_each_node()
+        || new.status.anonymous_volumes
+        || data::is_named_after_node(&service.spec);
+    new.node.is_some()
+        && slot::is_held_back(new)
+        && state.container_tasks(&new.container).count() == 1
+        && !has_own_reason
+        && !data::stays_for_joiner(state, service, new)
 }
 
 /// Removes all but one of the old containers of a slot that has not been started: a deployment has

@@ -139,7 +139,7 @@ pub fn make(
         replaces.filter(|old| keeps_volumes(old) && data::keeps_anonymous_volumes(service, old));
     let has_local_data = |old: &&Task| {
         data::is_named_after_node(&service.spec) && is_on_node(old)
-            || data::hosts_stateful_container(draft.state(), old)
+            || data::stays_for_joiner(draft.state(), service, old)
     };
     let stays_with = heir_of.or_else(|| replaces.filter(has_local_data));
     let mut status = TaskStatus::new(TaskState::New, draft.now, "created");

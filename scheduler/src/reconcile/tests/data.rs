@@ -595,6 +595,23 @@ fn a_container_stays_for_one_with_data_that_shares_its_network() {
 }
 
 #[test]
+fn a_container_moves_if_the_one_with_data_no_longer_shares_its_network() {
+    let joined = "db v1 inside vpn needs vpn:started volume data";
+    let apart = "db v2 needs vpn:started volume data";
+    // The first attempt to move it may have left the other service as it was.
+    for attempts in [&[apart][..], &[joined, apart]] {
+        let mut fleet = Fleet::new("n1\nn2");
+        up(&mut fleet, &format!("vpn v1\n{joined}"), "");
+        for db in attempts {
+            let services = format!("vpn v2 on node.hostname==n2\n{db}");
+            up(&mut fleet, &services, "");
+        }
+        assert_eq!(fleet.shown(), "n1: db.1 | n2: vpn.1", "{attempts:?}");
+        assert_eq!(fleet.serving("db"), "1:v2");
+    }
+}
+
+#[test]
 fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded() {
     for (kind, name) in KINDS
         .into_iter()
