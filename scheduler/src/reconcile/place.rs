@@ -140,7 +140,13 @@ impl Placer {
         let preferences = sharers::preferences(state, service, spec);
         if !preferences.is_empty() {
             let preferred = [data.as_slice(), &preferences].concat();
-            if let Ok(node) = self.select(state, group, service, spec, &preferred, task) {
+            // A container that is only created would accept a preferred node on which it cannot
+            // start, and tie its data to that node.
+            let mut candidate = task.clone();
+            if predecessor(state, task).is_none() {
+                candidate.desired = DesiredState::Running;
+            }
+            if let Ok(node) = self.select(state, group, service, spec, &preferred, &candidate) {
                 return Ok(node);
             }
         }

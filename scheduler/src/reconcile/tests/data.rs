@@ -16,7 +16,9 @@ use wharfie_model::volume::VolumeSpec;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Force, Volumes};
+use crate::control_plane::command::{
+    Command, CopyStep, Dependents, DeployOptions, Force, Start, Volumes,
+};
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
@@ -878,4 +880,19 @@ fn a_directory_that_is_still_empty_keeps_its_node_while_a_container_can_write_to
             assert_eq!(location, Some(&home), "{next}, {is_removed}");
         }
     }
+}
+
+#[test]
+fn new_data_does_not_go_to_a_node_where_its_container_could_be_created_but_not_started() {
+    let mut fleet = Fleet::new("n1\nn2");
+    let proxy = "proxy v1 host-port 80 on node.hostname==n2";
+    fleet.up(proxy);
+    let services = "db v1 volume data host-port 80\nweb v1 volume data on node.hostname==n2";
+    let stack = stack("shop", &format!("{proxy}\n{services}"));
+    let options = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    run(&mut fleet, Command::Deploy { stack, options }).unwrap();
+    assert_eq!(db(&fleet).node, Some(NodeId::new("n1")));
 }
