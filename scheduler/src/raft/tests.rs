@@ -282,3 +282,29 @@ fn a_member_with_an_older_disk_elects_no_leader_without_the_lost_entries() {
     group.run(&[restored, lagging], |_| false);
     assert_eq!(group.leader(&[restored, lagging]), None);
 }
+
+#[test]
+fn a_member_does_not_campaign_before_its_snapshot_is_on_disk() {
+    let from_leader = |kind| {
+        let mut message = Message::default();
+        message.set_msg_type(kind);
+        (message.from, message.to, message.term) = (1, 2, 1);
+        message
+    };
+    let mut message = from_leader(MessageType::MsgSnapshot);
+    let meta = message.mut_snapshot().mut_metadata();
+    (meta.index, meta.term) = (10, 1);
+    meta.mut_conf_state().voters = vec![1, 2, 3];
+    let mut raft = Group::from_old_disk(2);
+    raft.step(message).unwrap();
+    let unwritten = raft.drain();
+    let campaigns = |raft: &mut Raft| {
+        (0..MAX_ELECTION_TICKS).for_each(|_| raft.tick());
+        raft.node.raft.state != StateRole::Follower
+    };
+    assert!(!campaigns(&mut raft));
+    raft.step(from_leader(MessageType::MsgTimeoutNow)).unwrap();
+    assert!(!campaigns(&mut raft));
+    settle(&mut raft, unwritten);
+    assert!(campaigns(&mut raft));
+}

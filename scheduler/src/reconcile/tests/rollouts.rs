@@ -166,6 +166,18 @@ fn a_lower_parallelism_applies_to_containers_that_are_already_prepared() {
 }
 
 #[test]
+fn a_change_to_start_first_applies_to_containers_that_are_already_prepared() {
+    let mut fleet = updated("x2 monitor 5", &[("v2", Fate::Pulls)], Leader::Changes);
+    fleet.run(10);
+    fleet.up("web v2 x2 start-first monitor 5");
+    fleet.fates.clear();
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(shown(&fleet), "1:v2 2:v2 | completed");
+    assert_eq!(fleet.fewest["web"], 2);
+}
+
+#[test]
 fn a_failure_pauses_the_update() {
     let fates = [("v2", Fate::Crashes)];
     let web = "x3 one-by-one";
