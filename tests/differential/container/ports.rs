@@ -79,7 +79,7 @@ impl Listeners {
                 } else {
                     "assigned".to_owned()
                 };
-                let tcp = confirmed(|| self.knock_tcp(to));
+                let tcp = self.knock_tcp(to);
                 for (protocol, target) in [("tcp", tcp), ("udp", self.knock_udp(to))] {
                     routes.extend(target.map(|it| format!("{it}/{protocol} at {address} {name}")));
                 }
@@ -121,15 +121,6 @@ impl Listeners {
         }
         None
     }
-}
-
-/// Repeats a successful `knock`, and lets a third one decide if the two disagree.
-///
-/// The host's connection tracking outlives a container. A connection that happens to reuse the
-/// source port of an earlier case can follow that case's address translation.
-fn confirmed(knock: impl Fn() -> Option<u16>) -> Option<u16> {
-    let first = knock()?;
-    knock().filter(|second| *second == first).or_else(knock)
 }
 
 fn is_pending(result: std::io::Result<usize>) -> bool {

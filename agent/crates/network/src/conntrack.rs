@@ -3,7 +3,8 @@
 //!
 //! The kernel chooses a flow's destination on its first packet and keeps it for as long as the flow
 //! is active. A UDP client that sends continuously would keep reaching a dead container forever, or
-//! no container at all if it started before the port was published.
+//! no container at all if it started before the port was published. A TCP entry can outlive its
+//! connection, and then redirects the next connection from the same source port.
 //!
 //! Source: `include/uapi/linux/netfilter/nfnetlink_conntrack.h`; filtered dumps since Linux 5.8.
 
@@ -44,7 +45,7 @@ const PROTOCOL_SOURCE: u16 = 2;
 const PROTOCOL_TARGET: u16 = 3;
 
 const UDP: u8 = 17;
-/// This state and all later ones belong to closed connections (`nf_conntrack_tcp.h`).
+/// The state of a connection that both sides have closed (`nf_conntrack_tcp.h`).
 const TCP_TIME_WAIT: u8 = 7;
 
 /// Buffer for a message with its attributes; the kernel splits dumps into parts of at most this size.
@@ -219,9 +220,9 @@ fn dump_request(kind: FlowKind, family: u8) -> Vec<u8> {
     request(MESSAGE_GET, libc::NLM_F_DUMP, family, 0, &attributes)
 }
 
-/// Parses an entry. Protocols without ports, such as ICMP, have port 0. Returns `None` for closed
-/// connections, because a busy client has thousands and the kernel replaces them when the client
-/// reuses a port.
+/// Parses an entry. Protocols without ports, such as ICMP, have port 0. Returns `None` for
+/// connections in `TIME_WAIT`, because a busy client has thousands and the kernel replaces them when
+/// the client reuses a port. It does not replace the entry of a connection that the server has reset.
 fn read(body: &[u8]) -> Option<Entry> {
     // Family, version, resource.
     let attributes = body.get(4..)?;
@@ -229,7 +230,7 @@ fn read(body: &[u8]) -> Option<Entry> {
     let reply = find(attributes, TUPLE_REPLY)?;
     let tcp = find(attributes, PROTOCOL_INFO).and_then(|info| find(info, PROTOCOL_INFO_TCP));
     let state = tcp.and_then(|tcp| find(tcp, TCP_STATE)?.first());
-    if state.is_some_and(|state| *state >= TCP_TIME_WAIT) {
+    if state == Some(&TCP_TIME_WAIT) {
         return None;
     }
     let status = find(attributes, STATUS).and_then(<[u8]>::first_chunk);
@@ -313,8 +314,8 @@ pub(super) mod tests {
             nested(&mut entry, PROTOCOL_INFO, &info);
             read(&entry).is_some()
         };
-        let (established, time_wait) = (3, 7);
-        assert!(with_state(established) && !with_state(time_wait));
+        let (established, time_wait, reset) = (3, 7, 8);
+        assert!(with_state(established) && with_state(reset) && !with_state(time_wait));
         for length in 0..entry.len() {
             read(&entry[..length]);
             split_message(&entry[..length]);

@@ -69,6 +69,10 @@ pub(super) struct Firewall {
     udp_ports: BTreeMap<SocketAddr, BTreeSet<SocketAddr>>,
     /// The addresses of all containers that published ports could route to.
     containers: BTreeSet<IpAddr>,
+    /// The addresses of the containers on other nodes.
+    remote_containers: BTreeSet<IpAddr>,
+    /// The addresses that published TCP ports route to.
+    tcp_targets: BTreeSet<IpAddr>,
 }
 
 /// The program that may listen on the host's HTTP and HTTPS ports.
@@ -214,6 +218,7 @@ impl Firewall {
     fn add_overlay(&mut self, overlay: &AssignedOverlay) {
         self.add_tunnel_peers(overlay);
         for remote in &overlay.remote {
+            self.remote_containers.insert(remote.address);
             if let Some(own) = overlay.address_like(remote.address) {
                 let family = Family::of(own);
                 self.add(
@@ -278,6 +283,8 @@ impl Firewall {
         if protocol == Protocol::Udp {
             let targets = self.udp_ports.entry(host.into()).or_default();
             targets.insert(SocketAddr::new(container, port));
+        } else {
+            self.tcp_targets.insert(container);
         }
         let hairpin = Set::Hairpin(Family::of(container));
         self.add(hairpin, format!("{container} . {container}"));
@@ -451,6 +458,26 @@ impl Firewall {
             }
         }
         changes
+    }
+}
+
+/// The containers that TCP connections to published ports may have been redirected to.
+///
+/// A container that no longer gets new connections still finishes its open ones, so it is tracked
+/// for as long as it has its address.
+#[derive(Debug, Default)]
+pub(super) struct TcpTargets(BTreeSet<IpAddr>);
+
+impl TcpTargets {
+    /// Follows a change of the rules, and returns the addresses that their containers have released.
+    pub(super) fn update(&mut self, firewall: &Firewall) -> BTreeSet<IpAddr> {
+        let is_in_use = |address: &IpAddr| {
+            firewall.containers.contains(address) || firewall.remote_containers.contains(address)
+        };
+        let (kept, released) = self.0.iter().copied().partition(is_in_use);
+        self.0 = kept;
+        (self.0).extend(firewall.tcp_targets.iter().copied().filter(is_in_use));
+        released
     }
 }
 

@@ -30,8 +30,8 @@ use wharfie_sys::namespace::in_user_namespace;
 use wharfie_sys::nfnetlink::{self, BatchMessage};
 use wharfie_sys::{nft_batch, tasks};
 
-use super::conntrack;
-use super::firewall::{Firewall, without_rewriting};
+use super::conntrack::{self, Flow};
+use super::firewall::{Firewall, TcpTargets, without_rewriting};
 use super::table_monitor::TableMonitor;
 
 /// An error while loading rules.
@@ -78,6 +78,7 @@ impl Nftables {
             applied: None,
             monitor,
             socket: None,
+            tcp_targets: TcpTargets::default(),
         };
         match writer.apply(&wanted).await {
             // Without networks the rules are not needed, so a host without `nft` can run the agent.
@@ -86,6 +87,7 @@ impl Nftables {
             }
             result => result?,
         }
+        writer.tcp_targets.update(&wanted);
         let wanted = Arc::new(Mutex::new(wanted));
         let (queue, waiters) = mpsc::channel(QUEUE_LEN);
         tasks::spawn(writer.run(Arc::clone(&wanted), waiters));
@@ -113,6 +115,7 @@ struct Writer {
     /// Socket for changing set elements. It is kept open, because closing it blocks for about 10 ms
     /// on what was deleted.
     socket: Option<OwnedFd>,
+    tcp_targets: TcpTargets,
 }
 
 impl Writer {
@@ -145,6 +148,22 @@ impl Writer {
             for waiter in waiting {
                 let _ = waiter.send(result.clone());
             }
+            if result.is_ok() {
+                self.delete_released_flows(&target).await;
+            }
+        }
+    }
+
+    /// Deletes the conntrack entries that lead from published ports to containers that are gone.
+    /// They would lead to the next container with the same address, whatever ports it publishes.
+    ///
+    /// A stop does not wait for this. The next container does, because it needs another transaction.
+    async fn delete_released_flows(&mut self, applied: &Firewall) {
+        let released = self.tcp_targets.update(applied);
+        if !released.is_empty() {
+            let is_stale = move |flow: &Flow| released.contains(&flow.reply_source.ip());
+            // If it fails, the entries expire when the flows are idle.
+            let _ = tasks::spawn_blocking(move || conntrack::delete_flows(is_stale)).await;
         }
     }
 

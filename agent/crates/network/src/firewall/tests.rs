@@ -462,3 +462,20 @@ fn udp_clients_of_a_container_in_the_hosts_network_get_the_address_of_the_bridge
     let expected = "add element inet wharfie in_host_network { 10.1.0.2 }";
     assert!(text.lines().any(|line| line == expected), "{text}");
 }
+
+#[test]
+fn a_tcp_target_is_released_with_its_address_and_not_with_its_port() {
+    let networks = [network("front", "10.1.0.0/24", "")];
+    let ports = [("0.0.0.0", 8080, 80, Protocol::Tcp)];
+    let web = |ports| container("web", "10.1.0.2", ports);
+    let other = container("other", "10.1.0.3", &[]);
+    let mut targets = TcpTargets::default();
+    let mut released = |containers: &[ContainerRecord]| {
+        let released = targets.update(&firewall(&networks, containers));
+        Vec::from_iter(released.iter().map(ToString::to_string)).join(" ")
+    };
+    assert_eq!(released(&[web(&ports), other]), "");
+    assert_eq!(released(&[web(&[])]), "");
+    assert_eq!(released(&[]), "10.1.0.2");
+    assert_eq!(released(&[]), "");
+}
