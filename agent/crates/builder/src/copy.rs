@@ -17,6 +17,7 @@ use nix::sys::stat::{Mode, SFlag, fchmod, fstat, futimens};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, fchown};
 use tar::{Builder, EntryType, Header};
+use tokio_util::sync::CancellationToken;
 use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::path::{ContainerPath, file_type};
@@ -25,7 +26,6 @@ use wharfie_archive::unpack::{self, Archive, UnpackError, UnpackOptions};
 use wharfie_dockerfile::plan::{CopyItem, CopyStep};
 use wharfie_image::DeferredContents;
 use wharfie_runtime::ContainerError;
-use wharfie_runtime::files::with_host_directory;
 use wharfie_runtime::user::{self, UserFiles};
 use wharfie_sys::tasks;
 
@@ -156,7 +156,7 @@ pub(super) async fn write_deferred(
         return Ok(());
     }
     let (deferred, layer) = (std::mem::take(deferred), sandbox.changes());
-    let written = tasks::blocking(move || deferred.write(&layer)).await;
+    let written = tasks::blocking(move || deferred.write(layer.as_ref())).await;
     written.map_err(|error: io::Error| FileError::Write(error).into())
 }
 
@@ -333,9 +333,14 @@ async fn send(
         source.file_digests(),
     );
     let directory = is_directory.then(|| transfer.target.clone());
+    let cancel = CancellationToken::new();
+    let _cancel_on_drop = cancel.clone().drop_guard();
     let finding = source.with_root(move |root, ignored| {
         let mut modified = 0;
         (transfer.selection).visit(root, &transfer.selected, ignored, &mut |found| {
+            if cancel.is_cancelled() {
+                return Err(io::Error::other("the build was cancelled"));
+            }
             if found.path.as_os_str().is_empty() {
                 modified = found.stat.st_mtime;
             }
@@ -374,7 +379,7 @@ impl Route {
     ) -> Result<T, ContainerError> {
         match self {
             Self::Overlay => sandbox.with_root(work).await,
-            Self::WritableLayer => with_host_directory(sandbox.changes(), work).await,
+            Self::WritableLayer => sandbox.with_changes(work).await,
         }
     }
 }

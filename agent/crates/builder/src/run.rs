@@ -101,7 +101,10 @@ pub(super) async fn run(
     let containers = &sandboxes.containers;
     let task = TaskId::new(sandbox.id.as_str());
     let started = async {
-        let created = (containers.create_with_env(&sandbox.id, &task, secret_env)).await?;
+        let created = sandbox.spawn(|sandboxes, id| async move {
+            (sandboxes.containers.create_with_env(&id, &task, secret_env)).await
+        });
+        let created = created.await??;
         if step.network == NetworkKind::None
             && let Err(error) = sandboxes.network.isolate(&sandbox.id, created.pid).await
         {
@@ -162,8 +165,9 @@ async fn clean_up(sandbox: &Sandbox, mounts: &Mounts) -> Result<(), BuildError> 
     let (changes, layers) = (sandbox.changes(), sandbox.layers.clone());
     let targets = Vec::from_iter(mounts.mounts.iter().map(|mount| mount.target.clone()));
     let cleaned = blocking(move || {
-        mount_points::remove(&changes, &layers, targets.iter().map(String::as_str))?;
-        unportable::remove(&changes, &layers)
+        let changes = changes.as_ref();
+        mount_points::remove(changes, &layers, targets.iter().map(String::as_str))?;
+        unportable::remove(changes, &layers)
     });
     cleaned
         .await
@@ -482,8 +486,9 @@ async fn mounts(
             Access::ReadOnly,
         ));
     }
-    let paths = sandboxes.secrets.prepare(&sandbox.id, &files).await;
-    let paths = paths.map_err(container_error)?;
+    let paths =
+        sandbox.spawn(|sandboxes, id| async move { sandboxes.secrets.prepare(&id, &files).await });
+    let paths = paths.await?.map_err(container_error)?;
     let secrets = targets.into_iter().zip(paths);
     all.mounts
         .extend(secrets.map(|(mount, path)| host_mount(&mount.target, path, Access::ReadOnly)));
@@ -518,7 +523,7 @@ async fn files(
             };
             let mut deferred = copy::copy(&copied, &step, std::slice::from_ref(context)).await?;
             copy::write_deferred(&copied, &mut deferred).await?;
-            let changes = copied.changes();
+            let changes = copied.changes().as_ref().to_owned();
             contexts.push(copied);
             vec![changes]
         }

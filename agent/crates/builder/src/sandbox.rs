@@ -5,8 +5,8 @@
 //! ```
 //!
 //! They belong to the builder: they are not part of the node's assignment, and they live in their
-//! own directory. A sandbox is removed when its handle is dropped. Sandboxes left by a killed
-//! process are removed at the next startup.
+//! own directory. A sandbox is removed when its handle is dropped and no thread works on its files.
+//! Sandboxes left by a killed process are removed at the next startup.
 
 use std::collections::HashMap;
 use std::fs::{DirBuilder, Permissions};
@@ -14,9 +14,10 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tracing::warn;
 use wharfie_archive::Root;
 use wharfie_dns::NameServers;
@@ -24,6 +25,7 @@ use wharfie_model::container::ContainerDefaults;
 use wharfie_model::id::ContainerId;
 use wharfie_model::run::Exit;
 use wharfie_network::Networks;
+use wharfie_runtime::files::with_host_directory;
 use wharfie_runtime::spec::BuiltSpec;
 use wharfie_runtime::{
     Bundle, ContainerError, Containers, ExitEvent, LogOptions, Stdin, cgroup_parent,
@@ -121,8 +123,14 @@ impl Sandboxes {
         self: &Arc<Self>,
         layers: Vec<PathBuf>,
     ) -> Result<Sandbox, ContainerError> {
+        let id = ContainerId::new(hex::encode(rand::random::<[u8; 32]>()));
         let sandbox = Sandbox {
-            id: ContainerId::new(hex::encode(rand::random::<[u8; 32]>())),
+            lease: Arc::new(Lease {
+                id: id.clone(),
+                sandboxes: self.clone(),
+                runtime: Handle::current(),
+            }),
+            id,
             sandboxes: self.clone(),
             layers,
         };
@@ -182,6 +190,30 @@ pub(super) struct Sandbox {
     pub(super) sandboxes: Arc<Sandboxes>,
     /// The layers, topmost first.
     pub(super) layers: Vec<PathBuf>,
+    lease: Arc<Lease>,
+}
+
+/// Removes a sandbox when it is dropped.
+///
+/// A step is cancelled when another one fails, but its threads keep running. Each of them shares
+/// the lease, so that none creates a file during the removal, or moves a half-deleted directory
+/// into the image store.
+struct Lease {
+    id: ContainerId,
+    sandboxes: Arc<Sandboxes>,
+    runtime: Handle,
+}
+
+/// The directory that holds a step's changes. The sandbox exists for as long as this value does.
+pub(super) struct WritableLayer {
+    path: PathBuf,
+    _lease: Arc<Lease>,
+}
+
+impl AsRef<Path> for WritableLayer {
+    fn as_ref(&self) -> &Path {
+        &self.path
+    }
 }
 
 impl Sandbox {
@@ -204,7 +236,26 @@ impl Sandbox {
             log: LogOptions::default(),
             stdin: Stdin::Closed,
         };
-        self.sandboxes.containers.prepare(&self.id, bundle).await
+        let prepared = self
+            .spawn(|sandboxes, id| async move { sandboxes.containers.prepare(&id, bundle).await });
+        prepared.await?
+    }
+
+    /// Runs an operation that creates parts of the sandbox. It completes even if the step is
+    /// cancelled, and only then is the sandbox removed.
+    pub(super) fn spawn<F>(
+        &self,
+        operation: impl FnOnce(Arc<Sandboxes>, ContainerId) -> F,
+    ) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let lease = self.lease.clone();
+        let operation = operation(self.sandboxes.clone(), self.id.clone());
+        tasks::spawn(async move {
+            let _lease = lease;
+            operation.await
+        })
     }
 
     /// Runs `work` on the files, in a new thread. No program may run in the sandbox.
@@ -212,12 +263,31 @@ impl Sandbox {
         &self,
         work: impl FnOnce(&Root) -> T + Send + 'static,
     ) -> Result<T, ContainerError> {
+        let work = self.with_lease(work);
         self.sandboxes.containers.with_root(&self.id, work).await
     }
 
-    /// Returns the directory that holds the step's changes.
-    pub(super) fn changes(&self) -> PathBuf {
-        self.sandboxes.containers.writable_layer(&self.id)
+    /// Like [`Self::with_root`], but `work` sees only the writable layer.
+    pub(super) async fn with_changes<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        with_host_directory(self.changes().path, self.with_lease(work)).await
+    }
+
+    fn with_lease<T, W: FnOnce(&Root) -> T>(&self, work: W) -> impl FnOnce(&Root) -> T + use<T, W> {
+        let lease = self.lease.clone();
+        move |root| {
+            let _lease = lease;
+            work(root)
+        }
+    }
+
+    pub(super) fn changes(&self) -> WritableLayer {
+        WritableLayer {
+            path: self.sandboxes.containers.writable_layer(&self.id),
+            _lease: self.lease.clone(),
+        }
     }
 
     /// Returns a receiver for the exit of the next run. Must be called before the run starts.
@@ -259,12 +329,10 @@ impl UsedSandboxes {
     }
 }
 
-impl Drop for Sandbox {
+impl Drop for Lease {
     fn drop(&mut self) {
         let (sandboxes, id) = (self.sandboxes.clone(), self.id.clone());
-        // If there is no runtime, the process is exiting, and the next startup removes the sandbox.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { sandboxes.remove(&id).await }.boxed());
-        }
+        // If the runtime has shut down, the next startup removes the sandbox.
+        tasks::spawn_on(&self.runtime, async move { sandboxes.remove(&id).await });
     }
 }

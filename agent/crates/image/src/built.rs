@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,18 +176,19 @@ impl Images {
 
     /// Creates a layer from a directory in the format that overlayfs writes, moves it into the
     /// store, and returns its diff ID. The `deferred` contents are written concurrently.
+    /// `directory` is dropped only after the move, even if the caller is cancelled.
     ///
     /// The caller must protect the layer from garbage collection until an image or the cache has
     /// it. See [`Self::keep_layers`].
     pub async fn add_layer(
         &self,
-        directory: PathBuf,
+        directory: impl AsRef<Path> + Send + 'static,
         deferred: DeferredContents,
     ) -> Result<Digest, ImageError> {
         let store = self.store.clone();
         let (diff_id, record) = blocking::<_, ImageError>(move || {
             // Only its digest is needed now: see `ContentStore::layer_blob`.
-            let packed = pack_new(&directory, deferred, BackgroundHash::default());
+            let packed = pack_new(directory.as_ref(), deferred, BackgroundHash::default());
             let hashed = packed.and_then(|(hash, packed)| Ok((hash.finish()?, packed)));
             let ((digest, bytes), packed) = hashed.map_err(StoreError::NewLayer)?;
             store.mark_upgraded()?;

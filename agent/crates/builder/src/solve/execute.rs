@@ -214,9 +214,9 @@ impl Solver<'_> {
         let (changes, lower) = (sandbox.changes(), sandbox.layers.clone());
         let epoch = source_date_epoch::of(self.request)?;
         let cleaned = blocking(move || {
-            unchanged::remove_unchanged(&changes, &lower)?;
+            unchanged::remove_unchanged(changes.as_ref(), &lower)?;
             epoch.map_or(Ok(()), |epoch| {
-                source_date_epoch::clamp_times(&changes, epoch)
+                source_date_epoch::clamp_times(changes.as_ref(), epoch)
             })
         });
         cleaned.await.map_err(FileError::ReadChanges)?;
