@@ -22,7 +22,7 @@ use self::lab::{Built, Cache, Lab};
 use crate::probe::Difference;
 use crate::support::soak;
 
-const SHRINK_ATTEMPTS: usize = 80;
+const SHRINK_ATTEMPTS: u64 = 80;
 
 struct Fault {
     check: Check,
@@ -44,8 +44,6 @@ fn agrees_with_buildkit() {
         Err(format!("{case}--- {check:?}, round {round}\n{details}"))
     });
     lab.leaves_no_sandbox();
-    let (builds, failed) = (lab.builds.get(), lab.failed_builds.get());
-    soak::report(&format!("build: {builds} builds, {failed} were refused"));
 }
 
 /// Runs the rounds of a case. With `only`, it skips the work that the other checks need.

@@ -31,7 +31,7 @@ use reach::Upstream;
 use side::Side;
 
 /// How many smaller cases are tried, unless `WHARFIE_SHRINK_ATTEMPTS` says otherwise.
-const SHRINK_ATTEMPTS: usize = 60;
+const SHRINK_ATTEMPTS: u64 = 60;
 
 #[test]
 fn agrees_with_docker_compose() {
@@ -79,9 +79,7 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
 
 /// Describes a small case that has the same fault.
 fn shrink(case: &[Step], mut fault: Fault, find_faults: impl Fn(&[Step]) -> Vec<Fault>) -> String {
-    let attempts = std::env::var("WHARFIE_SHRINK_ATTEMPTS");
-    let attempts = attempts.map_or(SHRINK_ATTEMPTS, |text| text.parse().unwrap());
-    let smallest = soak::shrink(case[..=fault.step].to_vec(), attempts, |smaller| {
+    let smallest = soak::shrink(case[..=fault.step].to_vec(), SHRINK_ATTEMPTS, |smaller| {
         let same = find_faults(smaller)
             .into_iter()
             .find(|found| found.is_like(&fault));

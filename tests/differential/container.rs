@@ -19,7 +19,7 @@ use self::lab::{Lab, Route};
 use crate::support::soak;
 
 const ROUTES: [Route; 3] = [Route::Api, Route::CommandLine, Route::File];
-const SHRINK_ATTEMPTS: usize = 40;
+const SHRINK_ATTEMPTS: u64 = 40;
 
 #[test]
 fn is_the_same_by_every_route() {

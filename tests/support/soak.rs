@@ -60,12 +60,14 @@ pub(crate) fn run(name: &str, slice: Range<u64>, mut case: impl FnMut(u64) -> Re
 /// Removes parts of a failing case for as long as it still `fails`, and returns the rest.
 ///
 /// This is delta debugging (Zeller and Hildebrandt, 2002): it tries to remove halves, then quarters,
-/// and finally single parts. It calls `fails` at most `attempts` times.
+/// and finally single parts. It calls `fails` at most `attempts` times, unless
+/// `WHARFIE_SHRINK_ATTEMPTS` sets another limit.
 pub(crate) fn shrink<T: Clone>(
     mut parts: Vec<T>,
-    mut attempts: usize,
+    attempts: u64,
     mut fails: impl FnMut(&[T]) -> bool,
 ) -> Vec<T> {
+    let mut attempts = number("WHARFIE_SHRINK_ATTEMPTS").unwrap_or(attempts);
     let mut size = parts.len().div_ceil(2);
     while size > 0 {
         // Later parts depend on earlier ones, so they are the easier ones to remove.

@@ -11,7 +11,7 @@ use super::case::{BASE, Case, Client};
 use super::judge::Image;
 use crate::engine::Engine;
 use crate::support::docker::{self, Dockerd};
-use crate::support::{Host, Ran, binary, eventually, finish, image, root};
+use crate::support::{Host, Ran, binary, eventually, finish, image, root, soak};
 
 const TAG: &str = "built:1";
 
@@ -23,9 +23,10 @@ pub(super) struct Lab {
     /// The base image's files, and the context in `/t`. Scripts that change the context are confined
     /// to this directory, since they follow generated symlinks.
     jail: PathBuf,
-    pub(super) builds: Cell<u64>,
-    /// How many of the builds failed. Some Dockerfiles are meant to.
-    pub(super) failed_builds: Cell<u64>,
+    /// How many builds wharfie has run.
+    builds: Cell<u64>,
+    /// How many of these failed. Some Dockerfiles are meant to.
+    failed_builds: Cell<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,7 +82,10 @@ impl Lab {
         };
         let uses_buildkit = u8::from(!matches!(case.client, Client::Classic));
         command.env("DOCKER_BUILDKIT", uses_buildkit.to_string());
-        self.build_at(&self.node.socket(), command, case.options(round), cache)
+        let built = self.build_at(&self.node.socket(), command, case.options(round), cache);
+        self.builds.update(|count| count + 1);
+        (self.failed_builds).update(|count| count + u64::from(built.is_err()));
+        built
     }
 
     pub(super) fn build_with_dockerd(&self, case: &Case, round: usize) -> Built {
@@ -125,6 +129,7 @@ impl Lab {
         cache: Cache,
     ) -> Built {
         client
+            .envs(docker::SHORT_LIVED)
             .env("HOME", self.node.path(""))
             .env("BUILDKIT_PROGRESS", "plain")
             // Without a network, a step starts several times faster.
@@ -134,9 +139,7 @@ impl Lab {
             .arg("--file")
             .args([self.node.path("dockerfile/Dockerfile"), self.jail.join("t")]);
         let Ran { code, stderr, .. } = finish(&mut client, "build");
-        self.builds.update(|count| count + 1);
         if code != 0 {
-            self.failed_builds.update(|count| count + 1);
             let lines: Vec<&str> = stderr.lines().collect();
             return Err(lines[lines.len().saturating_sub(8)..].join("\n"));
         }
@@ -163,7 +166,7 @@ impl Lab {
         );
         let mut rustc = Command::new("rustc");
         rustc
-            .args(["--edition=2024", "-Cpanic=abort", "-Cstrip=symbols"])
+            .args(["--edition=2024", "-O", "-Cpanic=abort", "-Cstrip=symbols"])
             .args(["-Ctarget-feature=+crt-static", "-o"])
             .arg(self.node.path("files"))
             .arg(root().join("tests/differential/build/files.rs"));
@@ -173,6 +176,16 @@ impl Lab {
         let import = ["image", "import", &archive, BASE];
         self.node.wharfie_with(&import).succeeds();
         self.dockerd.docker(&import).succeeds();
+    }
+}
+
+/// Reports the number of builds, also after a case has failed.
+impl Drop for Lab {
+    fn drop(&mut self) {
+        let (builds, failed) = (self.builds.get(), self.failed_builds.get());
+        soak::report(&format!(
+            "build: wharfie ran {builds} builds, and refused {failed} of them"
+        ));
     }
 }
 

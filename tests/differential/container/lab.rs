@@ -131,6 +131,7 @@ impl Lab {
             command.args(case.arguments(&directory));
         }
         command
+            .envs(docker::SHORT_LIVED)
             .env("FROM_CLIENT", "client")
             .env_remove("DOCKER_HOST");
         let ran = finish(&mut command, "the client");
