@@ -74,6 +74,7 @@ pub(super) fn case(seed: u64) -> Case {
     let client = *random.pick(&clients);
     let mut generator = Generator {
         random,
+        client,
         suits_dockerd,
         parts: Vec::new(),
         context: Tree::default(),
@@ -93,6 +94,7 @@ pub(super) fn case(seed: u64) -> Case {
 
 struct Generator {
     random: Random,
+    client: Client,
     suits_dockerd: bool,
     parts: Vec<Part>,
     context: Tree,
@@ -136,7 +138,12 @@ impl Generator {
             "'*/a*'".to_owned(),
         ];
         let patterns = self.random.pick(&patterns);
-        format!("printf '%s\\n' {patterns} >.dockerignore")
+        // The classic client sends the Dockerfile under a random name, which it adds to this file.
+        let itself = match self.client {
+            Client::Classic => " .dockerignore",
+            Client::Wharfie | Client::BuildKit => "",
+        };
+        format!("printf '%s\\n' {patterns}{itself} >.dockerignore")
     }
 
     fn dockerfile(&mut self) {

@@ -21,6 +21,9 @@ const CONFIG: [&str; 12] = [
     "WorkingDir",
 ];
 
+const ACCESS_ACL: &str = "system.posix_acl_access";
+const DEFAULT_ACL: &str = "system.posix_acl_default";
+
 /// Generated times are before this one. A later time comes from the clock.
 const CLOCK_SECONDS: i64 = 1_500_000_000;
 
@@ -100,11 +103,20 @@ impl Image {
             ("time", Check::Dockerd | Check::Export) if seconds(theirs) == seconds(ours) => true,
             // dockerd drops an attribute with an empty value when it loads an image.
             ("user.x", Check::Export) => theirs.as_deref() == Some("") && ours.is_none(),
+            // dockerd sets a default ACL before it unpacks the directory's files, which inherit it.
+            (ACCESS_ACL | DEFAULT_ACL, Check::Export) => {
+                theirs.is_none() && self.is_below_default_acl(path)
+            }
             ("time", Check::Dockerd) if is_directory && seconds(theirs) == Some(CLOCK_SECONDS) => {
                 intended("build-directory-time")
             }
             _ => false,
         }
+    }
+
+    fn is_below_default_acl(&self, path: &str) -> bool {
+        let mut directories = path.match_indices('/').map(|(end, _)| &path[..end]);
+        directories.any(|it| self.facts.0.contains_key(&format!("{it} {DEFAULT_ACL}")))
     }
 }
 
