@@ -1,4 +1,7 @@
 //! A dockerd in its own namespaces, and the Docker Compose that talks to it.
+//!
+//! The tests' `support::docker::Dockerd` is always Debian's. A benchmark measures whichever version
+//! is installed, and starts its clients directly, because entering namespaces takes milliseconds.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
