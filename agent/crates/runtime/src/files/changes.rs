@@ -1,11 +1,13 @@
 //! `diff`: the files that a container has changed compared with its image.
 //!
 //! All changes are in the writable layer. A name there is new unless the image has it. An overlayfs
-//! whiteout (a 0:0 character device) marks the removal of a file that the image has.
+//! whiteout (a 0:0 character device) marks the removal of a file that the image has. An opaque
+//! directory has replaced the image's directory, whose files are removed without a whiteout.
 //!
 //! The container's programs may modify the layer concurrently. Every name is resolved beneath the
 //! layer's own descriptor, so a link in it can never reach host files.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -15,10 +17,12 @@ use wharfie_archive::Root;
 use wharfie_archive::path::file_type;
 use wharfie_archive::walk;
 use wharfie_model::id::ContainerId;
+use wharfie_sys::proc::descriptor_path;
 
 use super::with_layers;
 use crate::driver::{Containers, INIT_LAYER, damaged_record};
 use crate::record::{self, BundleRecord};
+use crate::user::layers::is_opaque;
 use crate::{ContainerError, runtime_error::ErrorContext as _};
 
 /// The kind of change, numbered as in Docker.
@@ -61,18 +65,26 @@ impl Containers {
     }
 }
 
-fn changes(layer: &Root, image: &Root) -> nix::Result<Vec<FileChange>> {
+fn changes(layer: &Root, image: &Root) -> io::Result<Vec<FileChange>> {
     let mut changes = Vec::new();
     // Directories may be deeply nested, so use a work list instead of recursion.
-    let mut pending = vec![PathBuf::from("/")];
-    while let Some(directory) = pending.pop() {
-        for path in entries(layer, &directory)? {
+    let mut pending = vec![(PathBuf::from("/"), false)];
+    while let Some((directory, hides_image)) = pending.pop() {
+        let paths = entries(layer, &directory)?;
+        if hides_image {
+            let mut hidden = entries(image, &directory)?;
+            hidden.retain(|path| paths.binary_search(path).is_err());
+            let kind = ChangeKind::Deleted;
+            changes.extend(hidden.into_iter().map(|path| FileChange { path, kind }));
+        }
+        for path in paths {
             let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
-            let file = match layer.open(&path, flags) {
+            let opened = match layer.open(&path, flags) {
                 // It was removed in the meantime.
                 Err(Errno::ENOENT) => continue,
-                opened => fstat(&opened?)?,
+                opened => opened?,
             };
+            let file = fstat(&opened)?;
             let kind = if file_type(&file) == SFlag::S_IFCHR && file.st_rdev == 0 {
                 ChangeKind::Deleted
             } else if image.open(&path, flags).is_ok() {
@@ -81,7 +93,8 @@ fn changes(layer: &Root, image: &Root) -> nix::Result<Vec<FileChange>> {
                 ChangeKind::Added
             };
             if file_type(&file) == SFlag::S_IFDIR {
-                pending.push(path.clone());
+                let hides_image = hides_image || is_opaque(&descriptor_path(&opened).join("."))?;
+                pending.push((path.clone(), hides_image));
             }
             changes.push(FileChange { path, kind });
         }
@@ -90,8 +103,8 @@ fn changes(layer: &Root, image: &Root) -> nix::Result<Vec<FileChange>> {
     Ok(changes)
 }
 
-/// Returns the paths of the files in a directory, or none if it has just been replaced by another
-/// kind of file.
+/// Returns the sorted paths of the files in a directory, or none if it is missing or another kind of
+/// file.
 fn entries(layer: &Root, directory: &Path) -> nix::Result<Vec<PathBuf>> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
     let opened = match layer.open(directory, flags) {
@@ -110,6 +123,22 @@ mod tests {
     use nix::sys::stat::{Mode, mknod};
 
     use super::*;
+
+    #[test]
+    fn the_files_of_a_replaced_directory_are_removed() {
+        let (image, layer) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::create_dir_all(image.path().join("d/again/deep")).unwrap();
+        fs::write(image.path().join("d/gone"), "").unwrap();
+        fs::create_dir_all(layer.path().join("d/again")).unwrap();
+        xattr::set(layer.path().join("d"), "trusted.overlay.opaque", b"y").unwrap();
+        let [layer, image] = [&layer, &image].map(|it| Root::of_host(it.path()).unwrap());
+        let found = changes(&layer, &image).unwrap().into_iter();
+        let lines = found.map(|change| format!("{:?} {}", change.kind, change.path.display()));
+        assert_eq!(
+            Vec::from_iter(lines).join(", "),
+            "Modified /d, Modified /d/again, Deleted /d/again/deep, Deleted /d/gone"
+        );
+    }
 
     #[test]
     fn distinguishes_new_changed_and_removed_files() {

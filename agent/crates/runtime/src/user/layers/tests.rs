@@ -63,6 +63,13 @@ fn a_whiteout_or_another_file_hides_lower_layers() {
 }
 
 #[test]
+fn an_unreadable_opaque_attribute_is_an_error() {
+    let root = tempfile::tempdir().unwrap();
+    assert!(!is_opaque(root.path()).unwrap());
+    assert!(is_opaque(&root.path().join("missing")).is_err());
+}
+
+#[test]
 fn follows_symlinks_only_inside_the_layers() {
     check(
         &["a/etc/passwd -> /lib/passwd", "b/lib/passwd=b"],
