@@ -444,6 +444,32 @@ fn a_context_comes_from_a_repository_an_archive_or_standard_input() {
     host.leaves_nothing();
 }
 
+/// The stage that fails cancels the other one, whose threads are still creating files.
+#[test]
+fn a_failed_build_leaves_no_sandbox_of_its_other_stages() {
+    let host = Host::new();
+    let context = host.path("context");
+    fs::create_dir_all(context.join("many")).unwrap();
+    for number in 0..20_000 {
+        fs::write(context.join(format!("many/{number}")), "").unwrap();
+    }
+    for delay in ["0.1", "0.4", "0.8"] {
+        let text = format!(
+            "FROM busybox:1.35 AS fails\nRUN sleep {delay}; false\n\
+             FROM busybox:1.35\nCOPY many /many\nCOPY --from=fails /etc /etc\n"
+        );
+        fs::write(context.join("Dockerfile"), text).unwrap();
+        host.wharfie(&format!("image build --no-cache {}", context.display()))
+            .fails_with(1);
+        eventually("no sandbox is left", || {
+            let left = fs::read_dir(host.path("data/build/containers")).unwrap();
+            let mut names = left.map(|entry| entry.unwrap().file_name());
+            let sandbox = names.find(|name| name != "init-layer");
+            sandbox.map_or(Ok(()), |name| Err(name.display().to_string()))
+        });
+    }
+}
+
 #[test]
 fn a_killed_build_leaves_nothing_and_resumes_where_it_stopped() {
     let mut host = Host::new();
