@@ -40,7 +40,8 @@ fn corrected(dockerd: &Facts) -> Facts {
 fn is_accepted(case: &Case, difference: &Difference) -> bool {
     let name = difference.name.trim_start_matches("exec ");
     let [theirs, ours] = [&difference.theirs, &difference.ours].map(|it| it.as_deref());
-    let is_off_user_networks = !case.has("--network four") && !case.has("--network dual");
+    let is_on_network = |name| case.has(&format!("--network {name}"));
+    let is_bridged_or_alone = !["four", "dual", "host"].into_iter().any(is_on_network);
     match (name, theirs, ours) {
         ("limit open files", _, Some(ours)) if !case.has("--ulimit nofile") => {
             ours.starts_with("1024 ") && intended("container-ulimits")
@@ -48,10 +49,10 @@ fn is_accepted(case: &Case, difference: &Difference) -> bool {
         ("limit core file size", _, Some("0 0")) if !case.has("--ulimit core") => {
             intended("container-ulimits")
         }
-        ("resolv.conf nameserver", _, Some("127.0.0.11")) if is_off_user_networks => {
+        ("resolv.conf nameserver", _, Some("127.0.0.11")) if is_bridged_or_alone => {
             intended("container-resolver")
         }
-        ("resolv.conf options", _, Some(ours)) if is_off_user_networks => {
+        ("resolv.conf options", _, Some(ours)) if is_bridged_or_alone => {
             ours.strip_suffix(" ndots:0") == theirs && intended("container-resolver")
         }
         // Each engine has its own bridges.
