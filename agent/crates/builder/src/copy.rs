@@ -9,6 +9,7 @@
 //! ones are written while the layer is hashed ([`DeferredContents`]).
 
 use std::io::{self, Read};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
@@ -27,7 +28,7 @@ use wharfie_dockerfile::plan::{CopyItem, CopyStep};
 use wharfie_image::DeferredContents;
 use wharfie_runtime::ContainerError;
 use wharfie_runtime::user::{self, UserFiles};
-use wharfie_sys::tasks;
+use wharfie_sys::{tasks, xattrs};
 
 use super::BuildError;
 use super::chmod::changed_mode;
@@ -174,8 +175,7 @@ async fn make_parents(
     let directory = directory.unwrap_or(Path::new("/")).to_owned();
     let path = directory.clone();
     let owner = attributes.owner;
-    let made = sandbox
-        .with_root(move |root| make_directories(root, &directory, owner, octal.unwrap_or(0o755)));
+    let made = sandbox.with_root(move |root| make_directories(root, &directory, owner, octal));
     made.await?.map_err(|errno| match errno {
         Errno::ENOTDIR => FileError::NotADirectory(path).into(),
         errno => FileError::CreateParent { path, errno }.into(),
@@ -185,12 +185,12 @@ async fn make_parents(
 /// Creates the missing directories of a path. Existing directories are left unchanged.
 ///
 /// Under a setgid directory, new directories inherit that bit, and also the group if there is no
-/// `owner`.
+/// `owner`. Without a `mode`, they get 755, or less if a default ACL restricts them.
 fn make_directories(
     root: &Root,
     path: &Path,
     owner: Option<(u32, u32)>,
-    mode: u32,
+    mode: Option<u32>,
 ) -> nix::Result<()> {
     let mut above = PathBuf::from("/");
     for part in path.components() {
@@ -217,9 +217,21 @@ fn make_directories(
             Some(Uid::from_raw(uid)),
             Some(Gid::from_raw(gid)),
         )?;
+        let mode = match mode {
+            Some(mode) => mode,
+            // The kernel has applied the ACL instead of the node's umask.
+            None if has_default_acl(&directory)? => created.st_mode & 0o755,
+            None => 0o755,
+        };
         fchmod(&directory, Mode::from_bits_truncate(mode | setgid))?;
     }
     Ok(())
+}
+
+fn has_default_acl(directory: &OwnedFd) -> nix::Result<bool> {
+    let attributes = xattrs::of_descriptor(directory.as_fd())
+        .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
+    Ok(attributes.contains_key(b"system.posix_acl_default".as_slice()))
 }
 
 struct Destination {
@@ -498,7 +510,26 @@ pub(super) async fn make_workdir(
     let owner = (!user.is_empty()).then(|| resolve_owner(user, &sandbox.layers));
     let owner = owner.transpose()?;
     let path = PathBuf::from(path);
-    let made = sandbox.with_root(move |root| make_directories(root, &path, owner, 0o755));
+    let made = sandbox.with_root(move |root| make_directories(root, &path, owner, None));
     made.await?
         .map_err(|errno| FileError::CreateWorkingDirectory(errno).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_default_acl_restricts_new_directories() {
+        let top = tempfile::tempdir().unwrap();
+        // `u::rwx,g::r,o::-`, in the kernel's format.
+        let acl = hex::decode("0200000001000700ffffffff04000400ffffffff20000000ffffffff").unwrap();
+        xattr::set(top.path(), "system.posix_acl_default", &acl).unwrap();
+        let root = Root::of_host(top.path()).unwrap();
+        make_directories(&root, Path::new("/a/b"), None, None).unwrap();
+        let made = std::fs::metadata(top.path().join("a/b")).unwrap();
+        assert_eq!(made.mode() & 0o7777, 0o740);
+    }
 }
