@@ -211,3 +211,15 @@ fn run_takes_from_the_service_and_the_image_what_docker_compose_takes() {
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn run_can_drop_a_capability_that_the_service_adds() {
+    let host = Host::new();
+    let file = "services: {job: {image: busybox:1.35, cap_drop: [ALL], cap_add: [chown, KILL]}}";
+    let words = "run --rm --cap-drop CAP_CHOWN job grep CapEff /proc/self/status";
+    host.compose("app", file, words)
+        .succeeds()
+        .says("0000000000000020");
+    host.compose("app", file, "down").succeeds();
+    host.leaves_nothing();
+}

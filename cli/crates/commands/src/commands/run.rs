@@ -250,8 +250,7 @@ impl Args {
         container.labels.extend(labels);
         container.user = self.user.clone().or(container.user);
         container.working_dir = self.workdir.clone().or(container.working_dir);
-        container.cap_add.extend(self.cap_add.iter().cloned());
-        container.cap_drop.extend(self.cap_drop.iter().cloned());
+        arguments::override_capabilities(&mut container, &self.cap_add, &self.cap_drop);
         container.tty = tty == TtyMode::Interactive;
         container.console_size = terminal::size(std::io::stdout())
             .filter(|_| container.tty)

@@ -1,9 +1,9 @@
-//! Parses the `--entrypoint`, `-p` and `-v` options of `run`, which use Compose file syntax.
+//! Interprets the options of `run` that correspond to attributes of a service.
 
 use std::path::{Path, PathBuf};
 
 use wharfie_compose::{Project, split_command};
-use wharfie_model::container::{Mount, MountSource, PublishedPort};
+use wharfie_model::container::{ContainerSpec, Mount, MountSource, PublishedPort};
 use wharfie_model::notation::port::parse_mapping;
 use wharfie_model::notation::volume::VolumeMapping;
 use wharfie_syntax::path::clean;
@@ -45,6 +45,24 @@ pub(super) fn mount(text: &str, project: &Project) -> Result<Mount, CliError> {
         MountSource::Anonymous { .. } | MountSource::Image { .. } | MountSource::Tmpfs { .. } => {}
     }
     Ok(mount)
+}
+
+/// Applies `--cap-add` and `--cap-drop`, each of which also cancels an opposite entry. Otherwise, a
+/// capability in the service's `cap_add` could not be dropped.
+pub(super) fn override_capabilities(
+    container: &mut ContainerSpec,
+    add: &[String],
+    drop: &[String],
+) {
+    let bare = |name: &str| {
+        let upper = name.to_ascii_uppercase();
+        upper.trim_start_matches("CAP_").to_owned()
+    };
+    let is_in = |list: &[String], name: &str| list.iter().any(|other| bare(other) == bare(name));
+    container.cap_add.extend_from_slice(add);
+    container.cap_drop.retain(|name| !is_in(add, name));
+    container.cap_drop.extend_from_slice(drop);
+    container.cap_add.retain(|name| !is_in(drop, name));
 }
 
 fn absolute(text: &str, project: &Project) -> Result<String, CliError> {
