@@ -223,3 +223,19 @@ fn run_can_drop_a_capability_that_the_service_adds() {
     host.compose("app", file, "down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn run_prints_the_id_of_a_detached_container_and_kill_includes_it() {
+    let host = Host::new();
+    let file = format!("services: {{web: {{{SLEEPS}}}, db: {{{SLEEPS}}}}}");
+    let compose = |words: &str| host.compose("app", &file, words).succeeds();
+    let printed = compose("run -d --name once web").stdout;
+    assert_eq!(host.inspect("once")["Id"], printed.trim());
+    compose("kill db");
+    compose("kill --dry-run").says("would kill container once");
+    assert!(host.state("once").running);
+    compose("kill web");
+    assert!(!host.state("once").running);
+    compose("down");
+    host.leaves_nothing();
+}

@@ -52,7 +52,7 @@ pub(crate) struct Args {
     /// Automatically remove the container when it exits
     #[arg(long)]
     rm: bool,
-    /// Run container in background and print container name
+    /// Run container in background and print container ID
     #[arg(short, long)]
     detach: bool,
     /// Set environment variables; may be repeated
@@ -203,7 +203,7 @@ impl Args {
                 .call(Method::POST, &container_path(&created, "/start"))
                 .await
                 .map_err(exec_error)?;
-            output::line(&created.name);
+            output::line(&created.id);
             return Ok(ExitCode::SUCCESS);
         }
         self.attach(&client, &created, tty).await
