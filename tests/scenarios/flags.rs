@@ -239,3 +239,19 @@ fn run_prints_the_id_of_a_detached_container_and_kill_includes_it() {
     compose("down");
     host.leaves_nothing();
 }
+
+#[test]
+fn a_disabled_service_is_selected_only_by_its_name() {
+    let host = Host::new();
+    let needs = "depends_on: {db: {condition: service_started, restart: true}}";
+    let file =
+        format!("services: {{db: {{{SLEEPS}}}, tool: {{{SLEEPS}, profiles: [x], {needs}}}}}");
+    let compose = |words: &str| host.compose("app", &file, words).succeeds();
+    compose("up -d tool");
+    let started = host.state("app-tool-1").started_at;
+    compose("restart");
+    assert_eq!(host.state("app-tool-1").started_at, started);
+    compose("ps --orphans=false tool").says("app-tool-1");
+    compose("--profile x down");
+    host.leaves_nothing();
+}

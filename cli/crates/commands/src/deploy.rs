@@ -113,6 +113,8 @@ impl ServiceAction {
         let Some(services) = selected else {
             return self.no_container(&project);
         };
+        // The whole project is already selected. Any other dependent is an orphan, or is disabled.
+        self.request.no_deps |= self.request.services.is_empty() && !services.is_empty();
         self.request.services.clone_from(&services);
         if targets.is_empty() {
             return self.no_container(&project);

@@ -97,7 +97,7 @@ fn parse_filter(text: &str) -> Result<ContainerState, String> {
 impl Args {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let project = context.project_names()?;
-        let declared = if self.orphans {
+        let declared = if self.orphans || !self.names.is_empty() {
             None
         } else {
             Some(context.load_names()?.services())
