@@ -255,3 +255,18 @@ fn a_disabled_service_is_selected_only_by_its_name() {
     compose("--profile x down");
     host.leaves_nothing();
 }
+
+#[test]
+fn no_recreate_applies_the_file_to_a_service_without_containers() {
+    let host = Host::new();
+    let file = |value: &str| format!("services: {{web: {{{SLEEPS}, environment: [V={value}]}}}}");
+    let compose = |value: &str, words: &str| host.compose("app", &file(value), words).succeeds();
+    compose("old", "up -d");
+    compose("new", "up -d --no-recreate");
+    host.exec("app", "web", "env").says("V=old");
+    compose("new", "rm -fs");
+    compose("new", "up -d --no-recreate");
+    host.exec("app", "web", "env").says("V=new");
+    compose("new", "down");
+    host.leaves_nothing();
+}

@@ -443,6 +443,13 @@ fn set_service(
         new_service(draft, stack, &spec, options);
         return Ok(ServiceChange::New);
     };
+    if options.recreate == Recreate::Never && has_nothing_to_keep(draft.state(), &old) {
+        let options = DeployOptions {
+            recreate: Recreate::IfChanged,
+            ..options.clone()
+        };
+        return set_service(draft, stack, &spec, &options);
+    }
     let previous = returns_to(draft.state(), &old, &spec, options);
     let returns = previous.is_some();
     let base = previous.unwrap_or_else(|| (*old).clone());
@@ -526,6 +533,13 @@ fn set_service(
     } else {
         ServiceChange::Kept
     })
+}
+
+/// Returns whether all of a service's containers have been removed, so that `--no-recreate` has no
+/// reason to keep its definition.
+fn has_nothing_to_keep(state: &State, service: &Service) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    !service.is_scheduled() && tasks.all(|task| task.desired == DesiredState::Remove)
 }
 
 /// Checks a service whose number of containers is about to change.
