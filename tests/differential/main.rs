@@ -7,6 +7,7 @@ mod compose;
 mod container;
 mod engine;
 mod intended;
+mod mounts;
 mod probe;
 #[path = "../support.rs"]
 mod support;

@@ -3,6 +3,7 @@
 use super::generate::Case;
 use super::lab::Observed;
 use crate::intended::intended;
+use crate::mounts;
 use crate::probe::{Difference, Facts};
 
 /// dockerd 20.10 predates `CAP_PERFMON` and the capabilities after it.
@@ -60,24 +61,14 @@ fn is_accepted(case: &Case, difference: &Difference) -> bool {
         _ if name.starts_with("hosts ") && !name.starts_with("hosts extra") => {
             case.has("--network host") && case.has("--add-host") && intended("container-hosts")
         }
-        ("mount /usr/sbin/docker-init", Some(_), None) => intended("container-init"),
-        ("mount /proc/interrupts", None, Some(_)) => intended("container-own-mounts"),
-        ("mount /proc/acpi" | "mount /proc/scsi" | "mount /sys/firmware", Some(_), Some(ours)) => {
-            ours.starts_with("ro,") && intended("container-own-mounts")
-        }
         ("mount /sys/fs/cgroup", Some(_), Some(ours)) if ours.contains("tmpfs") => {
             ours.starts_with("rw") == case.has("--privileged") && intended("container-own-mounts")
-        }
-        // runc sets the mode of a tmpfs after mounting it. The `file` facts compare the result.
-        (_, Some(theirs), Some(ours)) if name.starts_with("mount ") => {
-            let options = ours.split(',').filter(|it| !it.starts_with("mode="));
-            options.eq(theirs.split(','))
         }
         (_, Some(theirs), Some(ours)) if name.starts_with("status Cap") => {
             let [theirs, ours] = [theirs, ours].map(|it| u64::from_str_radix(it, 16).unwrap());
             let has_all = case.has("--privileged") || case.has("--cap-add ALL");
             has_all && ours & CAPABILITIES_OF_DOCKERD == theirs
         }
-        _ => false,
+        _ => mounts::accepts(name, theirs, ours),
     }
 }
