@@ -26,9 +26,14 @@ const UP_FLAGS: &[&str] = &[
     "--no-build|--pull never|-t 30",
 ];
 
-const PROCESS_FLAGS: [&str; 5] = [
-    "-e A=flag|-e A|-e A=|-e NONE",
-    "-e B|-e IMAGE|-e C=1 -e C=2|-e D=x=y",
+/// The flags of both `run` and `exec`. Each variable that the files or the shell may set can also
+/// be given here, with or without a value.
+const PROCESS_FLAGS: [&str; 8] = [
+    "-e A|-e A=flag",
+    "-e B|-e B=",
+    "-e C|-e C=1 -e C=2",
+    "-e IMAGE|-e IMAGE=flag",
+    "-e NONE|-e D=x=y",
     "-u app|-u 4321|-u 0:50|-u app:77",
     "-w /tmp|-w /etc",
     "-T",
@@ -40,6 +45,9 @@ const RUN_FLAGS: &[&str] = &[
     PROCESS_FLAGS[2],
     PROCESS_FLAGS[3],
     PROCESS_FLAGS[4],
+    PROCESS_FLAGS[5],
+    PROCESS_FLAGS[6],
+    PROCESS_FLAGS[7],
     "--env-from-file one.env|--env-from-file two.env --env-from-file other.env",
     "--no-deps",
     "--entrypoint env|--entrypoint=",
