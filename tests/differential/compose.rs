@@ -11,8 +11,10 @@
 mod attributes;
 mod case;
 mod commands;
+mod definition;
 mod exceptions;
 mod help;
+mod included;
 mod judge;
 mod observe;
 mod project;

@@ -62,12 +62,10 @@ impl Facts {
     ///
     /// Additional `NAME:VALUE` lines before `probe:end` become facts as well.
     pub(crate) fn parse(output: &str) -> Option<Self> {
-        static ID: LazyLock<Regex> =
-            LazyLock::new(|| Regex::new(r"\b([0-9a-f]{64}|[0-9a-f]{12})\b").unwrap());
         let (_, last) = output.rsplit_once("probe:begin")?;
         let (last, _) = last.split_once("probe:end")?;
         let mut facts = Self::default();
-        for line in ID.replace_all(last, "ID").lines() {
+        for line in without_ids(last).lines() {
             if let Some((source, text)) = line.split_once(':') {
                 facts.add(source, text);
             }
@@ -146,6 +144,13 @@ impl std::fmt::Display for Difference {
         });
         write!(f, "{}: expected {theirs}, found {ours}", self.name)
     }
+}
+
+/// Replaces the IDs of containers and volumes with `ID`.
+pub(crate) fn without_ids(text: &str) -> String {
+    static ID: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\b([0-9a-f]{64}|[0-9a-f]{12})\b").unwrap());
+    ID.replace_all(text, "ID").into_owned()
 }
 
 /// Describes a mount by its flags. Only for a tmpfs do the options of the file system come from the

@@ -33,6 +33,11 @@ impl Invocation {
     pub(super) fn command(&self) -> &str {
         &self.words[0]
     }
+
+    /// Returns whether this is the command, or one of its flags or arguments.
+    pub(super) fn has(&self, word: &str) -> bool {
+        self.words.iter().any(|own| own == word)
+    }
 }
 
 /// The keys and values of each file.
@@ -59,6 +64,12 @@ impl Files {
     /// Returns whether the text appears in any file.
     pub(super) fn mention(&self, text: &str) -> bool {
         self.render().values().any(|file| file.contains(text))
+    }
+
+    /// Returns the names and the unparsed values in an env file.
+    pub(super) fn variables(&self, file: &str) -> impl Iterator<Item = (&str, &str)> {
+        let entries = self.0.get(file).into_iter().flatten();
+        entries.map(|(key, value)| (key[0].as_str(), value.as_str()))
     }
 
     /// Returns the name and the text of each file.

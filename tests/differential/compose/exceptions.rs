@@ -4,16 +4,20 @@
 //! the case cannot be compared.
 
 use super::case::{Files, Invocation};
-use super::project::SERVICES;
-use super::side::Outcome;
+use super::included;
+use super::observe::Outcome;
+use super::project::{ENV_FILES, SERVICES};
 use crate::intended::intended;
+use crate::mounts;
 use crate::probe::Difference;
 
 /// One command, with its outcome on both sides.
 pub(super) struct Scene<'a> {
-    /// Every version of the files so far, since a container may be from an earlier one.
-    pub(super) files: &'a [Files],
+    /// Every command so far with its files, since a container may be from an earlier one.
+    pub(super) history: &'a [(Files, &'a Invocation)],
     pub(super) invocation: &'a Invocation,
+    /// Docker Compose's outcome of the previous command.
+    pub(super) earlier: Option<&'a Outcome>,
     pub(super) theirs: &'a Outcome,
     pub(super) ours: &'a Outcome,
 }
@@ -22,11 +26,12 @@ impl Scene<'_> {
     pub(super) fn accepts(&self, difference: &Difference) -> bool {
         let [theirs, ours] = [&difference.theirs, &difference.ours].map(|it| it.as_deref());
         match difference.name.split_once(": ") {
-            Some(("output", path)) if path.starts_with('/') => in_config(path, theirs, ours),
+            Some(("output", path)) if path.starts_with('/') => self.in_config(path, theirs, ours),
             Some((container, fact)) => {
                 in_container(fact, theirs, ours) || self.in_project(container, fact, theirs, ours)
             }
-            None => difference.name == "exit code" && self.accepts_exit_code(),
+            None if difference.name == "exit code" => self.accepts_exit_code(),
+            None => difference.name == "output" && self.accepts_output(theirs, ours),
         }
     }
 
@@ -50,11 +55,30 @@ impl Scene<'_> {
         {
             return intended("volumes-from-read-only");
         }
-        if ["run", "scale"].contains(&command) && differences.iter().all(has_kept_files) {
+        if command == "run" && differences.iter().any(|it| self.is_volume_flag(it)) {
+            return intended("run-volume-mode");
+        }
+        if command == "run" && differences.iter().all(has_kept_files) {
             return intended("anonymous-volumes-kept");
+        }
+        if self.has_kept_containers(differences) {
+            return true;
+        }
+        if command.ends_with("start") && self.we_said("starts as soon as its dependencies") {
+            return self.lacks_a_dependency() && intended("missing-dependency");
+        }
+        if command == "start" && self.we_said("has no container to start") {
+            let named = self.invocation.words.last().unwrap();
+            return !self.has_container(named) && intended("start-nothing");
         }
         if self.theirs.ran.code != 1 {
             return false;
+        }
+        if self.they_said("cannot override services.") && self.they_said(".x-note") {
+            return intended("config-extension-types");
+        }
+        if self.they_said("target /scratch already mounted as services.") {
+            return intended("config-tmpfs-merge");
         }
         if self.ours.ran.code != 0 && differences.iter().all(|it| it.ours.is_none()) {
             return intended("refused-up");
@@ -69,6 +93,72 @@ impl Scene<'_> {
         // Docker Compose races to run the hook before a short-lived program exits.
         let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
         command == "run" && self.mentions("post_start") && has_lost_race
+    }
+
+    /// Returns whether wharfie has intentionally kept a container, or the definition of a service.
+    fn has_kept_containers(&self, differences: &[Difference]) -> bool {
+        let has = |word: &str| self.invocation.has(word);
+        let now = self.history.len().to_string();
+        let before = |name: &str| self.earlier?.definitions.get(name);
+        let after = |name: &str| self.theirs.definitions.get(name);
+        let only_theirs_replaced = differences.iter().filter_map(|it| {
+            let is_kept = it.theirs.as_ref() == Some(&now) && it.ours.is_some();
+            it.name.strip_suffix(": created").filter(|_| is_kept)
+        });
+        let replaced: Vec<&str> = only_theirs_replaced.collect();
+        let is_forced = has("--force-recreate") || has("--always-recreate-deps") || has("-V");
+        if !replaced.is_empty() && !is_forced && replaced.iter().all(|it| before(it) == after(it)) {
+            return intended("unchanged-container");
+        }
+        // A container whose `container_name` has changed is replaced under another name.
+        let is_new = |name: &String| before(name).is_none();
+        let is_renamed = (self.theirs.definitions.keys()).any(|name| {
+            is_new(name) && !self.is_of(name, "worker") && !self.ours.definitions.contains_key(name)
+        });
+        if has("scale") && (is_renamed || !replaced.is_empty()) {
+            return intended("scale-only");
+        }
+        let is_added = before("shop-worker-1").is_some() && before("shop-worker-2").is_none();
+        has("--no-recreate")
+            && is_added
+            && after("shop-worker-1") != after("shop-worker-2")
+            && (differences.iter())
+                .all(|it| it.name.starts_with("shop-worker-2: ") || it.name.contains(": files /"))
+            && intended("scale-only")
+    }
+
+    /// Returns whether Docker Compose has ignored the `:ro` of `run -v`.
+    fn is_volume_flag(&self, difference: &Difference) -> bool {
+        let target = difference.name.split_once(": mount ").map(|it| it.1);
+        let flag = target.map(|target| format!(":{target}:ro"));
+        let mut words = self.invocation.words.iter();
+        is_only_ours_read_only(difference)
+            && flag.is_some_and(|flag| words.any(|it| it.ends_with(&flag)))
+    }
+
+    /// Returns whether the dependency that wharfie waits for has no container with Docker Compose.
+    fn lacks_a_dependency(&self) -> bool {
+        let mut services = SERVICES.iter();
+        services
+            .any(|name| self.we_said(&format!("dependency {name} ")) && !self.has_container(name))
+    }
+
+    fn has_container(&self, service: &str) -> bool {
+        self.theirs.definitions.keys().any(|name| {
+            let one_off = fact(
+                self.theirs,
+                &format!("{name}: label com.docker.compose.oneoff"),
+            );
+            self.is_of(name, service) && one_off != Some("True")
+        })
+    }
+
+    fn accepts_output(&self, theirs: Option<&str>, ours: Option<&str>) -> bool {
+        let (Some(theirs), Some(ours), "port") = (theirs, ours, self.invocation.command()) else {
+            return false;
+        };
+        let is_unpublished = theirs == "IP:0 invalid" && ours.is_empty();
+        (is_unpublished || theirs == ours.replace(['[', ']'], "")) && intended("port-output")
     }
 
     /// Returns whether only Docker Compose has replaced a container along with the `db` container.
@@ -89,10 +179,64 @@ impl Scene<'_> {
             self.ours.ran.code,
         ) {
             ("pause" | "unpause", 1, 0) => intended("pause-twice"),
+            ("port", 0, 1) => self.theirs.ran.stdout == "invalid IP:0\n" && intended("port-output"),
             ("run", 1, 125) => intended("run-exit-code"),
             ("start", 0, 1) => self.we_said("no container found") && intended("start-nothing"),
             _ => false,
         }
+    }
+
+    fn in_config(&self, path: &str, theirs: Option<&str>, ours: Option<&str>) -> bool {
+        if let Some(name) = path.strip_prefix("/services/db/environment/") {
+            return self.is_included_variable(name);
+        }
+        if let Some(name) = path.strip_prefix("/services/tool/labels/") {
+            return theirs.is_none() && self.is_skipped_label(name);
+        }
+        match (theirs, ours) {
+            (None, Some(_)) if path.contains("/x-") => intended("config-extensions"),
+            (Some("null"), None) if path.ends_with("/exec/command") => {
+                intended("config-empty-hook")
+            }
+            (Some(_), None) if path.ends_with("/label_file") => intended("config-label-file"),
+            (None, Some("\"0\"")) if path.ends_with("/mem_swappiness") => intended("zero-values"),
+            (Some("{}"), Some("0")) if path.contains("/ulimits/") => intended("zero-values"),
+            (Some(source), None) => {
+                path.split_once("/build/secrets/")
+                    .is_some_and(|(service, _)| {
+                        let first = format!("output: {service}/build/secrets/0/source");
+                        fact(self.ours, &first) == Some(source)
+                            && intended("config-repeated-secret")
+                    })
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether a variable of `db` may come from the env file of the included project.
+    fn is_included_variable(&self, name: &str) -> bool {
+        let mut history = self.history.iter();
+        history.any(|(files, invocation)| included::own_variables(files, invocation).contains(name))
+            && intended("include-variables")
+    }
+
+    /// Returns whether a label may be from a `label_file` of `tool`, which Docker Compose skips if
+    /// only its name enables the service.
+    fn is_skipped_label(&self, name: &str) -> bool {
+        self.history.iter().any(|(files, invocation)| {
+            let mut variables = ENV_FILES.iter().flat_map(|file| files.variables(file));
+            invocation.has("tool")
+                && !invocation.global_options.contains(&"*")
+                && files.mention("label_file")
+                && variables.any(|it| it.0 == name)
+        }) && intended("label-file-profiles")
+    }
+
+    /// Returns whether a container, or the `output` of the command, belongs to the service.
+    fn is_of(&self, container: &str, service: &str) -> bool {
+        let label = format!("{container}: label com.docker.compose.service");
+        let found = fact(self.theirs, &label).or_else(|| fact(self.ours, &label));
+        found.map_or(self.invocation.has(service), |found| found == service)
     }
 
     fn in_project(
@@ -102,11 +246,23 @@ impl Scene<'_> {
         theirs: Option<&str>,
         ours: Option<&str>,
     ) -> bool {
+        if let Some(name) = fact.strip_prefix("env ") {
+            return self.is_of(container, "db") && self.is_included_variable(name);
+        }
+        if let Some(name) = fact.strip_prefix("label ") {
+            return theirs.is_none()
+                && self.is_of(container, "tool")
+                && self.is_skipped_label(name);
+        }
         match (fact, theirs, ours) {
-            ("started", Some(_), Some(_))
-                if container.contains("job") || container.ends_with("named1") =>
-            {
+            ("started", Some(_), Some(_)) if self.is_of(container, "job") => {
                 self.mentions("service_completed_successfully") && intended("migration-once")
+            }
+            ("files /tmp", Some(theirs), Some(ours)) => {
+                let others = |files| str::split_whitespace(files).filter(|it| !it.contains("-by-"));
+                others(theirs).eq(others(ours))
+                    && self.has_changed_hooks()
+                    && intended("deployed-hooks")
             }
             ("cgroup memory/memory.swappiness", _, Some("0")) => {
                 self.mentions("mem_swappiness: 0") && intended("zero-values")
@@ -115,8 +271,26 @@ impl Scene<'_> {
         }
     }
 
+    /// Returns whether the commands so far may have seen different hooks in the files.
+    fn has_changed_hooks(&self) -> bool {
+        let hooks = |(files, invocation): &(Files, &Invocation)| {
+            let text: String = files.render().into_values().collect();
+            let is_hook = |line: &&str| line.contains("post_start") || line.contains("pre_stop");
+            let lines: String = text.lines().filter(is_hook).collect();
+            let options = invocation.global_options.iter().copied();
+            (
+                lines,
+                options
+                    .filter(|it| it.contains(".yaml"))
+                    .collect::<String>(),
+            )
+        };
+        let mut pairs = self.history.windows(2);
+        pairs.any(|pair| hooks(&pair[0]) != hooks(&pair[1]))
+    }
+
     fn mentions(&self, text: &str) -> bool {
-        self.files.iter().any(|files| files.mention(text))
+        self.history.iter().any(|(files, _)| files.mention(text))
     }
 
     fn they_said(&self, text: &str) -> bool {
@@ -126,6 +300,10 @@ impl Scene<'_> {
     fn we_said(&self, text: &str) -> bool {
         self.ours.ran.stderr.contains(text)
     }
+}
+
+fn fact<'a>(outcome: &'a Outcome, name: &str) -> Option<&'a str> {
+    outcome.facts.0.get(name).map(String::as_str)
 }
 
 fn is_removed_one_off(Difference { name, theirs, ours }: &Difference) -> bool {
@@ -145,17 +323,6 @@ fn has_kept_files(Difference { name, theirs, ours }: &Difference) -> bool {
     let mut files = theirs.split_whitespace();
     let is_in_service = name.contains(": files /") && !name.starts_with("output");
     is_in_service && files.all(|file| ours.contains(file))
-}
-
-fn in_config(path: &str, theirs: Option<&str>, ours: Option<&str>) -> bool {
-    match (theirs, ours) {
-        (None, Some(_)) if path.contains("/x-") => intended("config-extensions"),
-        (Some("null"), None) if path.ends_with("/exec/command") => intended("config-empty-hook"),
-        (Some(_), None) if path.ends_with("/label_file") => intended("config-label-file"),
-        (None, Some("\"0\"")) if path.ends_with("/mem_swappiness") => intended("zero-values"),
-        (Some("{}"), Some("0")) if path.contains("/ulimits/") => intended("zero-values"),
-        _ => false,
-    }
 }
 
 /// Accepts what differs between the engines, whichever client created the container.
@@ -179,22 +346,10 @@ fn in_container(fact: &str, theirs: Option<&str>, ours: Option<&str>) -> bool {
             let own = ours.strip_suffix("ndots:0").map(str::trim);
             own == Some(theirs.unwrap_or_default()) && intended("container-resolver")
         }
-        ("mount /usr/sbin/docker-init", Some(_), None) => intended("container-init"),
-        ("mount /proc/interrupts", None, Some(_)) => intended("container-own-mounts"),
-        (
-            "mount /proc/acpi"
-            | "mount /proc/scsi"
-            | "mount /sys/firmware"
-            | "mount /sys/fs/cgroup",
-            Some(_),
-            Some(ours),
-        ) => ours.starts_with("ro,") && intended("container-own-mounts"),
-        // runc sets the mode of a tmpfs after mounting it. The `owner` facts compare the result.
-        (_, Some(theirs), Some(ours)) if fact.starts_with("mount ") => {
-            let options = ours.split(',').filter(|it| !it.starts_with("mode="));
-            options.eq(theirs.split(','))
+        ("mount /sys/fs/cgroup", Some(_), Some(ours)) => {
+            ours.starts_with("ro,") && intended("container-own-mounts")
         }
-        _ => false,
+        _ => mounts::accepts(fact, theirs, ours),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::case::{Files, Step};
 use super::exceptions::Scene;
-use super::side::Outcome;
+use super::observe::Outcome;
 use crate::probe::Difference;
 
 /// The differences after one command.
@@ -23,12 +23,14 @@ pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec
         Step::Run(invocation) => Some((position, invocation)),
         Step::Edit { .. } | Step::Tag(_) => None,
     });
-    let (mut files, mut faults, mut reported) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut history, mut faults, mut reported) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut earlier = None;
     for ((step, invocation), (theirs, ours)) in commands.zip(theirs.iter().zip(ours)) {
-        files.push(Files::after(&case[..step]));
+        history.push((Files::after(&case[..step]), invocation));
         let scene = Scene {
-            files: &files,
+            history: &history,
             invocation,
+            earlier: earlier.replace(theirs),
             theirs,
             ours,
         };

@@ -20,9 +20,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::case::Invocation;
-use super::reach;
+use super::{definition, reach};
 use crate::engine::Engine;
-use crate::probe::Facts;
+use crate::probe::{Facts, without_ids};
 use crate::support::{Host, Ran, eventually};
 
 /// Where the generated services mount something, and `/tmp` for the container's own layer.
@@ -35,6 +35,14 @@ const DIRECTORIES: [&str; 7] = [
     "/scratch",
     "/tmp",
 ];
+
+/// What a command printed, and what there was to observe after it.
+pub(super) struct Outcome {
+    pub(super) ran: Ran,
+    pub(super) facts: Facts,
+    /// The [`definition`] of each container, by name.
+    pub(super) definitions: BTreeMap<String, String>,
+}
 
 pub(super) struct Observer<'a> {
     host: &'a Host,
@@ -68,11 +76,11 @@ impl<'a> Observer<'a> {
         }
     }
 
-    pub(super) fn observe(&mut self, invocation: &Invocation, ran: &Ran) -> Facts {
+    pub(super) fn observe(&mut self, invocation: &Invocation, ran: Ran) -> Outcome {
         self.command += 1;
-        let mut facts = result(invocation, ran);
+        let mut facts = result(invocation, &ran);
         let settled = eventually("the containers settle", || {
-            (self.settled()).inspect_err(|_| std::thread::sleep(Duration::from_millis(100)))
+            (self.settled(&ran)).inspect_err(|_| std::thread::sleep(Duration::from_millis(100)))
         });
         let containers: BTreeMap<String, Settled> = (settled.into_iter())
             .map(|container| (self.record(&container.described), container))
@@ -86,10 +94,17 @@ impl<'a> Observer<'a> {
             self.mark(name, &container.described);
         }
         self.add_objects(&mut facts);
-        facts
+        let definitions = (containers.into_iter())
+            .map(|(name, container)| (name, definition::of(&container.described)))
+            .collect();
+        Outcome {
+            ran,
+            facts,
+            definitions,
+        }
     }
 
-    fn settled(&self) -> Result<Vec<Settled>, String> {
+    fn settled(&self, ran: &Ran) -> Result<Vec<Settled>, String> {
         let listed = self.engine.get("/containers/json?all=1")?;
         let settle = |summary: &Value| {
             let id = text(&summary["Id"]);
@@ -98,7 +113,9 @@ impl<'a> Observer<'a> {
             let probe = match text(&state["Status"]) {
                 _ if state["Running"] == true && state["Health"]["Status"] == "starting" => None,
                 "running" => current_probe(&self.engine.logs(id)?, &state["Pid"]),
-                "removing" | "restarting" => None,
+                "removing" => None,
+                // After a failure, a container may be waiting for a dependency.
+                "restarting" if ran.code == 0 => None,
                 _ => Some(Facts::default()),
             };
             let probe = probe.ok_or_else(|| format!("{}: {state}", described["Name"]))?;
@@ -133,6 +150,8 @@ impl<'a> Observer<'a> {
         facts.set("created", history.created.to_string());
         facts.set("started", history.started.to_string());
         facts.set("state", text(&state["Status"]));
+        let policy = text(&described["HostConfig"]["RestartPolicy"]["Name"]);
+        facts.set("restart", if policy.is_empty() { "no" } else { policy });
         if state["Status"] == "exited" {
             facts.set("exit code", state["ExitCode"].to_string());
         }
@@ -193,11 +212,7 @@ fn result(invocation: &Invocation, ran: &Ran) -> Facts {
     let mut facts = Facts::default();
     facts.set("exit code", ran.code.to_string());
     match invocation.command() {
-        "run" | "exec" => {
-            for (fact, value) in Facts::parse(&ran.stdout).unwrap_or_default().0 {
-                facts.set(format!("output: {fact}"), value);
-            }
-        }
+        "run" | "exec" => add_program_output(&mut facts, invocation, ran),
         "config" if ran.code == 0 => {
             let project = serde_json::from_str(&ran.stdout).unwrap();
             flatten(&mut facts, "output: ", &project);
@@ -210,6 +225,22 @@ fn result(invocation: &Invocation, ran: &Ran) -> Facts {
         _ => {}
     }
     facts
+}
+
+/// Adds the probe that `run` or `exec` printed, or whatever it printed instead.
+fn add_program_output(facts: &mut Facts, invocation: &Invocation, ran: &Ran) {
+    let Some(probe) = Facts::parse(&ran.stdout) else {
+        // Otherwise, a fault of the probe would look like agreement.
+        assert!(
+            invocation.has("-d") || ![0, 7].contains(&ran.code),
+            "`{invocation}` ran its program, but printed no complete probe:\n{}",
+            ran.stdout
+        );
+        return facts.set("output", without_ids(ran.stdout.trim()));
+    };
+    for (fact, value) in probe.0 {
+        facts.set(format!("output: {fact}"), value);
+    }
 }
 
 fn flatten(facts: &mut Facts, path: &str, value: &Value) {

@@ -15,7 +15,7 @@ const EXTENDED: &str = "lib/base.yaml";
 const OVERRIDES: [&str; 2] = ["compose.override.yaml", "extra.yaml"];
 
 /// Each directory has its own `one.env`, which shows how a relative path was resolved.
-const ENV_FILES: [&str; 9] = [
+pub(super) const ENV_FILES: [&str; 9] = [
     ".env",
     "other.env",
     "one.env",
@@ -125,7 +125,7 @@ impl Project {
         }
         for file in ENV_FILES {
             self.set(file, "FILE", file);
-            for _ in 0..random.index(3) {
+            for _ in 0..random.index(6) {
                 self.set_variable(random, file);
             }
         }

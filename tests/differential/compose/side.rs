@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::case::{Files, Invocation, Step};
-use super::observe::Observer;
+use super::observe::{Observer, Outcome};
 use crate::engine::Engine;
-use crate::probe::{self, Facts};
+use crate::probe;
 use crate::support::docker::SHORT_LIVED;
 use crate::support::{Host, Ran, eventually, finish, image};
 
@@ -28,12 +28,6 @@ pub(super) struct Side<'a> {
     socket: String,
     engine: Engine,
     directory: PathBuf,
-}
-
-/// What a command printed, and what there was to observe after it.
-pub(super) struct Outcome {
-    pub(super) ran: Ran,
-    pub(super) facts: Facts,
 }
 
 impl<'a> Side<'a> {
@@ -68,8 +62,7 @@ impl<'a> Side<'a> {
                     self.write(&Files::after(&case[..position]));
                     let mut ran = self.run(invocation);
                     ran.stdout = (ran.stdout).replace(self.host.path("").to_str().unwrap(), "/");
-                    let facts = observer.observe(invocation, &ran);
-                    outcomes.push(Outcome { ran, facts });
+                    outcomes.push(observer.observe(invocation, ran));
                 }
             }
         }
