@@ -264,6 +264,12 @@ impl Scene<'_> {
                     && self.has_changed_hooks()
                     && intended("deployed-hooks")
             }
+            ("owner /scratch", Some("0:0 755"), Some("0:0 700")) => {
+                let when = |event| self.theirs.facts.0.get(&format!("{container}: {event}"));
+                when("started") != when("created")
+                    && self.mentions("mode=700")
+                    && intended("container-tmpfs-mode")
+            }
             ("cgroup memory/memory.swappiness", _, Some("0")) => {
                 self.mentions("mem_swappiness: 0") && intended("zero-values")
             }
