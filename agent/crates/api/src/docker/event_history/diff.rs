@@ -144,10 +144,8 @@ impl Run<'_> {
             self.push_reconnections(old, events);
         }
         let had_ended = old.is_some_and(|old| old.status.state.is_terminal());
-        let stop_request = self.task.stop.as_deref();
-        let is_new_order =
-            stop_request.is_some() && old.and_then(|old| old.stop.as_deref()) != stop_request;
-        if is_new_order && self.was_stopped() && !had_ended && status.started_at.is_some() {
+        let is_signaled = self.was_stopped() && self.has_new_signal(old);
+        if is_signaled && !had_ended && status.started_at.is_some() {
             let at = status
                 .finished_at
                 .map_or(self.state.at, |end| end.min(self.state.at));
@@ -224,6 +222,15 @@ impl Run<'_> {
     fn was_stopped(&self) -> bool {
         let state = self.task.status.state;
         self.task.stop.is_some() && !matches!(state, TaskState::Complete | TaskState::Failed)
+    }
+
+    /// Returns whether the stop request makes the node send a signal. A request that replaces an
+    /// earlier one, as when a stopping container is removed, does so only if it names another signal.
+    fn has_new_signal(&self, old: Option<&Arc<Task>>) -> bool {
+        let earlier = old.and_then(|old| old.stop.as_deref());
+        self.task.stop.as_deref().is_some_and(|request| {
+            earlier.is_none_or(|it| request.signal.is_some() && request.signal != it.signal)
+        })
     }
 
     fn kill_event(&self, at: Timestamp, signal: i32) -> Event {

@@ -1,5 +1,8 @@
 use super::*;
 use scheduler::state::testing::draw;
+use scheduler::state::{Batch, Change};
+use wharfie_model::id::TaskId;
+use wharfie_model::task::{DesiredState, StopRequest};
 
 /// Checks the actions, in order, between two states given in shorthand.
 #[track_caller]
@@ -28,6 +31,34 @@ fn each_container_lifecycle_step_emits_an_event() {
 fn skipped_steps_between_two_states_emit_events() {
     check("", "c failed exit=3", "c create, c start, c die(3)");
     check("c running", "", "c die(137), c destroy");
+}
+
+#[test]
+fn each_signal_emits_one_kill_event() {
+    let mut state = draw("c running");
+    let mut signals_after = |request: StopRequest| {
+        let before = state.clone();
+        let change = Change::Desire(TaskId::new("0000"), DesiredState::Remove, Some(request));
+        let batch = Batch {
+            base: before.version,
+            changes: vec![change],
+            ..Batch::default()
+        };
+        state.apply(&batch).unwrap();
+        let events = diff(&before, &state);
+        Vec::from_iter(events.iter().map(|it| it.attributes["signal"].clone()))
+    };
+    assert_eq!(signals_after(StopRequest::default()), ["15"]);
+    let removal = StopRequest {
+        keeps_log: true,
+        ..StopRequest::default()
+    };
+    assert!(signals_after(removal).is_empty());
+    let kill = StopRequest {
+        signal: Some("SIGKILL".to_owned()),
+        ..StopRequest::default()
+    };
+    assert_eq!(signals_after(kill), ["9"]);
 }
 
 #[test]
