@@ -37,11 +37,14 @@ mod support;
 mod testbed;
 mod world;
 
+use run::Failure;
 use schedule::Schedule;
 use support::soak;
 
 /// A short schedule with an update, a partition and a power failure.
 const SLICE: u64 = 12;
+/// Each attempt takes minutes.
+const SHRINK_ATTEMPTS: u64 = 4;
 
 #[test]
 fn history_is_consistent() {
@@ -52,6 +55,29 @@ fn history_is_consistent() {
             (schedule.rounds).retain(|round| numbers.contains(&round.number));
         }
         eprintln!("{schedule}");
-        run::run(&schedule)
+        run::run(&schedule).map_err(|failure| shrink(&schedule, &failure))
     });
+}
+
+/// Describes a failure and, in a soak, the fewest rounds that were found to fail the same check.
+fn shrink(schedule: &Schedule, failure: &Failure) -> String {
+    let mut report = failure.report.clone();
+    let attempts = if soak::is_soak() { SHRINK_ATTEMPTS } else { 0 };
+    let mut rounds = schedule.rounds[..failure.rounds].to_vec();
+    // The last round is where the check failed.
+    let last = rounds.pop();
+    soak::shrink(rounds, attempts, |earlier| {
+        let smaller = Schedule {
+            rounds: earlier.iter().chain(&last).cloned().collect(),
+            ..schedule.clone()
+        };
+        let same = run::run(&smaller)
+            .err()
+            .filter(|it| it.check == failure.check);
+        let describe = |it: Failure| {
+            report = format!("{}\n\nWith fewer rounds:\n{}", failure.report, it.report);
+        };
+        same.map(describe).is_some()
+    });
+    report
 }

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
+use tempfile::TempDir;
 
 use crate::history::{Change, Command, Plan, Restore};
 use crate::schedule::{HOSTS, Round, Schedule};
@@ -20,13 +21,26 @@ use crate::{action, check, clients, fault, observe};
 /// after its last heartbeat, even if the fault is over by then.
 const STEADY: Duration = Duration::from_secs(6);
 
+/// A run that had a violation.
+pub(crate) struct Failure {
+    /// How many rounds had ended.
+    pub(crate) rounds: usize,
+    /// The name of the first check that failed.
+    pub(crate) check: String,
+    /// The schedule, the timeline and the violations.
+    pub(crate) report: String,
+}
+
 /// Runs a schedule until the first round with a violation.
-///
-/// # Errors
-///
-/// Returns the violations, the schedule and the timeline.
-pub(crate) fn run(schedule: &Schedule) -> Result<(), String> {
+pub(crate) fn run(schedule: &Schedule) -> Result<(), Failure> {
     let world = World::new(schedule);
+    let date = world
+        .testbed
+        .read()
+        .cluster
+        .switch()
+        .shell("date -u +%T.%3N");
+    world.note(format!("the nodes' logs say {}", date.stdout.trim()));
     let switch = world.testbed.read().cluster.switch().pid();
     let outcome = thread::scope(|scope| {
         let on_switch = scope.spawn(|| {
@@ -41,6 +55,7 @@ pub(crate) fn run(schedule: &Schedule) -> Result<(), String> {
     let seconds = world.now().as_secs();
     soak::report(&format!("chaos: seed {seed}: {seconds} s, {summary}"));
     let timeline = world.history.lock().timeline();
+    let rounds = world.history.lock().changes.len();
     let outcome = outcome.map_err(|violations| {
         let evidence = save_evidence(&world, seed);
         format!(
@@ -54,7 +69,14 @@ pub(crate) fn run(schedule: &Schedule) -> Result<(), String> {
     if outcome.is_ok() {
         eprintln!("{timeline}");
     }
-    outcome.map_err(|violations| format!("{schedule}\n{timeline}\n{violations}"))
+    outcome.map_err(|violations| Failure {
+        rounds,
+        check: violations
+            .chars()
+            .take_while(|it| !":\n".contains(*it))
+            .collect(),
+        report: format!("{schedule}\n{timeline}\n{violations}"),
+    })
 }
 
 fn play(world: &World, schedule: &Schedule) -> Result<(), String> {
@@ -92,6 +114,7 @@ fn with_threads<T: Send>(
 
 fn play_round(world: &World, round: &Round) -> Result<(), String> {
     world.note(round.to_string());
+    (world.is_planned).store(round.is_planned(), Ordering::Relaxed);
     let (start, before) = (world.now(), observe::containers(world));
     let strikes = fault::aim(world, &round.faults, &before);
     let plan = act(world, round, &strikes);
@@ -164,8 +187,9 @@ fn judge(world: &World) -> Result<(), String> {
 
 /// Saves the nodes' logs and the cluster's own account, and returns the directory.
 fn save_evidence(world: &World, seed: u64) -> PathBuf {
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("chaos-{seed}"));
-    fs::create_dir_all(&directory).unwrap();
+    let (prefix, parent) = (format!("chaos-{seed}-"), env!("CARGO_TARGET_TMPDIR"));
+    // A seed may fail several times, each in its own way.
+    let directory = TempDir::with_prefix_in(prefix, parent).unwrap().keep();
     for host in 0..HOSTS {
         let log = world.testbed.read().cluster.host(host).agent_log();
         fs::write(directory.join(format!("node{host}.log")), log).unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -32,6 +33,8 @@ pub(crate) struct World {
     pub(crate) entry_points: Mutex<BTreeSet<usize>>,
     /// The hosts that have a fault.
     pub(crate) faulty: Mutex<BTreeSet<usize>>,
+    /// Whether the current round is a planned change.
+    pub(crate) is_planned: AtomicBool,
     pub(crate) history: Mutex<History>,
     started: Instant,
 }
@@ -62,6 +65,7 @@ impl World {
             }),
             entry_points: Mutex::new((0..HOSTS).collect()),
             faulty: Mutex::default(),
+            is_planned: AtomicBool::new(false),
             history: Mutex::default(),
             started: Instant::now(),
         }
