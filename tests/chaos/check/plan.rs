@@ -52,7 +52,12 @@ fn differences(
     let mut real: Vec<String> = new.iter().map(|it| format!("node{}", it.host)).collect();
     said.sort_unstable();
     real.sort_unstable();
-    if said != real {
+    let kept = after.iter().filter(|it| before.contains(it));
+    let kept: Vec<String> = kept.map(|it| format!("node{}", it.host)).collect();
+    let is_tie = depends_on_timing(change, service)
+        && !said.contains(&"none")
+        && spread(&kept, &said) == spread(&kept, &real);
+    if said != real && !is_tie {
         differences.push(format!(
             "planned containers on {said:?}, but found {real:?}"
         ));
@@ -64,12 +69,30 @@ fn differences(
     differences
 }
 
+/// Returns whether the plan cannot know how ties between nodes are broken (guarantee U11). They go to
+/// the node with the fewest containers, which varies while other services are being replaced.
+fn depends_on_timing(change: &Change, service: Service) -> bool {
+    let is_replaced = |it: &Container| it.service != service && !change.after.contains(it);
+    // Only `web` has a choice of nodes.
+    service == Service::Web && change.before.iter().any(is_replaced)
+}
+
+/// Returns the numbers of containers per node, sorted.
+fn spread(kept: &[String], new: &[impl AsRef<str>]) -> Vec<usize> {
+    let kept = kept.iter().map(String::as_str);
+    let mut nodes: Vec<&str> = kept.chain(new.iter().map(AsRef::as_ref)).collect();
+    nodes.sort_unstable();
+    let mut counts: Vec<usize> = nodes.chunk_by(|a, b| a == b).map(<[_]>::len).collect();
+    counts.sort_unstable();
+    counts
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::check::testing::{container, expect, failed, span};
     use crate::history::{Placement, Plan, Replacement};
-    use crate::stack::Service::Web;
+    use crate::stack::Service::{Edge, Web};
 
     /// Checks a history after an edit. The plan says that one of two containers is replaced on
     /// node1, without downtime.
@@ -107,6 +130,20 @@ mod tests {
     #[test]
     fn accepts_a_plan_that_came_true() {
         check_with(|_| {}, &[]);
+    }
+
+    #[test]
+    fn another_update_excuses_another_node_but_not_another_spread() {
+        let run_on = |host| {
+            move |history: &mut History| {
+                let change = &mut history.changes[0];
+                change.after[1].host = host;
+                change.before.push(container(Edge, 0, "e"));
+                change.plan.as_mut().unwrap().services[1].containers_before = 1;
+            }
+        };
+        check_with(run_on(2), &[]);
+        check_with(run_on(0), &["found [\"node0\"]"]);
     }
 
     #[test]
