@@ -68,7 +68,13 @@ impl Membership {
         force: Force,
     ) -> Result<LeaveProgress, ClusterError> {
         let node = self.node.clone();
-        match manager.command(Command::LeaveCluster { node, force }).await {
+        let answer = tokio::select! {
+            // The group stops replicating to a demoted manager, whose commands then only time out.
+            biased;
+            () = self.demoted(manager) => return Ok(LeaveProgress::Demoted),
+            answer = manager.command(Command::LeaveCluster { node, force }) => answer,
+        };
+        match answer {
             Ok(answer) => Ok(answer.reply.into()),
             Err(CommandError::NotLeader { .. }) => self.call_leave(force).await,
             // Nobody responds to the raft messages of a manager that was removed while it was
@@ -77,6 +83,19 @@ impl Membership {
                 self.call_leave(force).await
             }
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns once the manager's own state says that this node is a worker.
+    async fn demoted(&self, manager: &ManagerHandle) {
+        let mut states = manager.states();
+        let is_demoted = states.wait_for(|state| {
+            let row = state.nodes.get(&self.node);
+            row.is_some_and(|row| row.role == Role::Worker)
+        });
+        if is_demoted.await.is_err() {
+            // The manager has shut down, which the command reports.
+            std::future::pending::<()>().await;
         }
     }
 
