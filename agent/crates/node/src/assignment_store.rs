@@ -19,10 +19,12 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::warn;
 use wharfie_model::assignment::Assignment;
 use wharfie_model::id::TaskId;
@@ -36,6 +38,8 @@ const ASSIGNMENT_FILE: &str = "assignment";
 const OFFLINE_RESTARTS_FILE: &str = "offline-restarts";
 /// The format of the assignment file.
 const FORMAT_VERSION: u32 = 1;
+/// Delay before a failed write is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An error from the assignment store.
 #[derive(Debug, Error)]
@@ -249,8 +253,8 @@ pub struct StoredAssignments {
 /// Persists each assignment before the node acts on it. If several arrive during a write, only the
 /// last is persisted. A host without a cluster has its manager's log, and stores no assignments.
 ///
-/// On a full disk, the node acts on an assignment that was not persisted. After a restart, a
-/// manager sends it again.
+/// On a full disk, the node acts on an assignment that was not persisted. The write is retried, because
+/// a node that restarts with an older assignment routes connections to containers that are gone.
 pub fn store_assignments(
     store: AssignmentStore,
     last_known: Option<Arc<Assignment>>,
@@ -261,14 +265,20 @@ pub fn store_assignments(
     tasks::spawn(async move {
         loop {
             let assignment = assignment_rx.borrow_and_update().clone();
+            let mut failed = None;
             if assignment.generation > 0 {
                 if !assignment.managers.is_empty() {
-                    write(&store, &assignment).await;
+                    let (store, assignment) = (store.clone(), assignment.clone());
+                    failed =
+                        attempt("assignment", Arc::new(move || store.write(&assignment))).await;
                 }
                 last_known_tx.send_replace(assignment.clone());
                 from_manager_tx.send_replace(assignment);
             }
-            if assignment_rx.changed().await.is_err() {
+            if retry_until_changed(failed, &mut assignment_rx)
+                .await
+                .is_err()
+            {
                 return;
             }
         }
@@ -279,27 +289,51 @@ pub fn store_assignments(
     }
 }
 
-async fn write(store: &AssignmentStore, assignment: &Arc<Assignment>) {
-    let (store, assignment) = (store.clone(), assignment.clone());
-    let written = tasks::spawn_blocking(move || store.write(&assignment)).await;
-    if let Ok(Err(error)) = written {
-        warn!(error = %ErrorChain(&error), "cannot store assignment");
-    }
-}
-
 /// Stores the restarts each time they change.
 pub async fn store_offline_restarts(
     store: AssignmentStore,
     mut offline_restart_rx: watch::Receiver<OfflineRestarts>,
 ) {
-    while offline_restart_rx.changed().await.is_ok() {
+    let mut failed = None;
+    while retry_until_changed(failed, &mut offline_restart_rx)
+        .await
+        .is_ok()
+    {
         let store = store.clone();
         let restarts = offline_restart_rx.borrow_and_update().clone();
-        let written = tasks::spawn_blocking(move || store.write_offline_restarts(&restarts)).await;
-        if let Ok(Err(error)) = written {
-            warn!(error = %ErrorChain(&error), "cannot store container restarts");
-        }
+        let write = Arc::new(move || store.write_offline_restarts(&restarts));
+        failed = attempt("container restarts", write).await;
     }
+}
+
+/// A blocking write of one of the files.
+type Write = Arc<dyn Fn() -> Result<(), AssignmentStoreError> + Send + Sync>;
+
+/// Performs a write, and returns it if it has failed.
+async fn attempt(subject: &str, write: Write) -> Option<Write> {
+    let error = perform(write.clone()).await?;
+    warn!(error = %ErrorChain(&error), "cannot store {subject}; retrying");
+    Some(write)
+}
+
+async fn perform(write: Write) -> Option<AssignmentStoreError> {
+    // The task is only canceled when the process exits.
+    tasks::spawn_blocking(move || write()).await.ok()?.err()
+}
+
+/// Waits for a new value, and meanwhile retries the failed write of the current one. A write in
+/// progress is never abandoned, so that it cannot overtake the next.
+async fn retry_until_changed<T>(
+    mut failed: Option<Write>,
+    value_rx: &mut watch::Receiver<T>,
+) -> Result<(), watch::error::RecvError> {
+    while let Some(write) = failed {
+        if let Ok(changed) = timeout(RETRY_INTERVAL, value_rx.changed()).await {
+            return changed;
+        }
+        failed = perform(write.clone()).await.map(|_| write);
+    }
+    value_rx.changed().await
 }
 
 #[cfg(test)]

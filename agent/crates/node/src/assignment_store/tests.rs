@@ -104,3 +104,23 @@ async fn forwards_an_assignment_once_it_is_stored() {
     stored.await.unwrap();
     assert_eq!(store.read().unwrap().assignment.unwrap().generation, 7);
 }
+
+#[tokio::test]
+async fn retries_a_failed_write_without_a_new_assignment() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = store(directory.path());
+    let obstacle = directory.path().join(ASSIGNMENT_FILE);
+    fs::create_dir(&obstacle).unwrap();
+    let (_assignment_tx, assignment_rx) = watch::channel(Arc::new(assignment(7)));
+    let mut stored_rx = store_assignments(store.clone(), None, assignment_rx).from_manager_rx;
+    stored_rx.changed().await.unwrap();
+    assert!(store.read().is_err());
+
+    fs::remove_dir(obstacle).unwrap();
+    let stored = async {
+        while store.read().unwrap().assignment.is_none() {
+            tokio::time::sleep(RETRY_INTERVAL / 10).await;
+        }
+    };
+    timeout(30 * RETRY_INTERVAL, stored).await.unwrap();
+}
