@@ -267,6 +267,10 @@ fn no_recreate_applies_the_file_to_a_service_without_containers() {
     compose("new", "rm -fs");
     compose("new", "up -d --no-recreate");
     host.exec("app", "web", "env").says("V=new");
+    // Scaling never deploys a change.
+    compose("new", "scale web=0");
+    compose("newer", "scale web=1");
+    host.exec("app", "web", "env").says("V=new\n");
     compose("new", "down");
     host.leaves_nothing();
 }

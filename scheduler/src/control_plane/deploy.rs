@@ -443,7 +443,9 @@ fn set_service(
         new_service(draft, stack, &spec, options);
         return Ok(ServiceChange::New);
     };
-    if options.recreate == Recreate::Never && has_nothing_to_keep(draft.state(), &old) {
+    // `scale` must not run the file's new migration under the deployed application, or the reverse.
+    let keeps_containers = options.recreate == Recreate::Never && options.scale.is_empty();
+    if keeps_containers && has_nothing_to_keep(draft.state(), &old) {
         let options = DeployOptions {
             recreate: Recreate::IfChanged,
             ..options.clone()
