@@ -292,9 +292,11 @@ fn locate(
     let known = known_location(state, stack, path, survey);
     let (origin, mut holders) = (&survey.origin, survey.holders(path));
     let is_kept = match known {
-        // The first files may appear at any moment.
+        // The first files may appear at any moment. Readers prefer the files of the deploying host.
         Some(Location::Node(home))
-            if !survey.may_have_files(home, path) && has_writer(state, &stack.name, path) =>
+            if !survey.may_have_files(home, path)
+                && (is_stateful || !holders.contains(origin))
+                && has_writer(state, &stack.name, path) =>
         {
             true
         }
