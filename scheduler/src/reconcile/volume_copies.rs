@@ -167,16 +167,19 @@ pub(crate) fn abort(draft: &mut Draft<'_>, volume: &Volume) {
 pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let mut volume = volume.clone();
     let target = volume.copy.take().and_then(|copy| copy.to);
-    if let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) {
-        // The containers have been unplaced since an earlier move.
-        let before = volume.moved_from.take().filter(|before| *before != node);
-        volume.obsolete_on.extend(before);
-        volume.moved_from = volume.node.take();
-        volume.is_created = false;
-        volume.add_node(&node);
-        move_users(draft, &volume.spec.name, &node);
-    }
+    let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {
+        return draft.push(Change::SetVolume(Arc::new(volume)));
+    };
+    // The containers have been unplaced since an earlier move.
+    let before = volume.moved_from.take().filter(|before| *before != node);
+    volume.obsolete_on.extend(before);
+    volume.moved_from = volume.node.take();
+    volume.is_created = false;
+    volume.add_node(&node);
+    let name = volume.spec.name.clone();
+    // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));
+    move_users(draft, &name, &node);
 }
 
 /// Moves the containers of a volume to another node.
