@@ -21,6 +21,7 @@ use nix::fcntl::{OFlag, ResolveFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
+use nix::unistd::syncfs;
 use wharfie_archive::create::{Child, PRIVATE, Properties, set_xattr};
 use wharfie_archive::path::file_type;
 use wharfie_archive::root_dir::open_in_root;
@@ -34,6 +35,9 @@ use super::{VolumeError, io_error};
 
 /// Maximum directory depth. The kernel's longest path (4,096 bytes) cannot hold more directories.
 const MAX_DEPTH: u32 = 2048;
+/// How many files are synced one by one, which takes milliseconds each. A larger copy syncs the
+/// whole file system instead, and so waits for the writes of all other programs.
+const MAX_SINGLE_SYNCS: u64 = 32;
 
 /// Populates the data directory if it is empty, or finishes an earlier attempt.
 pub(super) fn populate(
@@ -44,7 +48,7 @@ pub(super) fn populate(
 ) -> Result<(), VolumeError> {
     let data = hidden.data();
     hidden.recover().map_err(io_error("fill", data))?;
-    if !is_empty(data).map_err(io_error("read", data))? {
+    if !hidden.is_volume_empty().map_err(io_error("read", data))? {
         return Ok(());
     }
     let mount_point = volume.join("image");
@@ -56,10 +60,6 @@ pub(super) fn populate(
     // The overlay was mounted in the thread's own namespace, so the directory is empty here.
     let _ = fs::remove_dir(&mount_point);
     copied.map_err(io_error("fill", data))
-}
-
-fn is_empty(directory: &Path) -> io::Result<bool> {
-    Ok(fs::read_dir(directory)?.next().is_none())
 }
 
 /// Copies the image's files. Runs on a dedicated thread, since it may change the thread's mount
@@ -90,14 +90,8 @@ fn copy_from_image(
         Err(errno) => return Err(errno.into()),
     };
     // A database in another container may insist on an empty directory, so no hidden one appears.
-    if walk::names(open_in_root(
-        &source,
-        Path::new("."),
-        directory,
-        ResolveFlag::empty(),
-    )?)?
-    .is_empty()
-    {
+    let listing = Child::new(&source, b".").open_directory()?;
+    if walk::names(listing)?.is_empty() {
         let properties = Properties::of_file(&fstat(&source)?);
         return copy_metadata(&source.into(), &File::open(hidden.data())?, &properties);
     }
@@ -106,8 +100,13 @@ fn copy_from_image(
             root: target.try_clone()?,
             directory: PathBuf::from("."),
             first_links: HashMap::new(),
+            written: 0,
         };
-        copy.copy_directory(source, target, 0)
+        copy.copy_directory(source, target, 0)?;
+        if copy.written > MAX_SINGLE_SYNCS {
+            syncfs(&copy.root)?;
+        }
+        Ok(())
     })
 }
 
@@ -179,6 +178,8 @@ struct TreeCopy {
     directory: PathBuf,
     /// The directory and name of the first copy of each file with several links, by device and inode.
     first_links: HashMap<(u64, u64), (PathBuf, OsString)>,
+    /// The number of regular files and directories so far.
+    written: u64,
 }
 
 impl TreeCopy {
@@ -191,7 +192,17 @@ impl TreeCopy {
             let name = name.as_bytes();
             self.copy_entry(Child::new(&source, name), Child::new(&target, name), depth)?;
         }
-        copy_metadata(&source.into(), &target.into(), &properties)
+        let target = File::from(target);
+        copy_metadata(&source.into(), &target, &properties)?;
+        self.sync_if_few(&target)
+    }
+
+    fn sync_if_few(&mut self, file: &File) -> io::Result<()> {
+        self.written += 1;
+        if self.written <= MAX_SINGLE_SYNCS {
+            file.sync_all()?;
+        }
+        Ok(())
     }
 
     fn copy_entry(&mut self, from: Child<'_>, to: Child<'_>, depth: u32) -> io::Result<()> {
@@ -225,7 +236,8 @@ impl TreeCopy {
             _ => {
                 let (mut source, mut target) = (open(from)?, to.create_file()?);
                 copy_with_holes(&mut source, &mut target)?;
-                copy_metadata(&source, &target, &properties)
+                copy_metadata(&source, &target, &properties)?;
+                self.sync_if_few(&target)
             }
         }
     }

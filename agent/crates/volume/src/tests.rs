@@ -420,7 +420,11 @@ fn an_interrupted_copy_starts_from_the_beginning() {
         tree(&layer, &[("srv/a", "whole"), ("srv/b", "whole")]);
         let volumes = Volumes::open(&root.join("volumes")).unwrap();
         let data = volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
-        tree(&data, &[(".populating-7/a", "hal")]);
+        // Another node that mounts the same directory was interrupted too.
+        tree(
+            &data,
+            &[(".populating-7/a", "hal"), (".populating-8/a", "h")],
+        );
         volumes.populate("data", &[layer], "/srv").await.unwrap();
         assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "whole");
         assert_eq!(fs::read_to_string(data.join("b")).unwrap(), "whole");

@@ -19,12 +19,13 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, RenameFlags, open, renameat, renameat2};
 use nix::sys::stat::{Mode, fstat};
-use nix::unistd::syncfs;
 use wharfie_archive::create::{Child, Properties};
 use wharfie_archive::walk;
 use wharfie_model::time::Timestamp;
 
 use super::copy_metadata;
+
+const PARTIAL: &str = ".populating-";
 
 pub(crate) struct HiddenCopy {
     data: PathBuf,
@@ -38,7 +39,7 @@ impl HiddenCopy {
     pub(crate) fn new(data: PathBuf, created_at: Timestamp) -> Self {
         let id = created_at.as_nanos();
         Self {
-            partial: data.join(format!(".populating-{id}")),
+            partial: data.join(format!("{PARTIAL}{id}")),
             complete: data.join(format!(".populated-{id}")),
             data,
         }
@@ -48,13 +49,26 @@ impl HiddenCopy {
         &self.data
     }
 
-    /// Has `copy` fill an empty directory, and moves the result into the volume.
+    /// Returns whether the volume has no data. The partial copy of another node does not count,
+    /// because that node may never finish it.
+    pub(super) fn is_volume_empty(&self) -> io::Result<bool> {
+        for entry in fs::read_dir(&self.data)? {
+            if !entry?
+                .file_name()
+                .as_bytes()
+                .starts_with(PARTIAL.as_bytes())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Has `copy` fill and sync an empty directory, and moves the result into the volume.
     pub(super) fn fill(&self, copy: impl FnOnce(OwnedFd) -> io::Result<()>) -> io::Result<()> {
         fs::create_dir(&self.partial)?;
         let copied = open_directory(&self.partial).and_then(|directory| {
-            copy(directory.try_clone()?.into())?;
-            // One call for all files, since syncing each would take milliseconds per file.
-            syncfs(&directory)?;
+            copy(directory.into())?;
             fs::rename(&self.partial, &self.complete)
         });
         if copied.is_err() {
