@@ -66,6 +66,13 @@ impl Files {
         self.render().values().any(|file| file.contains(text))
     }
 
+    /// Returns whether a service has `restart: true` under `depends_on`.
+    pub(super) fn has_restarting_dependency(&self, service: &str) -> bool {
+        let prefix = ["services", service, "depends_on"].map(str::to_owned);
+        let mut entries = self.0.values().flatten();
+        entries.any(|(key, value)| key.starts_with(&prefix) && value.contains("restart: true"))
+    }
+
     /// Returns the names and the unparsed values in an env file.
     pub(super) fn variables(&self, file: &str) -> impl Iterator<Item = (&str, &str)> {
         let entries = self.0.get(file).into_iter().flatten();

@@ -50,6 +50,12 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_restarted_sharer(it)) {
             return intended("sharers-restart");
         }
+        if command == "restart"
+            && SERVICES.contains(&last_word.as_str())
+            && differences.iter().any(|it| self.is_former_dependent(it))
+        {
+            return intended("deployed-dependents");
+        }
         if self.mentions("volumes_from: ['db:ro']")
             && differences.iter().any(is_only_ours_read_only)
         {
@@ -125,6 +131,23 @@ impl Scene<'_> {
             && (differences.iter())
                 .all(|it| it.name.starts_with("shop-worker-2: ") || it.name.contains(": files /"))
             && intended("scale-only")
+    }
+
+    /// Returns whether only wharfie has restarted a container whose service was deployed with
+    /// `restart: true`, but no longer has it.
+    fn is_former_dependent(&self, difference: &Difference) -> bool {
+        let Some(container) = difference.name.strip_suffix(": started") else {
+            return false;
+        };
+        let mut services = SERVICES.iter();
+        let service = services.find(|name| self.is_of(container, name));
+        let had_it = |(files, _): &(Files, &Invocation)| {
+            service.is_some_and(|name| files.has_restarting_dependency(name))
+        };
+        difference.ours == Some(self.history.len().to_string())
+            && !self.invocation.has("--no-deps")
+            && self.history.iter().any(had_it)
+            && !self.history.last().is_some_and(had_it)
     }
 
     /// Returns whether Docker Compose has ignored the `:ro` of `run -v`.
