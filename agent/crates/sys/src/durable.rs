@@ -1,5 +1,5 @@
 //! Replaces small files atomically, so that after a power failure a file has either the old or the
-//! new content.
+//! new content. [`rename_tree`] publishes a small directory in the same way.
 //!
 //! Records whose loss would cost data have a copy:
 //!

@@ -34,8 +34,8 @@ pub(crate) struct HiddenCopy {
 }
 
 impl HiddenCopy {
-    /// The time at which this node created the volume tells its copy from those of other nodes that
-    /// mount the same network file system.
+    /// Names the copy after the time at which this node created the volume. Other nodes that mount
+    /// the same network file system therefore use other names.
     pub(crate) fn new(data: PathBuf, created_at: Timestamp) -> Self {
         let id = created_at.as_nanos();
         Self {
