@@ -17,7 +17,7 @@
 //! | anonymous volume | the removal of the service or the slot, `--renew-anon-volumes`, `volume discard` |
 //!
 //! The anonymous volumes of jobs do not count. Nor do the volumes of a container that no manager has seen
-//! running: only its node knows about the `VOLUME` of its image.
+//! running while it was still wanted: only its node knows about the `VOLUME` of its image (guarantee V3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ use wharfie_model::assignment::AssignedTask;
 use wharfie_model::data::Data;
 use wharfie_model::id::ContainerId;
 use wharfie_model::service::{AnonymousVolumes, UpdateOrder};
-use wharfie_model::task::{Task, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use crate::machine::{EMPTY, Machine, Mounted, Place, Process};
 use crate::project::{is_global, is_job};
@@ -39,7 +39,7 @@ pub(crate) struct Ledger {
     writes: u64,
     /// The host and process id of each run that has read its mounts.
     started: BTreeSet<(usize, u32)>,
-    /// The containers that a manager has seen running.
+    /// The containers that a manager has seen running before it decided to remove them.
     reported: BTreeSet<ContainerId>,
     /// The containers whose anonymous volumes do not count.
     disposable: BTreeSet<ContainerId>,
@@ -94,7 +94,7 @@ impl Ledger {
     /// Records which commands have taken effect between two committed states.
     pub(crate) fn observe(&mut self, before: &State, after: &State) {
         for task in after.tasks.values() {
-            if task.status.state == TaskState::Running {
+            if task.status.state == TaskState::Running && task.desired != DesiredState::Remove {
                 self.reported.insert(task.container.clone());
             }
             if task.status.state == TaskState::Orphaned && !self.reported.contains(&task.container)
