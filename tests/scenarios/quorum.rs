@@ -174,6 +174,23 @@ fn a_worker_that_leaves_takes_its_containers_along_and_can_join_again() {
 }
 
 #[test]
+fn a_manager_can_leave_right_after_its_demotion() {
+    let cluster = Cluster::of(3, 0);
+    // Each request races the restart that gives the node its new role.
+    for leaver in [2, 1] {
+        let name = cluster.name(leaver);
+        is_obeyed(&cluster, 0, &format!("node demote {name}"));
+        let left = cluster.host(leaver).wharfie("leave").succeeds();
+        left.says("This node left the cluster.");
+        cluster.within(secs(60), "the cluster has removed it", || {
+            let nodes = cluster.nodes_seen_by(0)?;
+            let is_gone = nodes.iter().all(|it| it.hostname != name);
+            is_gone.then_some(()).ok_or_else(|| format!("{nodes:?}"))
+        });
+    }
+}
+
+#[test]
 fn a_manager_leaves_and_the_other_one_continues_alone() {
     let cluster = Cluster::of(2, 1);
     cluster.host(0).compose("app", WEB, "up -d").succeeds();

@@ -244,19 +244,20 @@ impl Membership {
     /// Restarts the process with the renewed identity. Returns only on error.
     async fn restart_with_role(&self, renewed: Identity) -> Result<(), ClusterError> {
         // A node that is leaving must not change its role meanwhile.
-        let _change = self.change_lock.lock().await;
-        if self.restart.is_cancelled() {
-            return std::future::pending().await;
+        let change = self.change_lock.lock().await;
+        if !self.restart.is_cancelled() {
+            info!(role = %renewed.role(), "the node has a new role: restarting it");
+            let credentials = Credentials {
+                // The log of a cluster that this node has founded is deleted with the old role.
+                joined: true,
+                ..renewed.credentials
+            };
+            Transition::RoleChanged.schedule(&self.config.data_root)?;
+            self.store.save(&credentials)?;
+            self.restart.cancel();
         }
-        info!(role = %renewed.role(), "the node has a new role: restarting it");
-        let credentials = Credentials {
-            // The log of a cluster that this node has founded is deleted with the old role.
-            joined: true,
-            ..renewed.credentials
-        };
-        Transition::RoleChanged.schedule(&self.config.data_root)?;
-        self.store.save(&credentials)?;
-        self.restart.cancel();
+        // A request that waits for the lock must get its response before the process exits.
+        drop(change);
         std::future::pending().await
     }
 

@@ -72,6 +72,8 @@ pub enum ClusterError {
     },
     #[error("this node was demoted, but the other managers did not remove it as a voter in time")]
     DemotionPending,
+    #[error("this node is restarting, because its role or address has changed")]
+    Restarting,
     #[error("this node is a worker; run this command on a manager ({})", list(.managers))]
     NotManager { managers: Vec<SocketAddr> },
 }
@@ -99,6 +101,7 @@ impl ClusterError {
             }
             Self::NoUsableAddress => Some("Specify an address with `--advertise-addr`.".into()),
             Self::DemotionPending => Some("Try again after the other managers have removed it as a voter.".into()),
+            Self::Restarting => Some("Try again in a moment.".into()),
             Self::Refused(error) => error.hint(),
             Self::Listen(_) => Some("Choose another address with `--listen-addr`.".into()),
             Self::Peer(error) => peer_hint(error),

@@ -40,6 +40,9 @@ impl Membership {
         force: Force,
     ) -> Result<(), ClusterError> {
         let _change = self.change_lock.lock().await;
+        if self.restart.is_cancelled() {
+            return Err(ClusterError::Restarting);
+        }
         let role = self.role().ok_or(ClusterError::NotMember)?;
         let mut left = match (role, manager) {
             (Role::Manager, Some(manager)) => self.leave_as_manager(manager, force).await,

@@ -315,6 +315,8 @@ impl From<ClusterError> for EngineError {
             ClusterError::HasWorkloads { .. }
             | ClusterError::NotEmpty { .. }
             | ClusterError::Peer(_) => StatusCode::CONFLICT,
+            // This status lets a client repeat any request on a new connection (RFC 9110, section 15.5.20).
+            ClusterError::Restarting => StatusCode::MISDIRECTED_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let hint = error.hint();

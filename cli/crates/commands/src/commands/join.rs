@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use scheduler::control_plane::command::Force;
 use wharfie_api_types::x::cluster::{ClusterInfo, JoinRequest, JoinResponse, LeaveRequest};
 use wharfie_api_types::x::stack::StackSummary;
-use wharfie_client::Client;
+use wharfie_client::{ApiError, Client};
 use wharfie_model::node::Role;
 use wharfie_output as output;
 
@@ -20,6 +20,8 @@ use crate::project::Context;
 /// Timeout for the node to start. A node with many containers takes seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often `leave` repeats a request that a restart of the node has interrupted.
+const MAX_LEAVE_RETRIES: u32 = 3;
 
 /// Join a cluster as a worker or manager
 #[derive(Debug, clap::Args)]
@@ -77,9 +79,7 @@ impl LeaveArgs {
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let client = context.client().await?;
         let force = if self.force { Force::Yes } else { Force::No };
-        client
-            .send(Method::POST, "/x/cluster/leave", &LeaveRequest { force })
-            .await?;
+        leave(&client, &LeaveRequest { force }).await?;
         wait_until(&client, |info| info.id.is_empty()).await?;
         output::line("This node left the cluster.");
         // The message is best effort: the node has left either way.
@@ -95,24 +95,47 @@ impl LeaveArgs {
     }
 }
 
+/// Asks the node to leave. A node restarts when its role changes, so a request that follows a
+/// demotion may have to be repeated. That is safe even if the managers have already removed the node.
+async fn leave(client: &Client, request: &LeaveRequest) -> Result<(), CliError> {
+    let mut retries = 0;
+    loop {
+        match client.send(Method::POST, "/x/cluster/leave", request).await {
+            Err(error) if is_interrupted(&error) && retries < MAX_LEAVE_RETRIES => retries += 1,
+            result => return Ok(result?),
+        }
+        if wait_until(client, |_| true).await?.id.is_empty() {
+            // Only the response was lost.
+            return Ok(());
+        }
+    }
+}
+
+/// Returns whether a request may have failed only because the node is restarting.
+fn is_interrupted(error: &ApiError) -> bool {
+    matches!(error, ApiError::Broken(_))
+        || error.status() == Some(StatusCode::MISDIRECTED_REQUEST.as_u16())
+}
+
 /// Waits until the node has restarted and responds again.
 pub(super) async fn wait_for_restart(client: &Client) -> Result<(), CliError> {
     // The node may not have stopped yet, and would respond with its pre-restart state.
     tokio::time::sleep(POLL_INTERVAL * 10).await;
-    wait_until(client, |_| true).await
+    wait_until(client, |_| true).await?;
+    Ok(())
 }
 
 /// Waits until the restarted node reports the desired state.
 async fn wait_until(
     client: &Client,
     is_wanted: impl Fn(&ClusterInfo) -> bool,
-) -> Result<(), CliError> {
+) -> Result<ClusterInfo, CliError> {
     let started = Instant::now();
     loop {
         if let Ok(info) = client.get::<ClusterInfo>("/x/cluster").await
             && is_wanted(&info)
         {
-            return Ok(());
+            return Ok(info);
         }
         if started.elapsed() > START_TIMEOUT {
             return Err(CliError::new(format!(
