@@ -6,8 +6,9 @@
 //! volume is still borrowed.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::io;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use wharfie_distribution::puller::ImageRequest;
 use wharfie_model::container::MountSource;
@@ -19,6 +20,7 @@ use wharfie_runtime::Containers;
 use wharfie_runtime::spec::{ResolvedMount, ResolvedSource, normalize_path};
 use wharfie_runtime::user::layers;
 use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::{durable, if_exists, tasks};
 use wharfie_volume::{MountByName, StoredVolume};
 
 use super::LinuxHost;
@@ -49,6 +51,27 @@ async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Ve
     }
 }
 
+/// Replaces the record in a container's directory. It must survive a power failure, because a
+/// container that stays stopped never writes it again, and others still mount its volumes.
+///
+/// A sync delays the start, so an empty list has no file, and an unchanged one is not written.
+async fn write_mounts(directory: PathBuf, mounts: &[&ResolvedMount]) -> io::Result<()> {
+    let (text, is_empty) = (serde_json::to_vec(mounts)?, mounts.is_empty());
+    tasks::blocking(move || {
+        fs::create_dir_all(&directory)?;
+        let path = directory.join(VOLUMES);
+        let is_current = match if_exists::found(fs::read(&path))? {
+            Some(recorded) => recorded == text,
+            None => is_empty,
+        };
+        if is_current {
+            return Ok(());
+        }
+        durable::replace(&path, &text)
+    })
+    .await
+}
+
 impl LinuxHost {
     /// Records the mounts that other containers can share.
     pub(super) async fn share(
@@ -64,12 +87,9 @@ impl LinuxHost {
         };
         let shared: Vec<_> = mounts.iter().filter(is_shared).collect();
         let directory = self.drivers.containers.directory(id);
-        let text = serde_json::to_vec(&shared)?;
-        let written = match tokio::fs::create_dir_all(&directory).await {
-            Ok(()) => tokio::fs::write(directory.join(VOLUMES), text).await,
-            Err(error) => Err(error),
-        };
-        written.map_err(OpError::from)
+        write_mounts(directory, &shared)
+            .await
+            .map_err(OpError::from)
     }
 
     /// Returns a container's recorded mounts, or none if it is not prepared yet.
@@ -230,5 +250,31 @@ impl LinuxHost {
             }),
             _ => Ok(ResolvedSource::Layers(parts)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_record_of_mounts_is_replaced_as_a_whole_and_only_if_it_differs() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(VOLUMES);
+        let inode = || fs::metadata(&path).unwrap().ino();
+        write_mounts(directory.path().into(), &[]).await.unwrap();
+        assert!(!path.exists());
+
+        fs::write(&path, "[{").unwrap();
+        let torn = inode();
+        write_mounts(directory.path().into(), &[]).await.unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "[]");
+        let whole = inode();
+        assert_ne!(whole, torn);
+
+        write_mounts(directory.path().into(), &[]).await.unwrap();
+        assert_eq!(inode(), whole);
     }
 }
