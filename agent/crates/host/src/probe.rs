@@ -1,5 +1,6 @@
 //! Runs the health check of one running container, and reports changes.
 
+use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use wharfie_node::host::Run;
 use wharfie_runtime::health::{HealthCheck, HealthMonitor, HealthRecord, Probe, ProbeOutcome};
 use wharfie_runtime::{ContainerError, Containers, ExecRequest};
 use wharfie_sys::clock::Clock;
+use wharfie_sys::durable::{self, Durability};
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
 
@@ -97,7 +99,13 @@ fn is_same(a: &Health, b: &Health) -> bool {
 async fn write_record(containers: &Containers, id: &ContainerId, record: &HealthRecord) {
     let path = containers.directory(id).join(HealthRecord::FILE);
     let written = match serde_json::to_vec(record) {
-        Ok(text) => tokio::fs::write(&path, text).await,
+        Ok(text) => {
+            // `inspect` may read the record at any time.
+            let write = move || {
+                durable::replace_with(&path, Durability::Atomic, |file| file.write_all(&text))
+            };
+            tasks::blocking(write).await
+        }
         Err(error) => Err(error.into()),
     };
     if let Err(error) = written {

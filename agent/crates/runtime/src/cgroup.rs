@@ -265,7 +265,7 @@ impl Cgroup {
     }
 
     /// Returns the host PIDs of all processes in the cgroup and its descendants.
-    pub(super) fn pids(&self) -> Vec<u32> {
+    pub(super) fn pids(&self) -> Result<Vec<u32>, ReadError> {
         let directory = match &*self.layout {
             CgroupLayout::V1(hierarchies) => match hierarchies
                 .iter()
@@ -273,16 +273,20 @@ impl Cgroup {
                 .or(hierarchies.first())
             {
                 Some(hierarchy) => hierarchy.mount.join(&self.path),
-                None => return Vec::new(),
+                None => return Ok(Vec::new()),
             },
             CgroupLayout::V2(mount) => mount.join(&self.path),
         };
         let mut pids = Vec::new();
-        for directory in tree(&directory) {
-            let text = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+        for directory in tree(&directory)? {
+            let text = match read_text(&directory.join("cgroup.procs")) {
+                // The processes of a threaded cgroup are listed in one of its ancestors.
+                Err(error) if error.source.raw_os_error() == Some(libc::EOPNOTSUPP) => continue,
+                text => text?,
+            };
             pids.extend(text.lines().filter_map(|line| line.parse::<u32>().ok()));
         }
-        pids
+        Ok(pids)
     }
 
     /// Freezes or thaws all processes, and waits until the kernel has done it.
@@ -325,28 +329,31 @@ impl Cgroup {
     }
 
     /// Sends SIGKILL to all processes. Does not wait until they have exited.
-    pub(super) fn kill(&self) {
+    pub(super) fn kill(&self) -> Result<(), ReadError> {
         if let CgroupLayout::V2(mount) = &*self.layout
             && fs::write(mount.join(&self.path).join("cgroup.kill"), "1").is_ok()
         {
-            return;
+            return Ok(());
         }
-        if self.pids().is_empty() {
-            return;
+        if self.pids()?.is_empty() {
+            return Ok(());
         }
         // Frozen processes neither fork nor exit, so the list of pids stays valid.
         let frozen = self.freeze(FreezerState::Frozen);
-        for pid in self.pids() {
-            // Fails only if the process has exited.
-            let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
-        }
+        let killed = self.pids().map(|pids| {
+            for pid in pids {
+                // Fails only if the process has exited.
+                let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
+            }
+        });
         if frozen.is_ok() || !matches!(self.freeze_state(), Ok(Some(FreezerState::Thawed))) {
             let _ = self.freeze(FreezerState::Thawed);
         }
+        killed
     }
 
     /// Returns the number of processes killed by the OOM killer.
-    pub(super) fn oom_kills(&self) -> u64 {
+    pub(super) fn oom_kills(&self) -> Result<u64, ReadError> {
         match &*self.layout {
             CgroupLayout::V1(hierarchies) => v1::oom_kills(hierarchies, &self.path),
             CgroupLayout::V2(mount) => v2::oom_kills(&mount.join(&self.path)),
@@ -379,7 +386,7 @@ impl Cgroup {
             if begin.elapsed() > REMOVE_TIMEOUT {
                 return Err(error).context("remove cgroup", directory);
             }
-            self.kill();
+            self.kill()?;
             std::thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_millis(20));
         }
@@ -398,23 +405,21 @@ impl Cgroup {
 }
 
 /// Returns a directory and all its descendant directories, children before parents.
-fn tree(directory: &Path) -> Vec<PathBuf> {
+fn tree(directory: &Path) -> Result<Vec<PathBuf>, ReadError> {
     let mut directories = vec![directory.to_owned()];
     let mut next = 0;
     while let Some(parent) = directories.get(next).cloned() {
         next += 1;
-        let Ok(entries) = fs::read_dir(&parent) else {
-            continue;
-        };
-        directories.extend(
-            entries
-                .flatten()
-                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-                .map(|entry| entry.path()),
-        );
+        let entries = fs::read_dir(&parent).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        for entry in if_present(&parent, entries)?.unwrap_or_default() {
+            let path = entry.path();
+            if if_present(&path, entry.file_type())?.is_some_and(|kind| kind.is_dir()) {
+                directories.push(path);
+            }
+        }
     }
     directories.reverse();
-    directories
+    Ok(directories)
 }
 
 fn remove_tree(directory: &Path) -> io::Result<()> {
@@ -423,7 +428,7 @@ fn remove_tree(directory: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(_) => {}
     }
-    for directory in tree(directory) {
+    for directory in tree(directory).map_err(|error| error.source)? {
         match fs::remove_dir(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -22,6 +22,7 @@ use wharfie_model::run::FormerContainer;
 use wharfie_model::time::Timestamp;
 use wharfie_sys::durable::Durability;
 use wharfie_sys::error_chain::ErrorChain;
+use wharfie_sys::if_exists;
 use wharfie_sys::tasks::blocking;
 
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
@@ -168,9 +169,16 @@ impl Containers {
     }
 
     /// Returns the health check results from the last run, or `None` if there is no health check.
+    /// An unusable record is only logged, because the next probe replaces it.
     pub async fn health_record(&self, id: &ContainerId) -> Option<HealthRecord> {
         let path = self.directory(id).join(HealthRecord::FILE);
-        serde_json::from_slice(&tokio::fs::read(path).await.ok()?).ok()
+        let bytes = tokio::fs::read(path).await;
+        let record =
+            bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::from));
+        if_exists::found(record).unwrap_or_else(|error| {
+            tracing::warn!(container = %id, %error, "cannot read the health record of a container");
+            None
+        })
     }
 
     /// Writes the bundle to disk. Replaces an earlier one; the writable layer is kept.
@@ -277,7 +285,7 @@ impl Containers {
                 state.process.signal(libc::SIGKILL)?;
             }
             if let Some(cgroup) = this.cgroup(&id)? {
-                cgroup.kill();
+                cgroup.kill()?;
             }
             this.require_exists(&id)
         })
@@ -469,7 +477,7 @@ impl Containers {
         let cgroup = self.running_cgroup(id)?;
         Ok(match self.live_state(id)?.filter(|_| !cgroup.is_real()) {
             Some(state) => state.process.sharing_mounts(),
-            None => cgroup.pids(),
+            None => cgroup.pids()?,
         })
     }
 

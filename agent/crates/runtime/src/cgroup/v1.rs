@@ -297,10 +297,12 @@ pub(super) fn freeze_state(
     })
 }
 
-pub(super) fn oom_kills(hierarchies: &[Hierarchy], path: &Path) -> u64 {
-    directory(hierarchies, "memory", path)
-        .and_then(|directory| fs::read_to_string(directory.join("memory.oom_control")).ok())
-        .map_or(0, |text| flat_keyed_value(&text, "oom_kill"))
+pub(super) fn oom_kills(hierarchies: &[Hierarchy], path: &Path) -> Result<u64, ReadError> {
+    let Some(directory) = directory(hierarchies, "memory", path) else {
+        return Ok(0);
+    };
+    let text = read_text(&directory.join("memory.oom_control"))?;
+    Ok(flat_keyed_value(&text, "oom_kill"))
 }
 
 pub(super) fn stats(hierarchies: &[Hierarchy], path: &Path) -> Result<Stats, ReadError> {

@@ -291,9 +291,9 @@ pub(super) fn freeze_state(directory: &Path) -> Result<Option<FreezerState>, Rea
     )
 }
 
-pub(super) fn oom_kills(directory: &Path) -> u64 {
-    fs::read_to_string(directory.join("memory.events"))
-        .map_or(0, |text| flat_keyed_value(&text, "oom_kill"))
+pub(super) fn oom_kills(directory: &Path) -> Result<u64, ReadError> {
+    let text = read_text(&directory.join("memory.events"))?;
+    Ok(flat_keyed_value(&text, "oom_kill"))
 }
 
 pub(super) fn stats(directory: &Path) -> Result<Stats, ReadError> {

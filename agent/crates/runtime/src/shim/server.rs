@@ -514,12 +514,22 @@ impl Server {
                 self.on_progress();
             }
         }
-        self.container.cgroup.kill();
+        // If this fails, the removal of the cgroup tries again.
+        let _ = self.container.cgroup.kill();
         for index in (0..self.container.streams.sources().count()).rev() {
             while self.forward_output(index) {}
         }
+        let oom_killed = match self.container.cgroup.oom_kills() {
+            Ok(kills) => kills > 0,
+            Err(error) => {
+                let cause = RuntimeError::from(error).message();
+                let warning =
+                    format!("cannot tell whether the container ran out of memory: {cause}");
+                self.container.streams.log_warning(&warning);
+                false
+            }
+        };
         self.container.streams.finish_log();
-        let oom_killed = self.container.cgroup.oom_kills() > 0;
         // If this fails, the agent removes the cgroup together with the container.
         let _ = self.container.cgroup.remove();
         self.reap();

@@ -159,6 +159,14 @@ impl ContainerStreams {
         kernel::release_memory();
     }
 
+    /// Adds a line to the container's log, because the shim has no log of its own.
+    pub(super) fn log_warning(&mut self, warning: &str) {
+        if let Some(log) = &mut self.log {
+            let line = format!("wharfie: {warning}\n");
+            let _ = log.write(Stream::Stderr, line.as_bytes(), wall_time());
+        }
+    }
+
     pub(super) fn finish_log(&mut self) {
         if let Some(log) = &mut self.log {
             let _ = log.finish(wall_time());

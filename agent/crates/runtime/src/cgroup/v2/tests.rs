@@ -222,7 +222,7 @@ fn freezes_thaws_and_kills_the_whole_container() {
     frozen(0);
     cgroup.freeze(FreezerState::Thawed).unwrap();
     assert_eq!(content("cgroup.freeze"), "0");
-    cgroup.kill();
+    cgroup.kill().unwrap();
     assert_eq!(content("cgroup.kill"), "1");
 }
 
@@ -255,11 +255,25 @@ fn freeze_repeats_its_request_after_a_concurrent_thaw() {
 }
 
 #[test]
+fn an_unreadable_file_is_not_an_empty_one() {
+    let mount = mounted("");
+    let cgroup = cgroup(&mount);
+    assert!(cgroup.pids().unwrap().is_empty());
+    assert_eq!(cgroup.oom_kills().unwrap(), 0);
+    for name in ["cgroup.procs", "cgroup.kill", "memory.events"] {
+        fs::create_dir_all(mount.path().join(GROUP).join(name)).unwrap();
+    }
+    assert!(cgroup.pids().is_err());
+    assert!(cgroup.kill().is_err());
+    assert!(cgroup.oom_kills().is_err());
+}
+
+#[test]
 fn reads_statistics() {
     let mount = mounted("");
     let cgroup = cgroup(&mount);
     cgroup.create(&LinuxResources::default()).unwrap();
-    assert_eq!(cgroup.oom_kills(), 0);
+    assert_eq!(cgroup.oom_kills().unwrap(), 0);
     for (file, text) in [
         ("memory.events", "low 0\nhigh 0\nmax 9\noom 2\noom_kill 3\n"),
         (
@@ -278,7 +292,7 @@ fn reads_statistics() {
     ] {
         fs::write(mount.path().join(GROUP).join(file), text).unwrap();
     }
-    assert_eq!(cgroup.oom_kills(), 3);
+    assert_eq!(cgroup.oom_kills().unwrap(), 3);
     let stats = cgroup.stats().unwrap();
     assert_eq!(
         (
