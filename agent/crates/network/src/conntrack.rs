@@ -12,6 +12,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv, send};
 use wharfie_sys::nfnetlink::{attribute, find, nested, open, request, split_message};
 
@@ -143,14 +144,44 @@ fn change_stale(kind: FlowKind, is_stale: impl Fn(&Flow) -> bool, requests: fn(&
             send(socket.as_raw_fd(), &query, MsgFlags::empty())?;
             stale.extend(read_dump(&socket, &is_stale)?);
         }
+        let mut deleted = Ok(());
         for requests in stale.iter().map(requests).filter(|bytes| !bytes.is_empty()) {
             send(socket.as_raw_fd(), &requests, MsgFlags::empty())?;
+            deleted = deleted.and(check_deletion(&socket));
         }
-        Ok(())
+        deleted
     });
     if let Err(error) = changed {
-        tracing::debug!(%error, "cannot delete conntrack entries");
+        tracing::warn!(%error, "cannot delete conntrack entries: their flows keep their old destinations until they are idle");
     }
+}
+
+/// Reads the responses to the requests for one entry. The kernel has handled them by the time `send` returns, and
+/// responds only to those that failed.
+fn check_deletion(socket: &OwnedFd) -> io::Result<()> {
+    let mut buffer = [0; 4096];
+    let mut deleted = Ok(());
+    loop {
+        let length = match recv(socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
+            Ok(0) | Err(Errno::EAGAIN) => return deleted,
+            length => length?,
+        };
+        if let Some(error) = buffer.get(..length).and_then(deletion_error) {
+            deleted = Err(error);
+        }
+    }
+}
+
+/// Returns the error in a response, if it is about a deletion and the entry has not simply expired.
+fn deletion_error(response: &[u8]) -> Option<io::Error> {
+    let (kind, body, _) = split_message(response)?;
+    // The error code is followed by the request.
+    let (request, _, _) = split_message(body.get(4..)?)?;
+    let error = netlink_error(body);
+    let is_failure = i32::from(kind) == libc::NLMSG_ERROR
+        && request == MESSAGE_DELETE
+        && error.kind() != io::ErrorKind::NotFound;
+    is_failure.then_some(error)
 }
 
 /// A conntrack entry from a dump.
@@ -264,6 +295,24 @@ fn endpoint(tuple: &[u8], (four, six): (u16, u16), port: u16) -> Option<SocketAd
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_refused_deletion_is_an_error() {
+        let error = |kind: u16, code: i32| {
+            let body = [&(-code).to_ne_bytes()[..], &request(kind, 0, 0, 0, &[])[..]].concat();
+            let mut response = u32::try_from(16 + body.len())
+                .unwrap()
+                .to_ne_bytes()
+                .to_vec();
+            response.extend(u16::try_from(libc::NLMSG_ERROR).unwrap().to_ne_bytes());
+            response.resize(16, 0);
+            response.extend(body);
+            deletion_error(&response).and_then(|error| error.raw_os_error())
+        };
+        assert_eq!(error(MESSAGE_DELETE, libc::EPERM), Some(libc::EPERM));
+        assert_eq!(error(MESSAGE_DELETE, libc::ENOENT), None);
+        assert_eq!(error(MESSAGE_NEW, libc::EOPNOTSUPP), None);
+    }
 
     /// Adds an entry for a UDP flow that `source` initiated.
     pub(crate) fn insert_udp_flow(source: SocketAddr, target: SocketAddr) {

@@ -162,8 +162,7 @@ impl Writer {
         let released = self.tcp_targets.update(applied);
         if !released.is_empty() {
             let is_stale = move |flow: &Flow| released.contains(&flow.reply_source.ip());
-            // If it fails, the entries expire when the flows are idle.
-            let _ = tasks::spawn_blocking(move || conntrack::delete_flows(is_stale)).await;
+            change_flows(move || conntrack::delete_flows(is_stale)).await;
         }
     }
 
@@ -178,8 +177,7 @@ impl Writer {
                 let is_own_address = own_addresses();
                 conntrack::drain_udp_flows(|flow| moved.is_stale(flow, &is_own_address));
             };
-            // If it fails, the entries expire when the flows are idle.
-            let _ = tasks::spawn_blocking(drain_stale).await;
+            change_flows(drain_stale).await;
         }
         Ok(())
     }
@@ -247,6 +245,13 @@ impl Writer {
         .await;
         self.socket = Some(changed.map_err(|error| NftError::Elements(Arc::new(error)))?);
         Ok(())
+    }
+}
+
+/// Changes conntrack entries on a blocking thread. If that fails, they expire when their flows are idle.
+async fn change_flows(change: impl FnOnce() + Send + 'static) {
+    if let Err(error) = tasks::spawn_blocking(change).await {
+        tracing::warn!(%error, "cannot delete conntrack entries");
     }
 }
 
