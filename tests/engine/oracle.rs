@@ -165,6 +165,7 @@ fn configuration(container: &ContainerSpec, user: ResolvedUser) -> Value {
         devices: Vec::new(),
         host_capabilities: CapabilitySet::from_status(&status).unwrap(),
         host_open_files: 1 << 20,
+        host_core_size: u64::MAX,
         cgroup_path: PathBuf::from("/wharfie").join(new_id().as_str()),
         terminal_size: None,
     });

@@ -367,7 +367,7 @@ fn in_container(fact: &str, theirs: Option<&str>, ours: Option<&str>) -> bool {
         ("limit open files", Some(theirs), Some(ours)) => {
             is_inherited(theirs) && ours.starts_with("1024 ") && intended("container-ulimits")
         }
-        ("limit core file size", Some(theirs), Some("0 0")) => {
+        ("limit core file size", Some(theirs), Some("0 unlimited")) => {
             theirs.ends_with(" unlimited") && intended("container-ulimits")
         }
         ("resolv.conf nameserver", Some(_), Some("127.0.0.11")) => intended("container-resolver"),

@@ -47,8 +47,10 @@ fn is_accepted(case: &Case, difference: &Difference) -> bool {
         ("limit open files", _, Some(ours)) if !case.has("--ulimit nofile") => {
             ours.starts_with("1024 ") && intended("container-ulimits")
         }
-        ("limit core file size", _, Some("0 0")) if !case.has("--ulimit core") => {
-            intended("container-ulimits")
+        ("limit core file size", Some(theirs), Some("0 unlimited"))
+            if !case.has("--ulimit core") =>
+        {
+            theirs.ends_with(" unlimited") && intended("container-ulimits")
         }
         ("resolv.conf nameserver", _, Some("127.0.0.11")) if is_bridged_or_alone => {
             intended("container-resolver")

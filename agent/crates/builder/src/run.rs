@@ -243,6 +243,7 @@ fn configure(
         },
         host_capabilities: CapabilitySet::of_this_process().map_err(container_error)?,
         host_open_files: spec::own_open_files().map_err(container_error)?,
+        host_core_size: spec::own_core_size().map_err(container_error)?,
         cgroup_path,
         terminal_size: None,
     };

@@ -167,6 +167,7 @@ impl LinuxHost {
             cgroup_path: cgroup(&drivers.cgroup_parent, spec.cgroup_parent.as_deref(), id).await,
             host_capabilities: CapabilitySet::of_this_process()?,
             host_open_files: spec::own_open_files()?,
+            host_core_size: spec::own_core_size()?,
             terminal_size: spec.console_size,
         };
         let stop_signal = spec::stop_signal(&defaults, spec)?;

@@ -9,8 +9,8 @@
 //! Performs no I/O: host data (accounts, devices, volumes, namespaces) is part of the input. The
 //! defaults match Docker's wherever images depend on them. `no_new_privileges` is off (`sudo`,
 //! setgid mailers and file capabilities in images need it off), and the capabilities are Docker's
-//! fourteen defaults. Unless `ulimits` says otherwise, core dumps are disabled and the soft limit
-//! on open files is 1024.
+//! fourteen defaults. Unless `ulimits` says otherwise, the soft limit is 0 for core dumps and 1024
+//! for open files.
 
 mod command;
 pub mod confinement;
@@ -35,7 +35,7 @@ pub use defaults::{effective_healthcheck, effective_user, parse_signal, stop_gra
 pub(super) use mounts::{BINDABLE_PROC_FILES, LINK};
 pub use remap::remap_users;
 pub(crate) use resources::kernel_dependent_resources;
-pub use resources::{changeable_limits, own_open_files};
+pub use resources::{changeable_limits, own_core_size, own_open_files};
 
 /// The image's settings for its containers.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -78,6 +78,8 @@ pub struct SpecInput<'a> {
     pub host_capabilities: CapabilitySet,
     /// The agent's own hard limit on open files, which caps the container default.
     pub host_open_files: u64,
+    /// The agent's own hard limit on the size of core dumps, which is the container default.
+    pub host_core_size: u64,
     /// The cgroup path, relative to the root of each hierarchy, e.g. `/wharfie/0123…`.
     pub cgroup_path: PathBuf,
     /// The rows and columns of the client's terminal, if known.
@@ -309,7 +311,7 @@ fn process(input: &SpecInput<'_>, capabilities: CapabilitySet) -> Result<Process
         env: command::environment(input)?,
         cwd: command::working_dir(input)?,
         capabilities: confinement::process_capabilities(&input.user, capabilities),
-        rlimits: resources::limits(container, input.host_open_files)?,
+        rlimits: resources::limits(container, input.host_open_files, input.host_core_size)?,
         no_new_privileges: security.no_new_privileges.unwrap_or(false),
         apparmor_profile: apparmor,
         selinux_label: None,

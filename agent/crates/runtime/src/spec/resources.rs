@@ -21,19 +21,24 @@ const MIN_CPU_QUOTA_MICROS: u64 = 1000;
 /// The hard limit that systemd sets for services. A higher limit slows down programs that close all
 /// possible descriptors.
 const MAX_DEFAULT_OPEN_FILES: i64 = 524_288;
+/// `RLIM_INFINITY` in a [`Ulimit`].
+const UNLIMITED: i64 = -1;
 
 /// Returns each process's rlimits: the user's settings, with defaults for `core` and `nofile`.
 pub(super) fn limits(
     container: &ContainerSpec,
     host_open_files: u64,
+    host_core_size: u64,
 ) -> Result<Vec<PosixRlimit>, SpecError> {
     let hard = i64::try_from(host_open_files).map_or(MAX_DEFAULT_OPEN_FILES, |host| {
         host.min(MAX_DEFAULT_OPEN_FILES)
     });
     let mut limits = container.ulimits.clone();
-    limits
-        .entry("core".to_owned())
-        .or_insert(Ulimit { soft: 0, hard: 0 });
+    // A program may enable core dumps for itself, as with `ulimit -c unlimited`.
+    limits.entry("core".to_owned()).or_insert(Ulimit {
+        soft: 0,
+        hard: i64::try_from(host_core_size).unwrap_or(UNLIMITED),
+    });
     limits.entry("nofile".to_owned()).or_insert(Ulimit {
         soft: hard.min(1024),
         hard,
@@ -202,6 +207,16 @@ fn memory(container: &ContainerSpec) -> Result<LinuxMemory, SpecError> {
 /// The error of getrlimit(2).
 pub fn own_open_files() -> nix::Result<u64> {
     let (_, hard) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE)?;
+    Ok(hard)
+}
+
+/// The hard limit on the size of core dumps that this process has, which is the most that a container can get.
+///
+/// # Errors
+///
+/// The error of getrlimit(2).
+pub fn own_core_size() -> nix::Result<u64> {
+    let (_, hard) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_CORE)?;
     Ok(hard)
 }
 

@@ -20,6 +20,7 @@ struct TestInput {
     user: ResolvedUser,
     hostname: String,
     host_open_files: u64,
+    host_core_size: u64,
 }
 
 fn build_with(change: impl FnOnce(&mut TestInput)) -> Result<BuiltSpec, SpecError> {
@@ -37,6 +38,7 @@ fn build_with(change: impl FnOnce(&mut TestInput)) -> Result<BuiltSpec, SpecErro
         },
         hostname: "box".to_owned(),
         host_open_files: 1 << 20,
+        host_core_size: u64::MAX,
     };
     change(&mut input);
     build(&SpecInput {
@@ -62,6 +64,7 @@ fn build_with(change: impl FnOnce(&mut TestInput)) -> Result<BuiltSpec, SpecErro
             .collect(),
         host_capabilities: CapabilitySet::ALL,
         host_open_files: input.host_open_files,
+        host_core_size: input.host_core_size,
         cgroup_path: PathBuf::from("/wharfie/box"),
         terminal_size: Some((24, 80)),
     })
@@ -188,8 +191,13 @@ fn a_container_with_defaults_is_configured_as_in_docker() {
     "#);
     assert_snapshot!(show("/linux/resources/pids", |_| {}), @"limit: -1");
     assert_snapshot!(show("/process/rlimits", |_| {}), @r#"
-    {"hard":0,"soft":0,"type":"RLIMIT_CORE"}
+    {"hard":18446744073709551615,"soft":0,"type":"RLIMIT_CORE"}
     {"hard":524288,"soft":1024,"type":"RLIMIT_NOFILE"}
+    "#);
+    assert_snapshot!(show("/process/rlimits/0", |input| input.host_core_size = 4096), @r#"
+    hard: 4096
+    soft: 0
+    type: RLIMIT_CORE
     "#);
     assert_snapshot!(show("/process/rlimits/1", |input| input.host_open_files = 512), @r#"
     hard: 512
@@ -783,6 +791,7 @@ fn runc_runs_the_configuration() {
         devices: Vec::new(),
         host_capabilities,
         host_open_files: 4096,
+        host_core_size: u64::MAX,
         cgroup_path: PathBuf::from("/").join(&id),
         terminal_size: None,
     })
