@@ -352,7 +352,7 @@ impl Host for LinuxHost {
             }
             Op::RemoveNetwork(id) => self.remove_network(id).await?,
             Op::EnsureVolume(spec) => {
-                drivers.volumes.ensure(spec, drivers.clock.now()).await?;
+                drivers.volumes.ensure(spec, drivers.clock.date()).await?;
             }
             Op::RemoveVolume(name) => {
                 if let Some(user) = self.borrower(name).await? {

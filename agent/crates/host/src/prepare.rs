@@ -116,7 +116,7 @@ impl LinuxHost {
         let Some(replaced) = &run.task.replaces else {
             return Ok(false);
         };
-        let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.now());
+        let (volumes, now) = (&self.drivers.volumes, self.drivers.clock.date());
         Ok(volumes
             .take_over(&run.task.container, replaced, now)
             .await?)
@@ -334,7 +334,7 @@ impl LinuxHost {
             .iter()
             .find(|spec| spec.name == name && !spec.external)
         {
-            volumes.ensure(spec, self.drivers.clock.now()).await?;
+            volumes.ensure(spec, self.drivers.clock.date()).await?;
         }
         self.attach(name, subpath, fill, target).await
     }
@@ -349,7 +349,7 @@ impl LinuxHost {
         for container in std::iter::once(id).chain(replaces) {
             self.restore_anonymous_volume(container, target).await?;
         }
-        let now = self.drivers.clock.now();
+        let now = self.drivers.clock.date();
         let name = self
             .drivers
             .volumes

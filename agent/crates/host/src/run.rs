@@ -22,7 +22,6 @@ use wharfie_runtime::health::{HealthMonitor, HealthRecord};
 use wharfie_runtime::spec;
 use wharfie_runtime::spec::ImageDefaults;
 use wharfie_runtime::{ContainerError, Phase};
-use wharfie_sys::clock::wall_time;
 
 use super::prepare::{etc_files, hostname};
 use super::{LinuxHost, RunningContainer, has_namespaces};
@@ -320,7 +319,9 @@ impl LinuxHost {
         last: Option<HealthRecord>,
     ) -> Option<Health> {
         let watched = spec::effective_healthcheck(defaults, &run.task.spec).map(|check| {
-            let started_at = on_node_clock(started_at, wall_time(), self.drivers.clock.now());
+            let clock = self.drivers.clock;
+            // The start is in the future if the system clock has been set back since.
+            let started_at = clock.time_of(started_at).min(clock.now());
             let monitor = HealthMonitor::new(check, started_at);
             match last {
                 Some(last) => self.watch_health(run, monitor.resume(&last.health), last.probes),
@@ -380,13 +381,6 @@ impl LinuxHost {
         let image = observed.and_then(|observed| observed.image);
         Ok(image.and_then(|image| self.drivers.images.resolve(&image.id).ok()))
     }
-}
-
-/// Converts a past wall-clock time, such as a shim records, to the node's clock. The two differ if the
-/// system clock was set after the node started.
-fn on_node_clock(at: Timestamp, wall_now: Timestamp, node_now: Timestamp) -> Timestamp {
-    let age = wall_now.since(at);
-    Timestamp::EPOCH.plus(node_now.since(Timestamp::EPOCH).saturating_sub(age))
 }
 
 /// Returns the inode numbers of the namespaces that containers can share. The result is empty for
@@ -487,18 +481,4 @@ fn start_error(error: &ContainerError) -> OpError {
 fn ports_of(task: &AssignedTask) -> (Vec<PublishedPort>, Vec<PublishedPort>) {
     let ports = task.spec.ports.iter().cloned();
     ports.partition(|port| task.uses_ingress && port.is_ingress())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_start_keeps_its_age_when_the_system_clock_was_set() {
-        let at = |seconds: u64| Timestamp::from_nanos(seconds * 1_000_000_000);
-        assert_eq!(on_node_clock(at(9000), at(9002), at(500)), at(498));
-        assert_eq!(on_node_clock(at(100), at(102), at(500)), at(498));
-        // The clock was set back after the start.
-        assert_eq!(on_node_clock(at(9000), at(500), at(500)), at(500));
-    }
 }

@@ -176,7 +176,7 @@ impl LinuxHost {
         let assignment = self.announced_tx.borrow().clone();
         let mut named = assignment.volumes.iter();
         if !named.any(|volume| volume.spec.name == name) {
-            let now = self.drivers.clock.now();
+            let now = self.drivers.clock.date();
             volumes.make_anonymous(&name, id, target, now).await?;
         }
         Ok(())

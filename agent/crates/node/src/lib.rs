@@ -40,6 +40,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod assignment_store;
+mod backoff_ends;
 pub mod host;
 mod host_shutdown;
 mod offline_restart;
@@ -279,7 +280,7 @@ impl<H: Host> NodeLoop<H> {
         if source == AssignmentSource::Manager && self.offline_restarter.drop_counted(&assignment) {
             self.store_offline_restarts();
         }
-        let wanted = Wanted::new(assignment, source);
+        let wanted = Wanted::new(assignment, source).timed_by(self.clock, self.wanted.as_ref());
         if let Some(before) = &self.wanted {
             // A step that fails with the old definition may succeed with the new one, so retry it
             // immediately.
@@ -365,7 +366,7 @@ impl<H: Host> NodeLoop<H> {
     }
 
     /// Restarts exited containers while no manager can. Returns when to check again.
-    fn restart_offline(&mut self, now: Timestamp) -> Option<Timestamp> {
+    fn restart_offline(&mut self) -> Option<Timestamp> {
         let wanted = self
             .wanted
             .as_ref()
@@ -383,7 +384,7 @@ impl<H: Host> NodeLoop<H> {
             let Some(status) = task_status::ended(task, container) else {
                 continue;
             };
-            match self.offline_restarter.decide(task, &status, now) {
+            match self.offline_restarter.decide(task, &status, self.clock) {
                 RestartDecision::Leave => {}
                 RestartDecision::WaitUntil(at) => wake_at = earlier(wake_at, at),
                 RestartDecision::Restart(tally) => {
@@ -408,7 +409,7 @@ impl<H: Host> NodeLoop<H> {
     /// Starts every planned step that can start now. Returns when to plan again.
     fn reconcile(&mut self) -> Option<Timestamp> {
         let now = self.clock.now();
-        let mut wake_at = self.restart_offline(now);
+        let mut wake_at = self.restart_offline();
         self.begin_draining();
         let wanted = self.wanted.as_ref()?;
         let plan = plan(wanted, &self.observed, now);

@@ -13,12 +13,14 @@ use std::collections::BTreeSet;
 
 use wharfie_model::assignment::{AssignedTask, Assignment};
 use wharfie_model::id::TaskId;
-use wharfie_model::restart::{self, NextRun};
+use wharfie_model::restart;
 use wharfie_model::task::{DesiredState, TaskState, TaskStatus};
 use wharfie_model::task_report::{OfflineRestart, RestartCount};
 use wharfie_model::time::Timestamp;
+use wharfie_sys::clock::Clock;
 
 use crate::assignment_store::OfflineRestarts;
+use crate::backoff_ends::BackoffEnds;
 
 /// Decides on restarts, and tracks the restarts that no manager has counted yet.
 #[derive(Debug, Default)]
@@ -26,6 +28,7 @@ pub(super) struct OfflineRestarter {
     restarts: OfflineRestarts,
     /// Tasks whose restarts were reported in this session.
     reported: BTreeSet<TaskId>,
+    backoff_ends: BackoffEnds,
 }
 
 /// The restart policy's decision when a task exits.
@@ -43,6 +46,7 @@ impl OfflineRestarter {
         Self {
             restarts,
             reported: BTreeSet::new(),
+            backoff_ends: BackoffEnds::default(),
         }
     }
 
@@ -51,10 +55,10 @@ impl OfflineRestarter {
     }
 
     pub(super) fn decide(
-        &self,
+        &mut self,
         task: &AssignedTask,
         status: &TaskStatus,
-        now: Timestamp,
+        clock: Clock,
     ) -> RestartDecision {
         let has_ended = matches!(
             status.state,
@@ -64,18 +68,17 @@ impl OfflineRestarter {
             return RestartDecision::Leave;
         }
         let before = self.tally(task);
-        match restart::decide(&task.restart, status, before) {
-            None => RestartDecision::Leave,
-            Some(NextRun { start_after, .. })
-                if restart::is_backing_off(&task.restart, start_after, now) =>
-            {
-                RestartDecision::WaitUntil(start_after)
-            }
-            Some(NextRun { failures, .. }) => RestartDecision::Restart(RestartCount {
-                restarts: before.restarts + 1,
-                failures,
-            }),
+        let Some(next) = restart::decide(&task.restart, status, before) else {
+            return RestartDecision::Leave;
+        };
+        let start_after = self.backoff_ends.record(&task.id, next.start_after, clock);
+        if restart::is_backing_off(&task.restart, start_after, clock.now()) {
+            return RestartDecision::WaitUntil(start_after);
         }
+        RestartDecision::Restart(RestartCount {
+            restarts: before.restarts + 1,
+            failures: next.failures,
+        })
     }
 
     pub(super) fn record(&mut self, task: &TaskId, tally: RestartCount) {
@@ -107,6 +110,7 @@ impl OfflineRestarter {
     /// Drops restarts that the leader has counted, and tasks that are no longer assigned. Returns
     /// whether anything was dropped.
     pub(super) fn drop_counted(&mut self, assignment: &Assignment) -> bool {
+        self.backoff_ends.retain_assigned(assignment);
         let before = self.restarts.len();
         self.restarts.retain(|id, tally| {
             let task = assignment.tasks.iter().find(|task| task.id == *id);

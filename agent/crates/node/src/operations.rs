@@ -344,13 +344,13 @@ impl<H: Host> NodeLoop<H> {
     /// the leader as failed, and the leader decides whether to retry. The node retries all other
     /// operations itself.
     fn fail(&mut self, object: &ObjectRef, op: Op, error: OpError) {
-        let now = self.clock.now();
+        let date = self.clock.date();
         match op {
             Op::Prepare(run) => {
                 info!(container = %run.task.name, %error, "cannot prepare container");
                 let phase = ContainerPhase::Rejected {
                     reason: error.reason,
-                    at: now,
+                    at: date,
                 };
                 let current = HostContainer::new(Some(run.task.id.clone()), phase);
                 self.observed
@@ -360,7 +360,7 @@ impl<H: Host> NodeLoop<H> {
             Op::Start(run) => {
                 info!(container = %run.task.name, %error, "cannot start container");
                 if let Some(current) = self.observed.containers.get_mut(&run.task.container) {
-                    current.phase = failed_start(error.exit_code, error.reason, now);
+                    current.phase = failed_start(error.exit_code, error.reason, date);
                 }
             }
             Op::PostStart(run) => {
@@ -369,7 +369,7 @@ impl<H: Host> NodeLoop<H> {
             }
             Op::Drain { container, .. } => self.end_draining(&container),
             Op::PreStop { run, .. } => self.set_hooks(&run, Hooks::BeforeStop),
-            op => self.back_off(object, &op, error, now),
+            op => self.back_off(object, &op, error, self.clock.now()),
         }
     }
 
@@ -399,7 +399,7 @@ impl<H: Host> NodeLoop<H> {
         if let Op::EnsureNetwork(network) = op
             && backoff.failures >= NETWORK_ATTEMPTS
         {
-            self.fail_starts_on(network, &error.reason, now);
+            self.fail_starts_on(network, &error.reason, self.clock.date());
         }
         self.operation_error_tx.send_modify(|errors| {
             errors.insert(object.clone(), error.reason);
@@ -408,7 +408,7 @@ impl<H: Host> NodeLoop<H> {
 
     /// Fails the standalone containers that are waiting for a network. Service containers keep
     /// waiting, and their clients show the error as progress.
-    fn fail_starts_on(&mut self, network: &AssignedNetwork, error: &str, now: Timestamp) {
+    fn fail_starts_on(&mut self, network: &AssignedNetwork, error: &str, date: Timestamp) {
         let Some(wanted) = &self.wanted else { return };
         if matches!(self.observed.networks.get(&network.id), Some(Some(_))) {
             return;
@@ -421,7 +421,7 @@ impl<H: Host> NodeLoop<H> {
                 && !self.in_flight.contains_key(&object)
             {
                 let reason = format!("cannot create network {}: {error}", network.name);
-                current.phase = failed_start(None, reason, now);
+                current.phase = failed_start(None, reason, date);
             }
         }
     }
@@ -436,12 +436,12 @@ impl<H: Host> NodeLoop<H> {
 
 /// Returns the phase of a container whose program was not started. 125 is Docker's exit code for an
 /// engine error.
-fn failed_start(exit_code: Option<i32>, reason: String, now: Timestamp) -> ContainerPhase {
+fn failed_start(exit_code: Option<i32>, reason: String, date: Timestamp) -> ContainerPhase {
     ContainerPhase::Ended(Exit {
         code: exit_code.unwrap_or(125),
         oom_killed: false,
         started_at: None,
-        finished_at: now,
+        finished_at: date,
         error: Some(reason),
     })
 }

@@ -31,7 +31,9 @@ use wharfie_model::run::FormerContainer;
 use wharfie_model::task::{DesiredState, StopRequest};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
+use wharfie_sys::clock::Clock;
 
+use crate::backoff_ends::BackoffEnds;
 use crate::host::{
     AnonymousVolumes, ContainerPhase, Draining, Hooks, HostContainer, Observed, Op, Run, StopStage,
 };
@@ -100,6 +102,7 @@ pub struct Wanted {
     secrets: BTreeMap<String, Arc<[u8]>>,
     configs: BTreeMap<String, Arc<[u8]>>,
     tasks: BTreeMap<ContainerId, usize>,
+    backoff_ends: BackoffEnds,
 }
 
 impl Wanted {
@@ -117,9 +120,17 @@ impl Wanted {
             tasks: (assignment.tasks.iter().enumerate())
                 .map(|(index, task)| (task.container.clone(), index))
                 .collect(),
+            backoff_ends: BackoffEnds::default(),
             assignment,
             source,
         }
+    }
+
+    /// Converts the ends of restart back-offs to the clock that plans are made with.
+    pub(super) fn timed_by(mut self, clock: Clock, before: Option<&Self>) -> Self {
+        let before = before.map(|before| &before.backoff_ends);
+        self.backoff_ends = BackoffEnds::of(&self.assignment, before, clock);
+        self
     }
 
     /// Returns a copy with all containers stopped. No manager has confirmed it, so nothing is
@@ -338,7 +349,7 @@ impl Planner<'_> {
             (ContainerPhase::Rejected { .. }, _)
                 if !is_of_this_task && self.is_backing_off(task) =>
             {
-                self.wake(task.start_after);
+                self.wake(self.start_after(task));
             }
             (
                 ContainerPhase::Prepared
@@ -408,13 +419,17 @@ impl Planner<'_> {
             && assigned.any(|assigned| assigned.must_exist && assigned.spec.name == volume)
     }
 
+    fn start_after(&self, task: &AssignedTask) -> Timestamp {
+        self.wanted.backoff_ends.start_after(task)
+    }
+
     fn is_backing_off(&self, task: &AssignedTask) -> bool {
-        restart::is_backing_off(&task.restart, task.start_after, self.now)
+        restart::is_backing_off(&task.restart, self.start_after(task), self.now)
     }
 
     fn start(&mut self, task: &Arc<AssignedTask>) {
         if self.is_backing_off(task) {
-            return self.wake(task.start_after);
+            return self.wake(self.start_after(task));
         }
         if waits_for(task, self.observed).is_none() {
             self.step(Op::Start(Arc::new(self.wanted.run(task))), "it is prepared");

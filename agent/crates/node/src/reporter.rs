@@ -39,7 +39,7 @@ impl<H: Host> NodeLoop<H> {
         else {
             return;
         };
-        let now = self.clock.now();
+        let now = self.clock.date();
         self.status_tx.send_if_modified(|published| {
             let statuses: BTreeMap<TaskId, TaskStatus> = wanted
                 .assignment
@@ -166,7 +166,7 @@ impl<H: Host> NodeLoop<H> {
         let Some(wanted) = &self.wanted else {
             return Report::default();
         };
-        let now = self.clock.now();
+        let now = self.clock.date();
         let mut report = Report::default();
         let mut reported = BTreeMap::new();
         for task in &wanted.assignment.tasks {

@@ -12,7 +12,7 @@ use wharfie_model::service::{RestartCondition, RestartPolicy};
 use wharfie_model::task::{DRAIN_TIMEOUT, DesiredState, StopRequest, TaskState};
 use wharfie_model::task_report::{Report, RestartCount};
 use wharfie_model::time::Timestamp;
-use wharfie_sys::clock::Clock;
+use wharfie_sys::clock::{Clock, wall_time};
 
 use super::{ManagerLink, NodeChannels, SessionReport, run};
 use crate::assignment_store::{LastKnown, OfflineRestarts};
@@ -45,6 +45,19 @@ impl Bench {
 
     /// Creates a node to which no manager has responded yet.
     fn disconnected(observed: Observed, last_known: LastKnown) -> Self {
+        Self::with_clock(observed, last_known, Clock::start())
+    }
+
+    /// Creates a node whose system clock was set by this many seconds after its start.
+    fn after_clock_step(seconds: i64) -> Self {
+        let former = (wall_time().as_nanos()).saturating_add_signed(-seconds * 1_000_000_000);
+        let clock = Clock::stepped_from(Timestamp::from_nanos(former));
+        let bench = Self::with_clock(Observed::default(), LastKnown::default(), clock);
+        bench.connect(1);
+        bench
+    }
+
+    fn with_clock(observed: Observed, last_known: LastKnown, clock: Clock) -> Self {
         let (host, host_event_rx) = SimulatedHost::new(observed);
         let host = Arc::new(host);
         let (assignment_tx, assignment_rx) = watch::channel(Arc::default());
@@ -64,7 +77,6 @@ impl Bench {
             host_shutdown: Default::default(),
             shutdown: CancellationToken::new(),
         };
-        let clock = Clock::start();
         tokio::spawn(run(host.clone(), clock, last_known, channels));
         Self {
             host,
@@ -107,7 +119,7 @@ impl Bench {
     }
 
     async fn crash_container(&self) {
-        self.host.crash("web", "web:1", self.clock.now()).await;
+        self.host.crash("web", "web:1", self.clock.date()).await;
     }
 
     fn wants(&mut self, desired: DesiredState, image: &str) {
@@ -473,6 +485,46 @@ async fn a_restart_waits_for_its_back_off_and_leaves_the_decision_to_a_manager_t
     let report = bench.next_report().await;
     assert_eq!(report.offline_restarts, []);
     assert_eq!(report.tasks[0].1.state, TaskState::Failed);
+}
+
+/// Returns an assignment of a task whose back-off has this much time left.
+fn backing_off(left: Duration) -> Assignment {
+    let task = AssignedTask {
+        restart: RestartPolicy {
+            delay: Duration::from_secs(3600),
+            ..always()
+        },
+        start_after: wall_time().plus(left),
+        ..shorthand::task("web:1", DesiredState::Running)
+    };
+    assignment(1, task)
+}
+
+#[tokio::test]
+async fn setting_the_clock_forward_does_not_delay_a_restart() {
+    let bench = Bench::after_clock_step(1800);
+    bench.assigns(backing_off(Duration::from_millis(10)));
+    bench.executes("Container(web) start a container", 1).await;
+}
+
+#[tokio::test]
+async fn setting_the_clock_forward_does_not_delay_a_restart_without_managers() {
+    let mut bench = Bench::after_clock_step(50);
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "nginx");
+    bench.reports(TaskState::Running).await;
+    bench.lose_managers();
+    bench.crash_container().await;
+    bench.executes("Container(web) start a container", 2).await;
+}
+
+#[tokio::test]
+async fn setting_the_clock_back_does_not_hasten_a_restart() {
+    let mut bench = Bench::after_clock_step(-7200);
+    bench.assigns(backing_off(Duration::from_secs(1800)));
+    bench.reports(TaskState::Ready).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(web) start a container", 0).await;
 }
 
 #[tokio::test]

@@ -19,18 +19,33 @@ pub fn wall_time() -> Timestamp {
 pub struct Clock {
     origin: Timestamp,
     started: Instant,
+    /// Whether the date comes from this clock too, instead of from the system.
+    is_simulated: bool,
 }
 
 impl Clock {
     pub fn start() -> Self {
-        Self::start_at(wall_time())
+        Self {
+            is_simulated: false,
+            ..Self::start_at(wall_time())
+        }
     }
 
-    /// Starts a clock that currently reads `origin`.
+    /// Starts a simulated clock that currently reads `origin`, and never reads the system clock.
     pub fn start_at(origin: Timestamp) -> Self {
         Self {
             origin,
             started: Instant::now(),
+            is_simulated: true,
+        }
+    }
+
+    /// Starts a clock as if the system clock had just been set from `former` to the current date.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn stepped_from(former: Timestamp) -> Self {
+        Self {
+            origin: former,
+            ..Self::start()
         }
     }
 
@@ -38,10 +53,31 @@ impl Clock {
         self.origin.plus(self.started.elapsed())
     }
 
+    /// Returns the wall-clock time, for dates that are shown, stored or sent to other nodes. It
+    /// differs from [`Self::now`] once the system clock has been set.
+    pub fn date(&self) -> Timestamp {
+        if self.is_simulated {
+            self.now()
+        } else {
+            wall_time()
+        }
+    }
+
+    /// Converts a wall-clock time, such as a shim or a manager records, to this clock.
+    pub fn time_of(&self, date: Timestamp) -> Timestamp {
+        shift(date, self.date(), self.now())
+    }
+
     /// Converts a point in time for tokio's timers.
     pub fn instant(&self, at: Timestamp) -> Instant {
         self.started + at.since(self.origin)
     }
+}
+
+/// Returns the time that is as far from `to` as `at` is from `from`.
+fn shift(at: Timestamp, from: Timestamp, to: Timestamp) -> Timestamp {
+    let ahead = to.plus(at.since(from)).since(Timestamp::EPOCH);
+    Timestamp::EPOCH.plus(ahead.saturating_sub(from.since(at)))
 }
 
 /// A clock that follows wall-clock time, but holds still during a small backward step such as time
@@ -72,6 +108,15 @@ impl AdvancingClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_date_keeps_its_distance_from_now_when_the_system_clock_was_set() {
+        let at = |seconds: u64| Timestamp::EPOCH.plus(Duration::from_secs(seconds));
+        assert_eq!(shift(at(9000), at(9002), at(500)), at(498));
+        assert_eq!(shift(at(100), at(102), at(500)), at(498));
+        assert_eq!(shift(at(9005), at(9002), at(500)), at(503));
+        assert_eq!(shift(at(0), at(9002), at(500)), at(0));
+    }
 
     #[test]
     fn a_corrected_date_is_followed_and_a_small_step_back_is_not() {
