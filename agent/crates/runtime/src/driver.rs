@@ -483,7 +483,13 @@ impl Containers {
 
     pub async fn stats(&self, id: &ContainerId) -> Result<Stats, ContainerError> {
         let cgroup = self.running_cgroup(id)?;
-        blocking(move || Ok(cgroup.stats()?)).await
+        // The shim outlives the program while it cleans up and records the exit.
+        if let Some(state) = self.state(id)?
+            && state.process.open()?.is_some()
+        {
+            return blocking(move || Ok(cgroup.stats()?)).await;
+        }
+        Err(ContainerError::NotRunning { id: id.clone() })
     }
 
     /// Returns a reader for a running container's counters, which is cheaper than [`Self::stats`]

@@ -1,6 +1,7 @@
 //! Waits until the status of a stack reaches the goal of a command, and shows the progress.
 
 mod baseline;
+mod exits;
 pub(crate) mod overtaken;
 mod paused;
 mod versions;

@@ -10,12 +10,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use scheduler::status::{ServiceStatus, StackStatus};
+use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
 use wharfie_client::Client;
 use wharfie_model::task::TaskState;
 
 use super::baseline::has_long_restart_delay;
-use super::{Convergence, Goal, converge, reached, refuse_paused, status};
+use super::{Convergence, Goal, converge, exits, reached, refuse_paused};
 use crate::error::CliError;
 use crate::progress::{Progress, StatusDiff};
 
@@ -81,16 +81,21 @@ impl Wait<'_> {
             if !self.confirms || convergence != Convergence::Reached {
                 return Ok((convergence, first));
             }
-            if !has_new_unchecked_containers(self.scope, self.before, &first) {
+            let mut unchecked = new_unchecked_containers(self.scope, self.before, &first);
+            if unchecked.is_empty() {
                 return Ok((convergence, first));
             }
             tokio::time::sleep(CONFIRMATION_DELAY).await;
-            let later = status(client, stack).await?;
+            unchecked
+                .retain(|container| container.state == TaskState::Running && !container.one_off);
+            let exited = exits::exited(client, &unchecked).await?;
+            let later = exits::status_after(client, stack, &exited).await?;
             let confirmed = reached(&later, self.scope, Goal::Healthy);
             if matches!(confirmed, Convergence::Failed(_)) {
                 return Ok((confirmed, later));
             }
-            if !has_restarted(self.scope, &first, &later) {
+            let is_undecided = !exited.is_empty() && confirmed == Convergence::Pending;
+            if !is_undecided && !has_restarted(self.scope, &first, &later) {
                 return Ok((convergence, first));
             }
         }
@@ -121,12 +126,12 @@ fn has_restarted(scope: &[String], earlier: &StackStatus, later: &StackStatus) -
         })
 }
 
-/// Returns whether any container without a health check was started or restarted.
-fn has_new_unchecked_containers(
+/// Returns the containers without a health check that were started or restarted.
+fn new_unchecked_containers<'a>(
     scope: &[String],
     before: &StackStatus,
-    status: &StackStatus,
-) -> bool {
+    status: &'a StackStatus,
+) -> Vec<&'a ContainerStatus> {
     let before = before.services.iter();
     let known: BTreeSet<_> = before
         .flat_map(|service| &service.containers)
@@ -140,7 +145,8 @@ fn has_new_unchecked_containers(
         .iter()
         .filter(|service| !service.has_healthcheck && is_in(scope, service))
         .flat_map(|service| &service.containers)
-        .any(|container| !known.contains(&container.task))
+        .filter(|container| !known.contains(&container.task))
+        .collect()
 }
 
 #[cfg(test)]
@@ -153,7 +159,7 @@ mod tests {
         let running = parse_stack("web:running");
         let mut restarted = running.clone();
         restarted.services[0].containers[0].restarted_after = Some("exit code 1".to_owned());
-        let looks_again = |before| has_new_unchecked_containers(&[], before, &running);
+        let looks_again = |before| !new_unchecked_containers(&[], before, &running).is_empty();
         let in_backoff = parse_stack("web:assigned");
         assert!(looks_again(&in_backoff));
         assert!(looks_again(&restarted));
