@@ -491,3 +491,15 @@ fn signals_reach_the_program() {
     }
     leaves_only_the_default_network(&host);
 }
+
+/// Source: `docker exec --user` with dockerd 20.10.24.
+#[test]
+fn an_exec_as_another_user_keeps_the_added_groups() {
+    let host = Host::new();
+    let run = "run -d --name box --group-add 77 --group-add 78 busybox:1.35 sleep 1000";
+    container(&host, run).succeeds();
+    let groups = container(&host, "exec --user 1000:50 box id -G").succeeds();
+    assert_eq!(groups.stdout.trim(), "50 77 78");
+    container(&host, "rm -f box").succeeds();
+    leaves_only_the_default_network(&host);
+}

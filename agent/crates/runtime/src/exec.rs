@@ -125,7 +125,7 @@ impl RunningContainer<'_> {
                 passwd: read_account_file(root, Path::new("/etc/passwd")),
                 group: read_account_file(root, Path::new("/etc/group")),
             };
-            let user = user::resolve(name, &[], &files)
+            let user = user::resolve(name, &self.program.group_add, &files)
                 .map_err(|error| RuntimeError::new("use user", name, error.to_string()))?;
             if !self.program.has_own_home {
                 set(&mut env, &format!("HOME={}", user.home));
@@ -139,6 +139,7 @@ impl RunningContainer<'_> {
         Ok(Program {
             has_own_home: self.program.has_own_home,
             has_default_term: self.program.has_default_term,
+            group_add: self.program.group_add.clone(),
             args: request.args.clone(),
             env,
             cwd: request

@@ -64,6 +64,9 @@ pub(super) const OWN_HOME_ANNOTATION: &str = "wharfie.own-home";
 /// exec.
 pub(super) const DEFAULT_TERM_ANNOTATION: &str = "wharfie.default-term";
 
+/// The container's `group_add`, separated by colons. The groups apply to every user, including in an exec.
+pub(super) const GROUP_ADD_ANNOTATION: &str = "wharfie.group-add";
+
 /// The size of a terminal in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsoleSize {

@@ -27,6 +27,8 @@ pub(super) struct Program {
     pub(super) has_own_home: bool,
     /// Whether `TERM` is set only because the container has a terminal.
     pub(super) has_default_term: bool,
+    /// The names or IDs of the groups that every user has.
+    pub(super) group_add: Vec<String>,
 }
 
 impl Program {

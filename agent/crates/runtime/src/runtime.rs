@@ -29,7 +29,9 @@ use wharfie_sys::namespace::in_user_namespace;
 use super::cgroup::{Cgroup, CgroupEntry};
 use super::confine::Confinement;
 use super::kernel::{self, Forked, MountChange};
-use super::oci::{DEFAULT_TERM_ANNOTATION, LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec};
+use super::oci::{
+    DEFAULT_TERM_ANNOTATION, GROUP_ADD_ANNOTATION, LinuxNamespaceType, OWN_HOME_ANNOTATION, Spec,
+};
 use super::overlay::Overlay;
 use super::program::Program;
 use super::protocol::{self, SetupProgress};
@@ -81,7 +83,11 @@ struct Namespaces {
 /// Reads the program from an OCI configuration.
 pub(super) fn program_from(spec: &Spec) -> Program {
     let process = &spec.process;
+    let groups = spec.annotations.get(GROUP_ADD_ANNOTATION).into_iter();
     Program {
+        group_add: (groups.flat_map(|groups| groups.split(':')))
+            .map(str::to_owned)
+            .collect(),
         has_own_home: spec.annotations.contains_key(OWN_HOME_ANNOTATION),
         has_default_term: spec.annotations.contains_key(DEFAULT_TERM_ANNOTATION),
         args: process.args.clone(),

@@ -254,6 +254,10 @@ pub fn build(input: &SpecInput<'_>) -> Result<BuiltSpec, SpecError> {
         let name = super::oci::DEFAULT_TERM_ANNOTATION;
         annotations.insert(name.to_owned(), "true".to_owned());
     }
+    if !input.container.group_add.is_empty() {
+        let name = super::oci::GROUP_ADD_ANNOTATION;
+        annotations.insert(name.to_owned(), input.container.group_add.join(":"));
+    }
     let spec = Spec {
         version: "1.0.2".to_owned(),
         root: Root {
