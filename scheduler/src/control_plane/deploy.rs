@@ -875,7 +875,10 @@ fn orphans(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) -> Vec
         services::remove(draft, &service, stop_request(options));
     }
     if options.orphans == Orphans::Keep {
-        let names = orphans.iter().map(|service| service.spec.name.clone());
+        let state = draft.state();
+        let names = (orphans.iter())
+            .filter(|it| it.is_scheduled() || state.service_tasks(&it.id).next().is_some())
+            .map(|service| service.spec.name.clone());
         let names: BTreeSet<String> = names.collect();
         return names.into_iter().collect();
     }

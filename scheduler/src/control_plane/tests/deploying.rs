@@ -310,6 +310,17 @@ fn deploys_named_services_with_their_dependencies() {
 }
 
 #[test]
+fn does_not_report_an_orphan_without_containers() {
+    let mut world = World::new();
+    world.up("web v1\nold v1 x0").unwrap();
+    world.settle();
+    let Reply::Deployed { orphans, .. } = world.up("web v1").unwrap() else {
+        panic!("not deployed");
+    };
+    assert!(orphans.is_empty(), "{orphans:?}");
+}
+
+#[test]
 fn reports_or_removes_orphans() {
     let mut world = World::new();
     world.up("web v1\nold v1").unwrap();
