@@ -210,7 +210,9 @@ fn words(random: &mut Random, command: &Command, services: &[&'static str]) -> V
         Operands::ServiceAnd(rest) => {
             // The job has exited, so only `run` has a use for it.
             let mut services = services.to_vec();
-            services.retain(|name| *name != "job" || words[0] == "run");
+            if words[0] != "run" && services.len() > 1 {
+                services.retain(|name| *name != "job");
+            }
             words.push(*random.pick(&services));
             words.extend(random.pick(rest).split(' '));
         }

@@ -1,9 +1,13 @@
-#!/bin/sh
+#!/bin/env /bin/sh
+# shellcheck shell=sh
 # The program in the generated containers. /bin/probe defines the function `probe`.
 #
 #   program serve …      prints the probe, and runs until it gets a signal, whose number is its exit code
 #   program exit CODE …  prints the probe, and exits
 #   program mark NAME    leaves a file that tells who ran it, if /tmp is writable
+#
+# It starts through `env`, because a process that has just gained capabilities, as in dockerd's
+# `exec --user 0`, hides its environment from its children until its next execve(2).
 if [ "$1" = mark ]; then
     touch "/tmp/$2-by-$(id -u)-with-${A:-nothing}"
     exit 0

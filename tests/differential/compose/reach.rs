@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::project::SERVICES;
 use crate::probe::Facts;
-use crate::support::{Host, PATIENCE, in_network_of};
+use crate::support::{Host, PATIENCE, eventually, in_network_of};
 
 /// The names that generated files can define, besides service names.
 const NAMES: [&str; 7] = [
@@ -101,7 +101,11 @@ pub(super) fn add_ports(facts: &mut Facts, host: &Host, described: &Value) {
                 continue;
             };
             let any = format!("[::]:{target}");
-            let listener = in_network_of(pid, || TcpListener::bind(any).unwrap());
+            // A child that another thread has just forked may still hold the previous listener.
+            let listener = eventually("the container's port is free", || {
+                let any = any.clone();
+                in_network_of(pid, || TcpListener::bind(any)).map_err(|error| error.to_string())
+            });
             for address in ["127.0.0.1", "127.0.0.2", "::1"] {
                 let client = host.inside(move || TcpStream::connect((address, published)));
                 if client.is_ok_and(|client| arrives(client, &listener)) {
