@@ -47,6 +47,9 @@ impl Scene<'_> {
         if command == "down" && SERVICES.contains(&last_word.as_str()) {
             return differences.iter().all(is_kept_network) && intended("down-service");
         }
+        if differences.iter().any(|it| self.has_lost_tmpfs_mode(it)) {
+            return intended("container-tmpfs-mode");
+        }
         if differences.iter().any(|it| self.is_restarted_sharer(it)) {
             return intended("sharers-restart");
         }
@@ -92,6 +95,13 @@ impl Scene<'_> {
         // Which containers Docker Compose changes before it fails is a matter of timing.
         if command.ends_with("pause") && self.ours.ran.code == 0 {
             return intended("pause-twice");
+        }
+        if self.they_said("cannot start a paused container") {
+            let only_creates = command == "create" || self.invocation.has("--no-start");
+            return only_creates && intended("create-paused") || self.we_said(" is paused");
+        }
+        if self.ours.ran.code == 1 && differences.iter().all(is_failed_first_start) {
+            return intended("failed-first-start");
         }
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
@@ -150,6 +160,23 @@ impl Scene<'_> {
             && !self.history.last().is_some_and(had_it)
     }
 
+    /// Returns whether a restart has changed the mode of a tmpfs on dockerd, and with it who can
+    /// read and write there.
+    fn has_lost_tmpfs_mode(&self, Difference { name, theirs, ours }: &Difference) -> bool {
+        let Some((container, directory)) = name.split_once(": owner ") else {
+            return false;
+        };
+        let mode = match (directory, ours.as_deref()) {
+            ("/scratch", Some("0:0 700")) => "mode=700",
+            ("/cache", Some("0:0 1770")) => "mode: 0o1770",
+            _ => return false,
+        };
+        let when = |event| fact(self.theirs, &format!("{container}: {event}"));
+        theirs.as_deref() == Some("0:0 755")
+            && when("started") != when("created")
+            && self.mentions(mode)
+    }
+
     /// Returns whether Docker Compose has ignored the `:ro` of `run -v`.
     fn is_volume_flag(&self, difference: &Difference) -> bool {
         let target = difference.name.split_once(": mount ").map(|it| it.1);
@@ -184,15 +211,20 @@ impl Scene<'_> {
         (is_unpublished || theirs == ours.replace(['[', ']'], "")) && intended("port-output")
     }
 
-    /// Returns whether only Docker Compose has replaced a container along with the `db` container.
+    /// Returns whether only Docker Compose has replaced a container along with the `db` container, or
+    /// only wharfie has restarted one along with it.
     fn is_restarted_sharer(&self, Difference { name, theirs, ours }: &Difference) -> bool {
-        let created = |db: &str| self.theirs.facts.0.get(&format!("{db}: created"));
-        let db_created = ["shop-db-1", "named0", "renamed0"]
-            .into_iter()
-            .find_map(created);
-        let is_with_db = ours.is_some() && theirs.as_ref() == db_created;
+        let of_db = |event: &str| {
+            let mut names = ["shop-db-1", "named0", "renamed0"].into_iter();
+            names.find_map(|db| self.theirs.facts.0.get(&format!("{db}: {event}")))
+        };
+        let is_with_db = match name.rsplit_once(": ") {
+            Some((_, "created")) => theirs.as_ref() == of_db("created"),
+            Some((_, "started")) => ours.as_ref() == of_db("started"),
+            _ => false,
+        };
         let shares = self.mentions("service:db") || self.mentions("volumes_from");
-        name.ends_with(": created") && is_with_db && shares
+        theirs.is_some() && ours.is_some() && is_with_db && shares
     }
 
     fn accepts_exit_code(&self) -> bool {
@@ -287,11 +319,10 @@ impl Scene<'_> {
                     && self.has_changed_hooks()
                     && intended("deployed-hooks")
             }
-            ("owner /scratch", Some("0:0 755"), Some("0:0 700")) => {
-                let when = |event| self.theirs.facts.0.get(&format!("{container}: {event}"));
-                when("started") != when("created")
-                    && self.mentions("mode=700")
-                    && intended("container-tmpfs-mode")
+            ("resolves worker", None, Some(_)) => {
+                let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
+                (self.mentions("replicas") || self.history.iter().any(scales))
+                    && intended("service-names")
             }
             ("cgroup memory/memory.swappiness", _, Some("0")) => {
                 self.mentions("mem_swappiness: 0") && intended("zero-values")
@@ -338,6 +369,13 @@ fn fact<'a>(outcome: &'a Outcome, name: &str) -> Option<&'a str> {
 fn is_removed_one_off(Difference { name, theirs, ours }: &Difference) -> bool {
     let is_one_off = theirs.as_deref() == Some("True");
     name.ends_with(": label com.docker.compose.oneoff") && is_one_off && ours.is_none()
+}
+
+/// Returns whether the difference concerns a container that only wharfie shows as exited.
+fn is_failed_first_start(Difference { name, theirs, ours }: &Difference) -> bool {
+    let values = (theirs.as_deref(), ours.as_deref());
+    name.ends_with(": state") && values == (Some("created"), Some("exited"))
+        || name.ends_with(": exit code") && matches!(values, (None, Some("125" | "126" | "127")))
 }
 
 fn is_only_ours_read_only(Difference { name, theirs, ours }: &Difference) -> bool {

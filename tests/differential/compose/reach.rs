@@ -26,6 +26,8 @@ const NAMES: [&str; 7] = [
 ];
 
 const EMBEDDED_DNS: &str = "127.0.0.11";
+/// The default of resolv.conf(5).
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses of the [`Upstream`] name server.
 const UPSTREAM: [&str; 2] = ["192.0.2.53", "192.0.2.54"];
@@ -73,7 +75,7 @@ pub(super) fn add_names(facts: &mut Facts, pid: u64) {
     }
     let socket = in_network_of(pid, || UdpSocket::bind("127.0.0.1:0").unwrap());
     socket.connect((EMBEDDED_DNS, 53)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(DNS_TIMEOUT)).unwrap();
     for name in SERVICES.into_iter().chain(NAMES) {
         // RFC 1035, section 4.1: a header with one question, the name, type A and class IN.
         let header = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, name.len() as u8];
@@ -84,7 +86,8 @@ pub(super) fn add_names(facts: &mut Facts, pid: u64) {
         match answered {
             Ok(_) if answer_count > 0 => facts.set(format!("resolves {name}"), "yes"),
             Ok(_) => {}
-            Err(error) => return facts.set("resolver", error.to_string()),
+            // The namespace belongs to another container, which has exited.
+            Err(_) => return facts.set("resolver", "does not answer"),
         }
     }
 }
