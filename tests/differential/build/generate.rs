@@ -274,8 +274,10 @@ impl Generator {
         let from = stage.map(|stage| format!("from=s{stage}"));
         if random.happens(120) && !source.contains(' ') {
             let from = from.map(|from| format!(",{from}")).unwrap_or_default();
-            let mount = format!("--mount=type=bind{from},source={root}{source},target=/tmp/m");
-            let copy = "rm -rf /t/m && cp -a /tmp/m /t/m";
+            // dockerd 20.10 leaves a mount point behind, and then cannot mount a file on it.
+            let point = format!("/tmp/m{}", self.parts.len());
+            let mount = format!("--mount=type=bind{from},source={root}{source},target={point}");
+            let copy = format!("rm -rf /t/m && cp -a {point} /t/m");
             return self.add(Kind::Step, format!("RUN {mount} {copy}"));
         }
         let paths = match random.index(12) {
@@ -296,7 +298,10 @@ impl Generator {
         let target = *self.random.pick(&[".", "unpacked"]);
         tree.files.extend(self.archives[0].copied(".", target));
         self.add(Kind::Step, format!("ADD archive /t/{target}"));
-        self.flags();
+        // dockerd 20.10 ignores `--chown` when it unpacks an archive. Current versions apply it.
+        if !self.suits_dockerd {
+            self.flags();
+        }
     }
 
     fn flags(&mut self) {
