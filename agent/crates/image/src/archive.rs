@@ -27,7 +27,7 @@ use super::manifest::{
     self, Descriptor, Document, MAX_CONFIG_BYTES, MAX_MANIFEST_BYTES, Manifest, oci_manifest,
 };
 use super::progress::ProgressEvent;
-use super::store::ContentStore;
+use super::store::{ContentStore, verify_size};
 use super::{
     Digest, Image, ImageError, Images, ImportOptions, LayerState, LoadedImage, Platform, Progress,
     Reference,
@@ -170,6 +170,7 @@ impl Images {
         // Linked, not moved: another image of the archive may have the same layer.
         let link = self.store.link(&file.path)?;
         if let Some(layer) = file.layer(diff_id) {
+            verify_size(&link, blob)?;
             self.store.keep(link, &blob.digest)?;
             self.pending_layers()
                 .insert(*diff_id, LayerRecord::new(blob.clone(), layer.clone()));

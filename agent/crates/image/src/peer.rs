@@ -324,7 +324,9 @@ impl PeerPull<'_> {
             match unpacked.await {
                 // The blob is intact, but the manifest has named a wrong one for this layer.
                 Err(ImageError::Store(
-                    error @ (StoreError::Digest { .. } | StoreError::Layer { .. }),
+                    error @ (StoreError::Digest { .. }
+                    | StoreError::Size { .. }
+                    | StoreError::Layer { .. }),
                 )) => queue.reject(&error.to_string()),
                 unpacked => return unpacked,
             }

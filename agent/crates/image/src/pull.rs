@@ -293,6 +293,7 @@ impl Images {
         id: &str,
         progress: &Progress,
     ) -> Result<(), ImageError> {
+        super::store::verify_size(&file, &blob)?;
         let permit = self.unpacks.acquire().await;
         progress.layer(
             id,

@@ -456,6 +456,20 @@ fn warn_unless_removed(path: &Path, outcome: io::Result<()>) {
     }
 }
 
+/// Checks that a layer's file has the size that its descriptor states. `save`, `push` and other nodes
+/// rely on the descriptor.
+pub(crate) fn verify_size(file: &Path, blob: &Descriptor) -> Result<(), StoreError> {
+    let metadata = fs::metadata(file).map_err(|error| failed("read", file, error))?;
+    if metadata.len() == blob.size {
+        return Ok(());
+    }
+    Err(StoreError::Size {
+        layer: blob.digest,
+        expected: blob.size,
+        actual: metadata.len(),
+    })
+}
+
 pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> StoreError {
     match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::NoSpace {

@@ -388,6 +388,31 @@ async fn a_corrupt_layer_is_reported_by_the_id_in_its_image() {
     assert!(error.ends_with(&format!("expected {digest}")), "{error}");
 }
 
+#[tokio::test]
+async fn a_layer_with_a_wrong_size_in_its_manifest_is_refused() {
+    let fixture = Fixture::new().await;
+    fixture.import("app:1", "hello").await;
+    let mut files = saved(&fixture, &["app:1"]).await;
+    let path = |digest: &str| digest.replace("sha256:", "blobs/sha256/");
+    let mut index: serde_json::Value = serde_json::from_slice(&files["index.json"]).unwrap();
+    let manifest = &files[&path(index["manifests"][0]["digest"].as_str().unwrap())];
+    let mut manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap();
+    manifest["layers"][0]["size"] = 100.into();
+    let manifest = manifest.to_string().into_bytes();
+    let digest = Digest::of(&manifest).to_string();
+    files.insert(path(&digest), manifest);
+    index["manifests"][0]["digest"] = digest.into();
+    files.insert("index.json".to_owned(), index.to_string().into_bytes());
+    files.remove("manifest.json");
+
+    let files = files.iter();
+    let bytes = archive(files.map(|(name, content)| (name.as_str(), content.as_slice())));
+    let (other, progress) = (Fixture::new().await, Progress::new());
+    let loaded = other.images.load(std::io::Cursor::new(bytes), &progress);
+    let error = ErrorChain(&loaded.await.unwrap_err()).to_string();
+    assert!(error.ends_with("but its manifest says 100"), "{error}");
+}
+
 /// Saves images, and returns the files of the archive.
 async fn saved(fixture: &Fixture, names: &[&str]) -> BTreeMap<String, Vec<u8>> {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -85,7 +85,9 @@ impl From<ImageError> for Refusal {
         let is_wrong_content = matches!(
             error,
             ImageError::Manifest(_)
-                | ImageError::Store(StoreError::Digest { .. } | StoreError::Layer { .. })
+                | ImageError::Store(
+                    StoreError::Digest { .. } | StoreError::Size { .. } | StoreError::Layer { .. }
+                )
         );
         if is_wrong_content || error.kind() == ErrorKind::Invalid {
             return Self::new(Code::ManifestInvalid, message);

@@ -25,6 +25,12 @@ pub enum StoreError {
         expected: Digest,
         actual: Digest,
     },
+    #[error("size mismatch: layer {layer} has {actual} bytes, but its manifest says {expected}")]
+    Size {
+        layer: Digest,
+        expected: u64,
+        actual: u64,
+    },
     /// An error in a new layer. The cause names the file within the layer.
     #[error("cannot complete the layer")]
     NewLayer(#[source] io::Error),
