@@ -22,6 +22,7 @@ mod reach;
 mod side;
 
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 
 use crate::support::docker::{self, Dockerd};
@@ -65,7 +66,9 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
     };
     soak::run(name, slice, |seed| {
         let case = generate(&mut Random::new(seed));
-        let mut faults = find_faults(&case).into_iter();
+        let played = catch_unwind(AssertUnwindSafe(|| find_faults(&case)));
+        let panicked = |_| format!("{}The test panicked.", case::recipe(&case));
+        let mut faults = played.map_err(panicked)?.into_iter();
         let Some(first) = faults.next() else {
             return Ok(());
         };

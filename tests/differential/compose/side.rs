@@ -1,6 +1,7 @@
 //! Plays a case with one program against one engine, and leaves the engine empty again.
 
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -62,7 +63,12 @@ impl<'a> Side<'a> {
                     self.write(&Files::after(&case[..position]));
                     let mut ran = self.run(invocation);
                     ran.stdout = (ran.stdout).replace(self.host.path("").to_str().unwrap(), "/");
-                    outcomes.push(observer.observe(invocation, ran));
+                    let observe = AssertUnwindSafe(|| observer.observe(invocation, ran));
+                    let outcome = catch_unwind(observe);
+                    let program = self.program;
+                    outcomes.push(outcome.unwrap_or_else(|_| {
+                        panic!("cannot observe the effect of `{invocation}` with {program}")
+                    }));
                 }
             }
         }
