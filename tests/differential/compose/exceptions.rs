@@ -47,6 +47,11 @@ impl Scene<'_> {
         if command == "down" && SERVICES.contains(&last_word.as_str()) {
             return differences.iter().all(is_kept_network) && intended("down-service");
         }
+        let is_removed_network =
+            |it: &Difference| it.name.starts_with("network ") && it.ours.is_none();
+        if command == "down" && differences.iter().all(is_removed_network) {
+            return intended("down-unused-networks");
+        }
         if differences.iter().any(|it| self.has_lost_tmpfs_mode(it)) {
             return intended("container-tmpfs-mode");
         }
