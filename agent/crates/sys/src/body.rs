@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -87,7 +87,12 @@ impl hyper::body::Body for Body {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Pin::new(&mut self.0).poll_frame(context)
+        let frame = ready!(Pin::new(&mut self.0).poll_frame(context));
+        if frame.is_none() {
+            // hyper 1.13.1 may need one more poll to close the connection after the end of a body.
+            context.waker().wake_by_ref();
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
@@ -96,5 +101,40 @@ impl hyper::body::Body for Body {
 
     fn size_hint(&self) -> SizeHint {
         self.0.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Wake, Waker};
+
+    use hyper::body::Body as _;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct IsWoken(AtomicBool);
+
+    impl Wake for IsWoken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// With hyper 1.13.1 and tokio 1.54.1, a client could otherwise wait forever for the end of a
+    /// complete response. Source: `poll_loop` in hyper's `proto/h1/dispatch.rs`.
+    #[test]
+    fn the_end_of_a_body_wakes_its_task() {
+        let is_woken = Arc::new(IsWoken::default());
+        let waker = Waker::from(is_woken.clone());
+        let mut context = Context::from_waker(&waker);
+        let mut body = Body::from("text");
+        for is_end in [false, true] {
+            let frame = Pin::new(&mut body).poll_frame(&mut context);
+            assert_eq!(matches!(frame, Poll::Ready(None)), is_end);
+            assert_eq!(is_woken.0.load(Ordering::SeqCst), is_end);
+        }
     }
 }
