@@ -346,6 +346,14 @@ impl Args {
             &mut progress,
             goal,
         );
+        let dependencies: Vec<String> = names(conditions).into_iter().cloned().collect();
+        let converging = async {
+            let converging = async { converging.await.map_err(CliError::from) };
+            if dependencies.is_empty() {
+                return converging.await;
+            }
+            converge::refuse_paused(client, before, &dependencies, converging).await
+        };
         let (convergence, mut status) = tokio::select! {
             done = converging => done?,
             // The caller removes the container.
