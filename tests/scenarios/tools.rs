@@ -52,6 +52,18 @@ fn files_are_copied_into_and_out_of_containers() {
     host.leaves_nothing();
 }
 
+/// Source: `pause` of Docker Compose 5.5.1.
+#[test]
+fn pause_leaves_the_containers_of_run_alone() {
+    let host = Host::new();
+    host.compose("app", FILE, "run -d --name once web sleep 1000")
+        .succeeds();
+    host.compose("app", FILE, "pause").succeeds();
+    assert_eq!(host.inspect("once")["State"]["Status"], "running");
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
 #[test]
 fn paused_containers_freeze_and_resume() {
     let host = Host::new();

@@ -1,4 +1,4 @@
-//! `pause` and `unpause`: freezes and unfreezes the processes of containers.
+//! `pause` and `unpause`: freezes and unfreezes the processes of containers, except those of `run`.
 
 use std::process::ExitCode;
 
@@ -81,7 +81,8 @@ impl PauseAction {
         let mut progress = context.progress("Running");
         let mut failures = Vec::new();
         for container in &containers {
-            if container.state != self.from_state && !container.is_stale() {
+            let is_other_state = container.state != self.from_state && !container.is_stale();
+            if is_other_state || container.is_one_off() {
                 continue;
             }
             if context.global.dry_run {
