@@ -5,7 +5,7 @@
 
 use super::case::{Files, Invocation};
 use super::included;
-use super::observe::Outcome;
+use super::observe::{Outcome, is_anonymous};
 use super::project::{ENV_FILES, SERVICES};
 use crate::intended::intended;
 use crate::mounts;
@@ -74,6 +74,9 @@ impl Scene<'_> {
         }
         if command == "run" && differences.iter().all(has_kept_files) {
             return intended("anonymous-volumes-kept");
+        }
+        if differences.iter().any(|it| self.is_former_named_volume(it)) {
+            return intended("anonymous-after-named");
         }
         if self.has_kept_containers(differences) {
             return true;
@@ -180,6 +183,23 @@ impl Scene<'_> {
         theirs.as_deref() == Some("0:0 755")
             && when("started") != when("created")
             && self.mentions(mode)
+    }
+
+    /// Returns whether only Docker Compose has given a new container the named volume of its
+    /// predecessor, in place of an anonymous one.
+    fn is_former_named_volume(&self, difference: &Difference) -> bool {
+        let Some((container, directory)) = difference.name.split_once(": files ") else {
+            return false;
+        };
+        let volume = |outcome: &Outcome| {
+            outcome
+                .volumes
+                .get(&(container.into(), directory.into()))
+                .cloned()
+        };
+        volume(self.theirs).is_some_and(|it| !is_anonymous(&it))
+            && self.earlier.and_then(volume) == volume(self.theirs)
+            && volume(self.ours).is_some_and(|it| is_anonymous(&it))
     }
 
     /// Returns whether Docker Compose has ignored the `:ro` of `run -v`.

@@ -42,6 +42,8 @@ pub(super) struct Outcome {
     pub(super) facts: Facts,
     /// The [`definition`] of each container, by name.
     pub(super) definitions: BTreeMap<String, String>,
+    /// The name of each mounted volume, by container name and mount point.
+    pub(super) volumes: BTreeMap<(String, String), String>,
 }
 
 pub(super) struct Observer<'a> {
@@ -94,6 +96,15 @@ impl<'a> Observer<'a> {
             self.mark(name, &container.described);
         }
         self.add_objects(&mut facts);
+        let mut volumes = BTreeMap::new();
+        for (name, Settled { described, .. }) in &containers {
+            for mount in described["Mounts"].as_array().into_iter().flatten() {
+                if mount["Type"] == "volume" {
+                    let place = (name.clone(), text(&mount["Destination"]).to_owned());
+                    volumes.insert(place, text(&mount["Name"]).to_owned());
+                }
+            }
+        }
         let definitions = (containers.into_iter())
             .map(|(name, container)| (name, definition::of(&container.described)))
             .collect();
@@ -101,6 +112,7 @@ impl<'a> Observer<'a> {
             ran,
             facts,
             definitions,
+            volumes,
         }
     }
 
@@ -191,13 +203,16 @@ impl<'a> Observer<'a> {
         for (kind, objects) in [("volume", &volumes["Volumes"]), ("network", &networks)] {
             for object in objects.as_array().into_iter().flatten() {
                 let name = text(&object["Name"]);
-                let is_anonymous = name.len() == 64;
-                if !is_anonymous {
+                if !is_anonymous(name) {
                     facts.set(format!("{kind} {name}"), "exists");
                 }
             }
         }
     }
+}
+
+pub(super) fn is_anonymous(volume: &str) -> bool {
+    volume.len() == 64
 }
 
 /// Returns the probe that the process `pid` printed, if it is a server. Other programs exit soon.
