@@ -651,5 +651,13 @@ fn replace(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
         made.waits_for = WaitsFor::Nothing;
         made.version = slot.version;
         draft.set_task(made);
+    } else if slot.old.is_empty() && !has_live_old_container(draft.state(), service) {
+        // No container will be stopped, which is when the dependents are usually marked.
+        dependents::mark(draft, service);
     }
+}
+
+fn has_live_old_container(state: &State, service: &Service) -> bool {
+    (state.service_tasks(&service.id))
+        .any(|task| task.version != service.version && slot::is_live(task))
 }

@@ -1069,6 +1069,23 @@ fn start_all(world: &mut World) {
     world.settle();
 }
 
+/// Source: `up` of Docker Compose 5.5.1.
+#[test]
+fn dependents_restart_when_a_dependency_that_has_exited_is_replaced() {
+    let mut world = World::new();
+    world.fate("job", Fate::Exit(0));
+    let file = |image| format!("web v1 needs job:completed+restart\njob {image}");
+    world.up(&file("v1")).unwrap();
+    world.settle();
+    world.take_trace();
+    world.up(&file("v2")).unwrap();
+    world.finish_update();
+    let trace = world.take_trace();
+    let (_, after_job) = trace.split_once("exit shop-job-1").unwrap();
+    assert!(after_job.contains("stop shop-web-1"), "{trace}");
+    assert_eq!(world.tasks(), "job.1 complete, web.1 running");
+}
+
 #[test]
 fn dependents_restart_only_when_their_dependency_is_replaced() {
     let mut world = World::new();
