@@ -78,6 +78,9 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_former_named_volume(it)) {
             return intended("anonymous-after-named");
         }
+        if differences.iter().any(|it| self.is_renamed_migration(it)) {
+            return intended("migration-kept");
+        }
         if self.has_kept_containers(differences) {
             return true;
         }
@@ -200,6 +203,15 @@ impl Scene<'_> {
         volume(self.theirs).is_some_and(|it| !is_anonymous(&it))
             && self.earlier.and_then(volume) == volume(self.theirs)
             && volume(self.ours).is_some_and(|it| is_anonymous(&it))
+    }
+
+    /// Returns whether only wharfie still has a completed migration whose successor has another name.
+    fn is_renamed_migration(&self, Difference { name, theirs, ours }: &Difference) -> bool {
+        name.strip_suffix(": state")
+            .is_some_and(|it| self.is_of(it, "job"))
+            && (theirs.as_deref(), ours.as_deref()) == (None, Some("exited"))
+            && self.has_container("job")
+            && self.mentions("service_completed_successfully")
     }
 
     /// Returns whether Docker Compose has ignored the `:ro` of `run -v`.
@@ -343,6 +355,9 @@ impl Scene<'_> {
                 others(theirs).eq(others(ours))
                     && self.has_changed_hooks()
                     && intended("deployed-hooks")
+            }
+            ("predecessor", None, Some("exited")) if self.is_of(container, "job") => {
+                self.mentions("service_completed_successfully") && intended("migration-kept")
             }
             ("resolves worker", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");

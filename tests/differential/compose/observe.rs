@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `exit code`, `output …` | The command's result. The output of `run` and `exec` is a probe. |
 //! | `NAME: created`, `NAME: started` | The number of the command that last did this. |
+//! | `NAME: predecessor` | The state of an older container that still has the same name. |
 //! | `NAME: env A`, … | What the container's program printed when it started. |
 //! | `NAME: files /data` | The marker files in a directory. |
 //! | `NAME: resolves db`, `NAME: reached at …` | See [`reach`]. |
@@ -13,6 +14,7 @@
 //! container sees later show which data it shares, and which data has survived.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
@@ -84,9 +86,17 @@ impl<'a> Observer<'a> {
         let settled = eventually("the containers settle", || {
             (self.settled(&ran)).inspect_err(|_| std::thread::sleep(Duration::from_millis(100)))
         });
-        let containers: BTreeMap<String, Settled> = (settled.into_iter())
-            .map(|container| (self.record(&container.described), container))
-            .collect();
+        let mut containers: BTreeMap<String, Settled> = BTreeMap::new();
+        // The newest container is listed first.
+        for container in settled {
+            let name = self.record(&container.described);
+            if let Entry::Vacant(entry) = containers.entry(name.clone()) {
+                entry.insert(container);
+            } else {
+                let state = text(&container.described["State"]["Status"]);
+                facts.set(format!("{name}: predecessor"), state);
+            }
+        }
         for (name, container) in &containers {
             for (fact, value) in self.describe(container).0 {
                 facts.set(format!("{name}: {fact}"), value);
