@@ -361,6 +361,25 @@ fn volumes_from_follows_the_mounts_of_a_replaced_container() {
     host.wharfie("-p app down -t 0").succeeds();
 }
 
+/// Source: Docker Compose 5.5.1 on dockerd 20.10.24.
+#[test]
+fn a_container_never_starts_without_the_mounts_of_volumes_from() {
+    let host = Host::new();
+    let file = "services:
+  db: {image: busybox:1.35, command: sleep 1000, init: true, volumes: [/data]}
+  web: {image: busybox:1.35, command: sleep 1000, init: true, volumes_from: [db]}
+";
+    let run = "run --rm --no-deps web true";
+    (host.compose("app", file, run).fails_with(125)).says("`db`, which has no container");
+    host.compose("app", file, "up -d").succeeds();
+    host.exec("app", "db", "touch /data/kept").succeeds();
+    host.wharfie("-p app rm -sfv db").succeeds();
+    (host.compose("app", file, run).fails_with(125)).says("`db`, which has no container");
+    host.wharfie("container restart app-web-1").succeeds();
+    (host.exec("app", "web", "ls /data").succeeds()).says("kept");
+    host.wharfie("-p app down -v").succeeds();
+}
+
 #[test]
 fn a_volume_is_not_deleted_while_a_container_has_it_through_volumes_from() {
     let host = Host::new();

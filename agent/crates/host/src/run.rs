@@ -70,6 +70,7 @@ impl LinuxHost {
     pub(super) async fn start(&self, run: &Run) -> Result<Done, OpError> {
         let task = &run.task;
         check_joins(run)?;
+        self.check_volume_sources(run).await?;
         let image = self.image(run).await?;
         if !task.joins.is_empty() {
             self.write_bundle(run, &image).await?;

@@ -3,16 +3,20 @@
 //!
 //! Each container's volumes and bind mounts are recorded next to its bundle, so that other
 //! containers can mount them and its successor can take them over. The records also show whether a
-//! volume is still borrowed.
+//! volume is still borrowed. A second record keeps what the container has borrowed, so that it still
+//! has those mounts after their source has been removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use wharfie_distribution::puller::ImageRequest;
-use wharfie_model::container::MountSource;
+use wharfie_model::container::{MountSource, VolumesFrom};
 use wharfie_model::id::ContainerId;
+use wharfie_model::join::Join;
 use wharfie_model::task::DesiredState;
 use wharfie_model::volume::is_generated_name;
 use wharfie_node::host::{OpError, Run};
@@ -27,6 +31,11 @@ use super::LinuxHost;
 
 /// The file in a container's directory that records its volumes.
 const VOLUMES: &str = "volumes.json";
+/// The file in a container's directory that records its [`Borrowed`] mounts.
+const BORROWED: &str = "volumes-from.json";
+
+/// The mounts of each source in `volumes_from`, as they were when the source last existed.
+type Borrowed = BTreeMap<Join, Vec<ResolvedMount>>;
 
 /// Returns the first candidate whose recorded mounts include a host path or something under it.
 pub async fn first_to_mount(
@@ -44,22 +53,29 @@ pub async fn first_to_mount(
 }
 
 async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Vec<ResolvedMount>> {
-    match tokio::fs::read(containers.directory(id).join(VOLUMES)).await {
-        Ok(text) => Ok(serde_json::from_slice(&text)?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error),
+    read_record(containers.directory(id).join(VOLUMES)).await
+}
+
+async fn read_record<T: DeserializeOwned + Default>(path: PathBuf) -> io::Result<T> {
+    match if_exists::found(tokio::fs::read(path).await)? {
+        Some(text) => Ok(serde_json::from_slice(&text)?),
+        None => Ok(T::default()),
     }
 }
 
-/// Replaces the record in a container's directory. It must survive a power failure, because a
+/// Replaces a record in a container's directory. It must survive a power failure, because a
 /// container that stays stopped never writes it again, and others still mount its volumes.
 ///
-/// A sync delays the start, so an empty list has no file, and an unchanged one is not written.
-async fn write_mounts(directory: PathBuf, mounts: &[&ResolvedMount]) -> io::Result<()> {
-    let (text, is_empty) = (serde_json::to_vec(mounts)?, mounts.is_empty());
+/// A sync delays the start, so an empty record has no file, and an unchanged one is not written.
+async fn write_record<T: Serialize + Default + PartialEq>(
+    directory: PathBuf,
+    name: &'static str,
+    record: T,
+) -> io::Result<()> {
+    let (text, is_empty) = (serde_json::to_vec(&record)?, record == T::default());
     tasks::blocking(move || {
         fs::create_dir_all(&directory)?;
-        let path = directory.join(VOLUMES);
+        let path = directory.join(name);
         let is_current = match if_exists::found(fs::read(&path))? {
             Some(recorded) => recorded == text,
             None => is_empty,
@@ -87,7 +103,7 @@ impl LinuxHost {
         };
         let shared: Vec<_> = mounts.iter().filter(is_shared).collect();
         let directory = self.drivers.containers.directory(id);
-        write_mounts(directory, &shared)
+        write_record(directory, VOLUMES, shared)
             .await
             .map_err(OpError::from)
     }
@@ -195,11 +211,9 @@ impl LinuxHost {
         let target = |mount: &ResolvedMount| mount.target.trim_end_matches('/').to_owned();
         let mut taken: BTreeSet<String> = own.iter().map(target).collect();
         let mut mounted = Vec::new();
+        let borrowed = self.borrow(run).await?;
         for from in &run.task.spec.volumes_from {
-            let Some(other) = run.task.joins.get(&from.key()) else {
-                continue;
-            };
-            for mount in self.recorded_mounts(other).await? {
+            for mount in borrowed.get(&from.key()).into_iter().flatten().cloned() {
                 if taken.insert(target(&mount)) {
                     mounted.push(ResolvedMount {
                         read_only: mount.read_only || from.read_only,
@@ -209,6 +223,47 @@ impl LinuxHost {
             }
         }
         Ok(mounted)
+    }
+
+    /// Records the current mounts of each source in `volumes_from`, and returns the record.
+    async fn borrow(&self, run: &Run) -> Result<Borrowed, OpError> {
+        if run.task.spec.volumes_from.is_empty() {
+            return Ok(Borrowed::new());
+        }
+        let directory = self.drivers.containers.directory(&run.task.container);
+        let mut borrowed: Borrowed = read_record(directory.join(BORROWED)).await?;
+        for from in &run.task.spec.volumes_from {
+            if let Some(source) = run.task.joins.get(&from.key()) {
+                let is_prepared = self.own_image(source).await?.is_some();
+                let mounts = self.recorded_mounts(source).await?;
+                if is_prepared || !mounts.is_empty() {
+                    borrowed.insert(from.key(), mounts);
+                }
+            }
+        }
+        write_record(directory, BORROWED, borrowed.clone()).await?;
+        Ok(borrowed)
+    }
+
+    /// Fails if a source in `volumes_from` is gone, and the container has never had its mounts. It
+    /// would otherwise start without its data.
+    pub(super) async fn check_volume_sources(&self, run: &Run) -> Result<(), OpError> {
+        let sources = run.task.spec.volumes_from.iter().map(VolumesFrom::key);
+        let gone: Vec<Join> = sources
+            .filter(|source| !run.task.joins.contains_key(source))
+            .collect();
+        if gone.is_empty() {
+            return Ok(());
+        }
+        let directory = self.drivers.containers.directory(&run.task.container);
+        let borrowed: Borrowed = read_record(directory.join(BORROWED)).await?;
+        match gone.iter().find(|source| !borrowed.contains_key(source)) {
+            Some(Join::Volumes(name)) => Err(OpError {
+                reason: format!("it mounts the volumes of {name}, which has no container"),
+                exit_code: Some(125),
+            }),
+            Some(Join::Namespace(_)) | None => Ok(()),
+        }
     }
 
     /// Mounts the files of an image, or of a directory in it.
@@ -263,18 +318,25 @@ mod tests {
     async fn the_record_of_mounts_is_replaced_as_a_whole_and_only_if_it_differs() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(VOLUMES);
+        let write_nothing = || {
+            write_record(
+                directory.path().into(),
+                VOLUMES,
+                Vec::<ResolvedMount>::new(),
+            )
+        };
         let inode = || fs::metadata(&path).unwrap().ino();
-        write_mounts(directory.path().into(), &[]).await.unwrap();
+        write_nothing().await.unwrap();
         assert!(!path.exists());
 
         fs::write(&path, "[{").unwrap();
         let torn = inode();
-        write_mounts(directory.path().into(), &[]).await.unwrap();
+        write_nothing().await.unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "[]");
         let whole = inode();
         assert_ne!(whole, torn);
 
-        write_mounts(directory.path().into(), &[]).await.unwrap();
+        write_nothing().await.unwrap();
         assert_eq!(inode(), whole);
     }
 }

@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::StatusCode;
+use scheduler::control_plane::CommandError;
 use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
 use scheduler::reconcile::data::survey::{Survey, paths_of};
 use scheduler::reconcile::data::{devices, one_off_node};
+use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, RunCreated, RunRequest};
 use wharfie_model::cluster::Secret;
 use wharfie_model::container::NetworkMode;
 use wharfie_model::data::Location;
+use wharfie_model::dependency::shared_with;
 use wharfie_model::id::NodeId;
 use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
@@ -54,6 +57,7 @@ pub(super) async fn run(
     Arc::make_mut(&mut body.spec.container).pin = pin;
     set_aliases(&mut body);
     if body.no_deps {
+        check_shared_services(&context.state(), name, &body.spec)?;
         body.spec.depends_on.clear();
     }
     let stack = body.stack.clone();
@@ -89,6 +93,29 @@ pub(super) async fn run(
         revision: answer.revision,
         warnings: accepted.warnings,
     }))
+}
+
+/// Checks that each service whose namespaces or volumes the container shares has a container.
+fn check_shared_services(
+    state: &State,
+    stack: &str,
+    spec: &ServiceSpec,
+) -> Result<(), CommandError> {
+    let is_missing = |name: &str| {
+        let owner = state.service_named(stack, name);
+        owner.is_none_or(|owner| state.slots(&owner.id).is_empty())
+    };
+    match shared_with(spec)
+        .into_iter()
+        .find(|(_, owner)| is_missing(owner))
+    {
+        Some((kind, owner)) => Err(CommandError::SharedServiceMissing {
+            service: spec.name.clone(),
+            kind: kind.into(),
+            owner: owner.to_owned(),
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Asks the nodes about the host paths of the container and of the stack, and keeps only the copies that a node may need.
