@@ -46,12 +46,12 @@ impl Platform {
         let variant = variant
             .filter(|variant| !variant.is_empty())
             .or(default_variant)
-            // `amd64/v1` is plain `amd64`.
-            .filter(|variant| !(architecture == "amd64" && *variant == "v1"))
             .map(|variant| {
                 let is_number = variant.bytes().all(|byte| byte.is_ascii_digit());
                 format!("{}{variant}", if is_number { "v" } else { "" })
-            });
+            })
+            // `amd64/v1` is plain `amd64`.
+            .filter(|variant| !(architecture == "amd64" && variant == "v1"));
         Self {
             os: os.to_owned(),
             architecture: architecture.to_owned(),
@@ -157,6 +157,7 @@ mod tests {
         check("linux/arm/v6", &["linux/arm/v7"], None);
         check("linux/amd64", &["linux/amd64/v3"], None);
         check("linux/x86_64", &["linux/amd64/v1"], Some("linux/amd64/v1"));
+        check("linux/amd64", &["linux/amd64/1"], Some("linux/amd64/1"));
         check("linux/riscv64", &["linux/amd64"], None);
     }
 
