@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Whence, lseek};
 
+const BLOCK_BYTES: usize = 512;
+
 /// Files by their paths below the root.
 pub(super) type Tree = BTreeMap<PathBuf, Node>;
 
@@ -61,7 +63,8 @@ pub(super) fn read(root: &Path) -> Option<Tree> {
     Some(tree)
 }
 
-/// Returns the data of a file without its holes, which may be terabytes long.
+/// Returns the blocks of a file that are not all zeros. A hole may be terabytes long, and a copy may
+/// fill a small one.
 fn parts(file: &File) -> Vec<(i64, Vec<u8>)> {
     let (mut parts, mut end) = (Vec::new(), 0);
     while let Ok(start @ 0..) = lseek(file, end, Whence::SeekData) {
@@ -72,7 +75,9 @@ fn parts(file: &File) -> Vec<(i64, Vec<u8>)> {
         let mut part = vec![0; usize::try_from(end - start).unwrap()];
         file.read_exact_at(&mut part, start.cast_unsigned())
             .unwrap();
-        parts.push((start, part));
+        let offsets = (start..).step_by(BLOCK_BYTES);
+        let blocks = offsets.zip(part.chunks(BLOCK_BYTES).map(<[u8]>::to_vec));
+        parts.extend(blocks.filter(|(_, block)| block.iter().any(|byte| *byte != 0)));
     }
     parts
 }
