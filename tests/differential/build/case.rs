@@ -16,7 +16,7 @@ pub(super) struct Case {
 }
 
 /// How the build and its context reach wharfie.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Client {
     /// `wharfie image build`, which reads the context in place.
     Wharfie,

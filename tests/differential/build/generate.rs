@@ -137,7 +137,12 @@ impl Generator {
             format!("'**/b' '!{path}'"),
             "'*/a*'".to_owned(),
         ];
-        let patterns = self.random.pick(&patterns);
+        let mut patterns = self.random.pick(&patterns);
+        // The classic client omits the excluded parents of an exception, so their modes are lost.
+        let plain = format!("'{path}'");
+        if self.client == Client::Classic && self.suits_dockerd && patterns.contains('!') {
+            patterns = &plain;
+        }
         // The classic client sends the Dockerfile under a random name, which it adds to this file.
         let itself = match self.client {
             Client::Classic => " .dockerignore",
