@@ -140,7 +140,9 @@ impl Generator {
         let mut patterns = self.random.pick(&patterns);
         // The classic client omits the excluded parents of an exception, so their modes are lost.
         let plain = format!("'{path}'");
-        if self.client == Client::Classic && self.suits_dockerd && patterns.contains('!') {
+        let loses_parents = self.client == Client::Classic && patterns.contains('!');
+        // In Docker 20.10, `!a` also brings back `a/b` after `**/b`. In current versions, it does not.
+        if self.suits_dockerd && (loses_parents || patterns.contains("**")) {
             patterns = &plain;
         }
         // The classic client sends the Dockerfile under a random name, which it adds to this file.
