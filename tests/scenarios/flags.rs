@@ -20,6 +20,9 @@ fn no_deps_and_pull_leave_the_stored_definition_alone() {
     host.compose("app", &file(1), "up -d --no-deps sidecar")
         .fails_with(1)
         .says("cannot share `network` with service `db`, which has no container");
+    host.compose("app", &file(1), "run -p 8080:80 sidecar true")
+        .fails_with(1)
+        .says("Publish them on `db`");
     host.compose("app", &file(1), "up -d --no-deps app")
         .succeeds();
     host.compose("app", &file(1), "ps").never_says("app-db-1");

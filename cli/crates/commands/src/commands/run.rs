@@ -266,6 +266,9 @@ impl Args {
         if !self.service_ports {
             container.ports.clear();
         }
+        if !self.publish.is_empty() {
+            arguments::check_can_publish(&container.network)?;
+        }
         for port in &self.publish {
             container.ports.extend(arguments::ports(port)?);
         }

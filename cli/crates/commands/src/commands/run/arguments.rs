@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use wharfie_compose::{Project, split_command};
-use wharfie_model::container::{ContainerSpec, Mount, MountSource, PublishedPort};
+use wharfie_model::container::{ContainerSpec, Mount, MountSource, NetworkMode, PublishedPort};
 use wharfie_model::notation::port::parse_mapping;
 use wharfie_model::notation::volume::VolumeMapping;
 use wharfie_syntax::path::clean;
@@ -19,6 +19,19 @@ pub(super) fn split(text: &str) -> Result<Vec<String>, CliError> {
         return Err(CliError::new(message).hint("It is not run by a shell: use `sh -c '…'`."));
     }
     Ok(line.words)
+}
+
+/// Refuses `--publish` for a container that uses another container's network.
+pub(super) fn check_can_publish(network: &NetworkMode) -> Result<(), CliError> {
+    match network {
+        NetworkMode::Service(owner) | NetworkMode::Container(owner) => Err(CliError::new(
+            "cannot publish ports, because the service has no network of its own",
+        )
+        .hint(format!(
+            "Publish them on `{owner}`, which owns the network."
+        ))),
+        NetworkMode::Attached(_) | NetworkMode::Host | NetworkMode::None => Ok(()),
+    }
 }
 
 pub(super) fn ports(text: &str) -> Result<Vec<PublishedPort>, CliError> {
