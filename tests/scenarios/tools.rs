@@ -52,6 +52,17 @@ fn files_are_copied_into_and_out_of_containers() {
     host.leaves_nothing();
 }
 
+/// Source: `rm` of Docker Compose 5.5.1.
+#[test]
+fn rm_removes_a_container_that_was_only_created() {
+    let host = Host::new();
+    host.compose("app", FILE, "create").succeeds();
+    (host.wharfie("-p app rm -f").succeeds()).says("app-web-1 Removed");
+    assert_eq!(host.wharfie("-p app ps -aq").succeeds().stdout, "");
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
 /// Source: `pause` of Docker Compose 5.5.1.
 #[test]
 fn pause_leaves_the_containers_of_run_alone() {

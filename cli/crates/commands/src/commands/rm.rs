@@ -4,10 +4,11 @@ use std::io::{self, BufRead};
 use std::process::ExitCode;
 
 use hyper::Method;
-use scheduler::status::{ContainerStatus, StackStatus};
+use scheduler::status::{ContainerStatus, ServiceStatus, StackStatus};
 use wharfie_api_types::x::stack::ServicesRequest;
 use wharfie_client::Client;
 use wharfie_model::id::ContainerId;
+use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_output as output;
 
 use super::CommandResult;
@@ -137,11 +138,24 @@ impl Args {
             .services
             .iter()
             .filter(|service| self.services.is_empty() || self.services.contains(&service.name))
-            .flat_map(|service| &service.containers)
+            .flat_map(|service| {
+                let containers = service.containers.iter();
+                containers.filter(move |container| self.stop || is_stopped(service, container))
+            })
             .filter(|container| !container.one_off)
-            .filter(|container| self.stop || container.state.is_terminal())
             .collect()
     }
+}
+
+/// Returns whether a container has exited, or was only created. The successor that an update has
+/// prepared for a running container does not count.
+fn is_stopped(service: &ServiceStatus, container: &ContainerStatus) -> bool {
+    let is_running_predecessor = |other: &ContainerStatus| {
+        other.slot == container.slot && !other.one_off && other.state == TaskState::Running
+    };
+    container.state.is_terminal()
+        || container.desired == DesiredState::Ready
+            && !service.containers.iter().any(is_running_predecessor)
 }
 
 fn nothing_to_remove() -> ExitCode {
