@@ -117,6 +117,9 @@ impl Scene<'_> {
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
+        if command != "run" && self.mentions("pre_stop") && self.they_said("is not running") {
+            return intended("pre-stop-not-running");
+        }
         // Docker Compose races to run the hook before a short-lived program exits.
         let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
         command == "run" && self.mentions("post_start") && has_lost_race
