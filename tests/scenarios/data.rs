@@ -396,6 +396,22 @@ fn a_volume_is_not_deleted_while_a_container_has_it_through_volumes_from() {
 }
 
 #[test]
+fn a_volume_is_not_deleted_while_a_container_has_a_subpath_through_volumes_from() {
+    let host = Host::new();
+    let run = |words: &str| host.wharfie(&format!("container {words}")).succeeds();
+    run("run --name maker -v named:/named busybox:1.35 mkdir -p /named/sub/kept");
+    run(
+        "run --name owner --mount type=volume,src=named,dst=/sub,volume-subpath=sub busybox:1.35 true",
+    );
+    run("run -d --init --name user --volumes-from owner busybox:1.35 sleep 1000");
+    run("rm maker owner");
+    host.wharfie("volume rm named").fails_with(1).says("in use");
+    run("exec user ls /sub/kept");
+    run("rm -f user");
+    host.wharfie("volume rm named").succeeds();
+}
+
+#[test]
 fn a_restart_or_a_renamed_project_does_not_lose_track_of_the_data_on_a_worker() {
     let cluster = Cluster::of(1, 1);
     let (first, worker) = (cluster.host(0), cluster.host(1));

@@ -121,8 +121,8 @@ impl LinuxHost {
             .filter(|task| task.desired != DesiredState::Remove)
             .filter(|task| !task.spec.volumes_from.is_empty());
         let others = others.map(|task| task.container.clone()).collect();
-        let data = self.drivers.volumes.data_path(volume);
-        first_to_mount(&self.drivers.containers, others, &data).await
+        let directory = self.drivers.volumes.directory(volume);
+        first_to_mount(&self.drivers.containers, others, &directory).await
     }
 
     /// Returns whether the container owns the anonymous volume and no other container that uses it

@@ -346,6 +346,11 @@ impl Volumes {
         blocking(move || volumes.read(&name)).await
     }
 
+    /// Returns the directory that contains every path that [`Self::attach`] returns for a volume.
+    pub fn directory(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
     /// Returns a volume's data directory (Docker's `Mountpoint`). The volume does not need to
     /// exist.
     pub fn data_path(&self, name: &str) -> PathBuf {

@@ -297,8 +297,8 @@ async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineE
     }
     let tasks = state.node_tasks(&context.node).filter(borrows);
     let candidates = tasks.map(|task| task.container.clone()).collect();
-    let data = context.volumes.data_path(name);
-    let user = first_to_mount(&context.containers, candidates, &data).await;
+    let directory = context.volumes.directory(name);
+    let user = first_to_mount(&context.containers, candidates, &directory).await;
     match user.map_err(|error| EngineError::internal(&error))? {
         Some(user) => Err(EngineError::Conflict(format!(
             "remove {name}: volume is in use - [{user}]"
