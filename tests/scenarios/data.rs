@@ -412,6 +412,29 @@ fn a_volume_is_not_deleted_while_a_container_has_a_subpath_through_volumes_from(
 }
 
 #[test]
+fn volumes_from_mounts_the_driver_opts_of_a_stopped_source() {
+    let host = Host::new();
+    let device = host.path("device");
+    fs::create_dir_all(device.join("kept")).unwrap();
+    let file = format!(
+        "services:
+  db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}
+  web: {{image: busybox:1.35, {SLEEP}, volumes_from: [db]}}
+volumes: {{data: {{driver_opts: {{type: none, o: bind, device: {}}}}}}}
+",
+        device.display()
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("-p app stop").succeeds();
+    // This is what a reboot does.
+    let data = host.path("data/volumes/app_data/_data");
+    host.shell(&format!("umount {}", data.display())).succeeds();
+    host.wharfie("container start app-web-1").succeeds();
+    host.exec("app", "web", "ls /data/kept").succeeds();
+    host.wharfie("-p app down -v").succeeds();
+}
+
+#[test]
 fn a_restart_or_a_renamed_project_does_not_lose_track_of_the_data_on_a_worker() {
     let cluster = Cluster::of(1, 1);
     let (first, worker) = (cluster.host(0), cluster.host(1));

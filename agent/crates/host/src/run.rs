@@ -79,6 +79,7 @@ impl LinuxHost {
             let containers = &self.drivers.containers;
             etc_files(&self.complete(run), &hostname(run, containers), containers).await?;
         }
+        self.attach_borrowed(run).await?;
         let defaults = Self::image_defaults(&image);
         let created = self
             .drivers

@@ -245,6 +245,20 @@ impl LinuxHost {
         Ok(borrowed)
     }
 
+    /// Mounts the `driver_opts` and subpaths of the volumes from `volumes_from`. After a reboot,
+    /// nothing else does if their source stays stopped or is gone.
+    pub(super) async fn attach_borrowed(&self, run: &Run) -> Result<(), OpError> {
+        if run.task.spec.volumes_from.is_empty() {
+            return Ok(());
+        }
+        for mount in self.recorded_mounts(&run.task.container).await? {
+            if let ResolvedSource::Host { path, .. } = &mount.source {
+                self.drivers.volumes.reattach(path).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a source in `volumes_from` is gone, and the container has never had its mounts. It
     /// would otherwise start without its data.
     pub(super) async fn check_volume_sources(&self, run: &Run) -> Result<(), OpError> {

@@ -3,7 +3,7 @@
 //! ```text
 //! root/<name>/volume.json    the volume's record, with a copy in `volume.json.copy`: see [`durable`]
 //! root/<name>/_data/         its data, and the mount point for its `driver_opts`
-//! root/<name>/subpaths/…     bind mounts of subdirectories, for containers that use `subpath`
+//! root/<name>/subpaths/…     bind mounts of subdirectories, for containers that use `subpath`, each with a `.path` file
 //! root/.removing-<name>/     a volume that is being deleted
 //! root/.copy-<id>/           a copy of a volume's data that is not complete yet: see [`staging`]
 //! root/.restored-<name>/     a volume from a backup, which the next start moves into place
@@ -279,6 +279,24 @@ impl Volumes {
             }
         })
         .await
+    }
+
+    /// Repeats the [`Self::attach`] that has returned this path, whose mounts do not survive a
+    /// reboot. Does nothing for any other path.
+    pub async fn reattach(&self, path: &Path) -> Result<(), VolumeError> {
+        if let Some(name) = self.name_of(path) {
+            self.attach(&name, None).await?;
+            return Ok(());
+        }
+        let below = path.strip_prefix(&self.root).ok();
+        let Some(name) = below.and_then(|below| below.iter().next()?.to_str()) else {
+            return Ok(());
+        };
+        let (volume, mount_point) = (self.directory(name), path.to_owned());
+        if let Some(subpath) = blocking(move || mounts::subpath_at(&volume, &mount_point)).await? {
+            self.attach(name, Some(&subpath)).await?;
+        }
+        Ok(())
     }
 
     /// Undoes [`Self::attach`]. The caller must ensure that no container still uses the volume.

@@ -12,9 +12,13 @@ use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use wharfie_model::sha256::Sha256;
 use wharfie_sys::proc::{descriptor_path, mount_table};
+use wharfie_sys::{durable, if_exists};
 
 use super::options::MountOptions;
 use super::{VolumeError, io_error};
+
+/// The extension of the file next to a subpath's mount point that contains the subpath.
+const SUBPATH_RECORD: &str = "path";
 
 /// Mounts a file system at the data directory, unless one is mounted there.
 pub(super) fn mount(options: &MountOptions, data: &Path) -> Result<(), VolumeError> {
@@ -91,6 +95,10 @@ pub(super) fn bind_subpath(
             fs::create_dir_all(volume.join("subpaths"))?;
             fs::File::create(&mount_point)?;
         }
+        let record = mount_point.with_extension(SUBPATH_RECORD);
+        if !record.try_exists()? {
+            durable::replace(&record, subpath.as_bytes())?;
+        }
         nix::mount::mount(
             Some(&source),
             &mount_point,
@@ -102,6 +110,16 @@ pub(super) fn bind_subpath(
     };
     mount().map_err(io_error("mount", &mount_point))?;
     Ok(mount_point)
+}
+
+/// Returns the subpath for which [`bind_subpath`] has returned this mount point, or `None` for any
+/// other path.
+pub(super) fn subpath_at(volume: &Path, mount_point: &Path) -> Result<Option<String>, VolumeError> {
+    if mount_point.parent() != Some(volume.join("subpaths").as_path()) {
+        return Ok(None);
+    }
+    let record = mount_point.with_extension(SUBPATH_RECORD);
+    if_exists::found(fs::read_to_string(&record)).map_err(io_error("read", &record))
 }
 
 /// Opens a path beneath a directory with `O_PATH`. Links that escape the directory are an error.

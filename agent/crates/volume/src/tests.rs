@@ -257,6 +257,30 @@ fn driver_options_are_mounted_on_use_and_bound_data_survives_removal() {
 }
 
 #[test]
+fn a_path_of_a_volume_can_be_attached_again() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root.join("volumes")).unwrap();
+        let device = root.join("device");
+        tree(&device, &[("file", "top"), ("sub/file", "below")]);
+        let options = [
+            ("type", "none"),
+            ("o", "bind"),
+            ("device", device.to_str().unwrap()),
+        ];
+        volumes.ensure(&spec("bound", &options), NOW).await.unwrap();
+        for (subpath, expected) in [(None, "top"), (Some("sub"), "below")] {
+            let path = volumes.attach("bound", subpath).await.unwrap();
+            volumes.detach("bound").await.unwrap();
+            assert!(!path.join("file").exists());
+            volumes.reattach(&path).await.unwrap();
+            assert_eq!(fs::read_to_string(path.join("file")).unwrap(), expected);
+        }
+        volumes.reattach(&device).await.unwrap();
+        volumes.remove("bound").await.unwrap();
+    });
+}
+
+#[test]
 fn a_volume_in_use_is_not_removed() {
     in_namespace(|root| async move {
         let volumes = Volumes::open(&root.join("volumes")).unwrap();
