@@ -435,6 +435,19 @@ volumes: {{data: {{driver_opts: {{type: none, o: bind, device: {}}}}}}}
 }
 
 #[test]
+fn volumes_from_ignores_a_new_container_with_the_name_of_its_source() {
+    let host = Host::new();
+    let run = |words: &str| host.wharfie(&format!("container {words}")).succeeds();
+    run("run --name owner -v /data busybox:1.35 touch /data/kept");
+    run("run -d --init --name user --volumes-from owner busybox:1.35 sleep 1000");
+    run("rm owner");
+    run("run --name owner -v /data busybox:1.35 true");
+    run("restart user");
+    run("exec user ls /data/kept");
+    run("rm -f user owner");
+}
+
+#[test]
 fn a_restart_or_a_renamed_project_does_not_lose_track_of_the_data_on_a_worker() {
     let cluster = Cluster::of(1, 1);
     let (first, worker) = (cluster.host(0), cluster.host(1));

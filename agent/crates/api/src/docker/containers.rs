@@ -289,6 +289,14 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest) -> ApiRes
                 let container = lookup::container(&state, text).ok()?;
                 Some(container.task.name.clone())
             },
+            volume_source: &|text| {
+                let container = lookup::container(&state, text).ok()?;
+                Some(if container.service.is_standalone() {
+                    container.id.to_string()
+                } else {
+                    container.task.name.clone()
+                })
+            },
             image_ports: &image_ports,
         };
         service(name.as_deref(), &body, &env)?

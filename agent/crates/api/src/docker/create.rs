@@ -41,6 +41,9 @@ pub(crate) struct CreateEnv<'a> {
     pub(crate) network: &'a dyn Fn(&str) -> Option<String>,
     /// Resolves a name or id to the name of a container.
     pub(crate) container: &'a dyn Fn(&str) -> Option<String>,
+    /// Resolves a name or id to a source for `VolumesFrom`: the id of a standalone container, because
+    /// an unrelated one may get its name later, or the name of a service's container.
+    pub(crate) volume_source: &'a dyn Fn(&str) -> Option<String>,
     /// The image's exposed ports (`80/tcp`), for `PublishAllPorts`.
     pub(crate) image_ports: &'a [String],
 }
@@ -259,7 +262,7 @@ fn volumes_from(host: &HostConfig, env: &CreateEnv<'_>) -> Result<Vec<VolumesFro
                     "invalid volumes-from specification: '{text}': {error}"
                 ))
             })?;
-            let container = (env.container)(name).ok_or_else(|| no_such_container(name))?;
+            let container = (env.volume_source)(name).ok_or_else(|| no_such_container(name))?;
             Ok(VolumesFrom {
                 container: Sibling::Container(container),
                 read_only,

@@ -14,6 +14,7 @@ fn translate(json: &str) -> Result<ServiceSpec, EngineError> {
         &CreateEnv {
             network: &network,
             container: &container,
+            volume_source: &container,
             image_ports: &ports,
         },
     )
@@ -187,6 +188,7 @@ fn a_container_can_be_recreated_from_inspect_output() {
     let env = CreateEnv {
         network: &|_| None,
         container: &|_| None,
+        volume_source: &|_| None,
         image_ports: &[],
     };
     let mut created = ContainerSpec::clone(&service(None, &again, &env).unwrap().container);
