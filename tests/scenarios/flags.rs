@@ -6,6 +6,15 @@ use crate::support::Host;
 const SLEEPS: &str = "image: busybox:1.35, init: true, command: sleep 1000";
 
 #[test]
+fn run_warns_about_ports_that_it_cannot_publish() {
+    let host = Host::new();
+    let file = format!("services: {{web: {{{SLEEPS}, network_mode: host}}}}");
+    host.compose("app", &file, "run --rm -p 8080:80 web true")
+        .succeeds()
+        .says("--publish has no effect");
+}
+
+#[test]
 fn no_deps_and_pull_leave_the_stored_definition_alone() {
     let host = Host::new();
     let file = |version: u32| {

@@ -6,6 +6,7 @@ use wharfie_compose::{Project, split_command};
 use wharfie_model::container::{ContainerSpec, Mount, MountSource, NetworkMode, PublishedPort};
 use wharfie_model::notation::port::parse_mapping;
 use wharfie_model::notation::volume::VolumeMapping;
+use wharfie_output as output;
 use wharfie_syntax::path::clean;
 
 use crate::error::CliError;
@@ -21,7 +22,8 @@ pub(super) fn split(text: &str) -> Result<Vec<String>, CliError> {
     Ok(line.words)
 }
 
-/// Refuses `--publish` for a container that uses another container's network.
+/// Refuses `--publish` for a container that uses another container's network, and warns if it has
+/// no effect.
 pub(super) fn check_can_publish(network: &NetworkMode) -> Result<(), CliError> {
     match network {
         NetworkMode::Service(owner) | NetworkMode::Container(owner) => Err(CliError::new(
@@ -30,7 +32,11 @@ pub(super) fn check_can_publish(network: &NetworkMode) -> Result<(), CliError> {
         .hint(format!(
             "Publish them on `{owner}`, which owns the network."
         ))),
-        NetworkMode::Attached(_) | NetworkMode::Host | NetworkMode::None => Ok(()),
+        NetworkMode::Host | NetworkMode::None => {
+            output::note("warning: --publish has no effect with `network_mode: host` or `none`");
+            Ok(())
+        }
+        NetworkMode::Attached(_) => Ok(()),
     }
 }
 
