@@ -148,6 +148,16 @@ impl Scene<'_> {
         if has("scale") && (is_renamed || !replaced.is_empty()) {
             return intended("scale-only");
         }
+        // The service was deployed earlier, and all of its containers have been removed since.
+        let returns = |it: &Difference| {
+            let container = it.name.split_once(": ").map(|it| it.0);
+            container.is_some_and(|name| before(name).is_none() && after(name).is_some())
+        };
+        let mut commands = self.history.iter().map(|(_, it)| it.command());
+        let has_removed = commands.any(|it| ["rm", "down"].contains(&it));
+        if has("scale") && has_removed && differences.iter().all(returns) {
+            return intended("scale-only");
+        }
         let is_added = before("shop-worker-1").is_some() && before("shop-worker-2").is_none();
         has("--no-recreate")
             && is_added
@@ -361,6 +371,13 @@ impl Scene<'_> {
             }
             ("predecessor", None, Some("exited")) if self.is_of(container, "job") => {
                 self.mentions("service_completed_successfully") && intended("migration-kept")
+            }
+            ("status CapEff" | "status CapPrm", Some("0000000000000000"), Some(_)) => {
+                self.invocation.command() == "exec"
+                    && container == "output"
+                    && self.invocation.has("0:50")
+                    && self.mentions("no-new-privileges")
+                    && intended("container-exec-root")
             }
             ("resolves worker", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
