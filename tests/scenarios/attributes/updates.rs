@@ -127,6 +127,26 @@ fn an_update_tolerates_the_configured_number_of_failures() {
     host.leaves_nothing();
 }
 
+#[test]
+fn up_fails_and_can_be_repeated_if_every_new_container_fails() {
+    let host = Host::new();
+    let deploy = "update_config: {failure_action: continue, order: start-first, monitor: 2s}";
+    host.compose(PROJECT, &web("sleep 1000000", deploy), "up -d --wait")
+        .succeeds();
+    let second = web(
+        "test -e /diary/mended || exit 7; exec sleep 2000000",
+        deploy,
+    );
+    host.compose(PROJECT, &second, "up -d").fails_with(1);
+    let text = becomes(&host, "paused");
+    assert!(text.contains("2 of 2 containers failed"), "{text}");
+    fs::write(host.path(PROJECT).join("diary/mended"), "").expect("a file for the containers");
+    host.compose(PROJECT, &second, "up -d --wait").succeeds();
+    becomes_quiet(&host);
+    host.compose(PROJECT, &second, "down").succeeds();
+    host.leaves_nothing();
+}
+
 /// Rolls back to a version that no longer starts, and checks the outcome.
 #[track_caller]
 fn goes_back(failing: &str, rollback: &str, phase: &str, said: &str) {

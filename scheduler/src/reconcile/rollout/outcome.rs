@@ -5,6 +5,7 @@
 //! too many failures, `pause` ─────────────► Paused │ RollbackPaused
 //! too many failures, `rollback` ──────────► RollingBack, once; then paused
 //! tolerated failures, or `continue` ──────► Completed, with the failures as reason
+//! the same, but no slot was updated ──────► an update ends as with too many failures
 //! all canaries updated ───────────────────► Canary, until `promote_after` or a user promotes the update
 //! ```
 //!
@@ -83,6 +84,12 @@ pub(super) fn of(
     }
     let (failed, all) = (tally.failures.len(), plural(slots.len(), "container"));
     let reason = format!("{failed} of {all} failed: {}", first.reason);
+    // No setting makes a success of a version that works nowhere. A rollback may still end this way:
+    // its version has served before, and `RolledBack` releases no dependents.
+    if tally.updated == 0 && service.rollout.phase == RolloutPhase::Updating {
+        let cause = first.cause;
+        return RolloutOutcome::Failed { reason, cause };
+    }
     RolloutOutcome::Succeeded { reason }
 }
 

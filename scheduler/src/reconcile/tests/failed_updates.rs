@@ -63,7 +63,7 @@ const EVENTS: &[(&str, Event)] = &[
     ("the loss of a node", |case| case.fleet.down(&case.node)),
     ("the removal of a node", |case| {
         let node = NodeId::new(&*case.node);
-        if !["volume", "inside", "continue"]
+        if !["volume", "inside"]
             .iter()
             .any(|word| case.file.contains(word))
         {
@@ -133,13 +133,7 @@ const EVENTS: &[(&str, Event)] = &[
         });
     }),
     ("scale", |case| {
-        // An update that tolerates failures has completed: more containers would get the new version.
-        let scales: &[u32] = if case.file.contains("continue") {
-            &[]
-        } else {
-            &[4, 2]
-        };
-        for &replicas in scales {
+        for replicas in [4, 2] {
             case.command(Command::ScaleServices {
                 stack: "shop".into(),
                 services: vec!["web".into()],

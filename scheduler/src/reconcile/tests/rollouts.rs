@@ -225,12 +225,60 @@ fn tolerates_failures_up_to_the_ratio() {
 
 #[test]
 fn continue_completes_the_update_and_reports_the_failures() {
-    check(
-        "x3 one-by-one or-else continue",
-        &[("v2", Fate::Crashes)],
-        60,
-        " | completed: 3 of 3 containers failed: container 1: Failed",
+    let web = "x2 one-by-one start-first monitor 5 or-else continue";
+    let mut fleet = updated(web, &[], Leader::Stays);
+    let first = fleet.state.tasks.values().find(|task| task.version == 2);
+    let id = first.unwrap().id.clone();
+    let status = Box::new(TaskStatus::new(TaskState::Failed, fleet.now, "Failed"));
+    fleet.change(|_| vec![Change::Observe(id, status)]);
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(
+        shown(&fleet),
+        "1:v1 2:v2 | completed: 1 of 2 containers failed: container 1: Failed"
     );
+}
+
+#[test]
+fn an_update_fails_if_all_its_containers_fail_despite_any_tolerance() {
+    for tolerance in ["or-else continue", "tolerates 1"] {
+        check(
+            &format!("x3 one-by-one {tolerance}"),
+            &[("v2", Fate::Crashes)],
+            60,
+            " | paused: 3 of 3 containers failed: container 1: Failed",
+        );
+    }
+}
+
+#[test]
+fn deploying_again_retries_an_update_that_has_failed_everywhere() {
+    let web = "x2 one-by-one start-first or-else continue";
+    let mut fleet = updated(web, &[("v2", Fate::Crashes)], Leader::Stays);
+    fleet.run(60);
+    fleet.fates.clear();
+    fleet.up(&format!("web v2 {web}"));
+    fleet.run(60);
+    assert_eq!(shown(&fleet), "1:v2 2:v2 | completed");
+}
+
+#[test]
+fn a_version_that_has_failed_everywhere_is_not_a_rollback_target() {
+    let web = "x2 one-by-one or-else continue";
+    let mut fleet = updated(web, &[("v2", Fate::Crashes)], Leader::Stays);
+    fleet.run(60);
+    fleet.up(&format!("web v3 {web}"));
+    fleet.run(60);
+    let rollback = Command::RollBack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        to: None,
+        by: String::new(),
+    };
+    fleet.command(rollback).unwrap();
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(fleet.serving("web"), "1:v1 2:v1");
 }
 
 #[test]
@@ -822,7 +870,11 @@ fn the_history_keeps_four_tasks_per_slot_and_is_removed_with_the_slot() {
 
 #[test]
 fn a_failed_wave_holds_back_the_next_ones() {
-    for (policy, reason) in [("", "was paused"), ("or-else rollback", "was rolled back")] {
+    for (policy, reason) in [
+        ("", "was paused"),
+        ("or-else rollback", "was rolled back"),
+        ("start-first or-else continue", "was paused"),
+    ] {
         let text = |db: &str, web: &str| {
             format!("db {db} {policy}\napi v1 needs db:started\nweb {web} needs api:started")
         };
