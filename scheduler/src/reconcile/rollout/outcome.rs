@@ -6,6 +6,7 @@
 //! too many failures, `rollback` ──────────► RollingBack, once; then paused
 //! tolerated failures, or `continue` ──────► Completed, with the failures as reason
 //! the same, but no slot was updated ──────► an update ends as with too many failures
+//! a canary failed ────────────────────────► as with too many failures
 //! all canaries updated ───────────────────► Canary, until `promote_after` or a user promotes the update
 //! ```
 //!
@@ -97,8 +98,17 @@ pub(super) fn of(
 fn of_canaries(service: &Service, tally: &SlotTally, now: Timestamp) -> Option<RolloutOutcome> {
     let canary = service.open_canary()?;
     let in_progress = tally.open - tally.not_started;
-    let serve = tally.updated >= canary.replicas && in_progress == 0 && tally.failures.is_empty();
-    if !serve || tally.not_started == 0 {
+    if in_progress > 0 || tally.not_started == 0 {
+        return None;
+    }
+    // The other slots wait for every canary, so a tolerated failure would block them forever.
+    if let Some(first) = tally.failures.first() {
+        return Some(RolloutOutcome::Failed {
+            reason: first.reason.clone(),
+            cause: first.cause,
+        });
+    }
+    if tally.updated < canary.replicas {
         return None;
     }
     // The timer restarts after a pause.

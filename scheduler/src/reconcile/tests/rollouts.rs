@@ -731,6 +731,18 @@ fn a_failed_canary_ends_the_update() {
 }
 
 #[test]
+fn a_failed_canary_is_never_tolerated() {
+    for tolerance in ["or-else continue", "tolerates 0.5"] {
+        check(
+            &format!("x4 start-first one-by-one {tolerance} canary 1"),
+            &[("v2", Fate::Crashes)],
+            60,
+            "1:v1 2:v1 3:v1 4:v1 | paused: container 1: Failed",
+        );
+    }
+}
+
+#[test]
 fn an_update_is_aborted() {
     let mut fleet = updated("x4 start-first canary 1", &[], Leader::Changes);
     fleet.run(60);
