@@ -8,9 +8,12 @@
 //!
 //! To add a program, add its row to `programs.rs`, its Compose file to `stacks/`, and its image to
 //! `images.sh`. With `--nocapture` or in a soak, each cell prints its steps and their promises.
+//!
+//! [`bystanders`] is a separate suite, for the containers next to such a program.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod bystanders;
 mod judge;
 mod lab;
 mod plan;

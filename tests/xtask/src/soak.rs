@@ -47,6 +47,8 @@ enum Suite {
     Chaos,
     /// Real programs during updates, moves, restarts and backups
     Programs,
+    /// Completed jobs, borrowed volumes and published ports during maintenance
+    Bystanders,
     /// Simulated clusters
     Simulation,
     /// Coverage-guided fuzzing of the parsers
@@ -58,7 +60,7 @@ impl Suite {
     fn weight(self) -> u64 {
         match self {
             Self::ComposeFiles | Self::Container | Self::Simulation => 1,
-            Self::Build | Self::Fuzz => 2,
+            Self::Build | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs => 3,
             Self::Chaos => 5,
         }
@@ -73,6 +75,7 @@ impl Suite {
             Self::Build => ("differential", "build::agrees_with_buildkit"),
             Self::Chaos => ("chaos", "history_is_consistent"),
             Self::Programs => ("programs", "guarantees_hold"),
+            Self::Bystanders => ("programs", "bystanders::are_left_alone"),
             Self::Simulation => ("simulation", "all_invariants_hold_under_faults"),
             Self::Fuzz => return None,
         })

@@ -1,0 +1,241 @@
+//! Generates the bystanders and the steps of a case, and the files and commands that create them.
+
+use std::fmt::Write as _;
+
+use crate::support::random::Random;
+
+const IMAGE: &str = "busybox:1.35";
+const SLEEP: &str = "command: sleep 1000000, init: true";
+
+/// A container that no step is aimed at.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Bystander {
+    /// A completed service that another service has waited for.
+    Migration(Ties),
+    /// A running service that has the server's volumes through `volumes_from`.
+    Sidecar,
+    /// A standalone container that has exited with this code.
+    Job(Ties, i32),
+    /// A standalone container that was never started.
+    Created(Ties),
+    /// A running standalone container that has the data through `--volumes-from`.
+    Borrower {
+        has_subpath: bool,
+        is_source_removed: bool,
+    },
+}
+
+/// What connects a bystander to the server, besides the journal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ties {
+    mounts_data: bool,
+    shares_network: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// Runs this command, followed by the name of a file.
+    Backup(&'static str),
+    Restore,
+    /// Moves the server's volumes to the other node.
+    Move,
+    /// Drains the server's node, and activates it again.
+    Drain,
+    Update,
+    /// Deploys a version that exits at once, and then one that works.
+    FailedUpdate {
+        failure_action: &'static str,
+        command: &'static str,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Case {
+    /// The bystanders, with the names of their services or standalone containers.
+    pub(super) bystanders: Vec<(String, Bystander)>,
+    pub(super) steps: Vec<Step>,
+    /// The replicas of `web`, the service that is updated.
+    pub(super) replicas: usize,
+    /// Its `update_config`. An explicit `start-first` is missing, because it may change the port.
+    update_config: &'static str,
+}
+
+impl Bystander {
+    fn generate(may_be_standalone: bool, random: &mut Random) -> Self {
+        let ties = Ties {
+            mounts_data: random.happens(700),
+            shares_network: random.happens(500),
+        };
+        match random.index(if may_be_standalone { 7 } else { 3 }) {
+            0 | 1 => Self::Migration(ties),
+            2 => Self::Sidecar,
+            3 => Self::Job(ties, *random.pick(&[0, 0, 3])),
+            4 => Self::Created(ties),
+            _ => Self::Borrower {
+                has_subpath: random.happens(500),
+                is_source_removed: random.happens(700),
+            },
+        }
+    }
+
+    /// Returns the commands that create a standalone bystander, each with its exit code.
+    pub(super) fn commands(self, name: &str) -> Vec<(Vec<String>, i32)> {
+        let words = |line: &str| -> Vec<String> {
+            let words = ["container"].into_iter().chain(line.split_whitespace());
+            words.map(str::to_owned).collect()
+        };
+        let job = |verb: &str, ties: Ties, code: i32| {
+            let mut line = format!("{verb} --name {name} -v app_journal:/journal");
+            if ties.mounts_data {
+                line += " -v app_data:/data";
+            }
+            if ties.shares_network {
+                line += " --network container:app-server-1";
+            }
+            let mut command = words(&format!("{line} {IMAGE} sh -c"));
+            command.push(script(name, code));
+            vec![(command, code)]
+        };
+        match self {
+            Self::Migration(_) | Self::Sidecar => Vec::new(),
+            Self::Job(ties, code) => job("run", ties, code),
+            Self::Created(ties) => job("create", ties, 0),
+            Self::Borrower {
+                has_subpath,
+                is_source_removed,
+            } => {
+                let mount = if has_subpath {
+                    "--mount type=volume,src=app_data,dst=/data/sub,volume-subpath=sub"
+                } else {
+                    "-v app_data:/data"
+                };
+                let source = format!("{name}-source");
+                // Without a restart policy, it could be a job, and a restore would be refused.
+                let borrow =
+                    format!("--init --restart always --name {name} --volumes-from {source}");
+                let mut lines = vec![
+                    format!("run --name {source} {mount} {IMAGE} true"),
+                    format!("run -d {borrow} {IMAGE} sleep 1000000"),
+                ];
+                if is_source_removed {
+                    lines.push(format!("rm {source}"));
+                }
+                lines.iter().map(|line| (words(line), 0)).collect()
+            }
+        }
+    }
+}
+
+impl Case {
+    pub(super) fn generate(seed: u64) -> Self {
+        const BACKUPS: [&str; 4] = [
+            "volume backup app_data",
+            "volume backup app_data",
+            "volume backup --pause app_data",
+            "cluster backup --volumes",
+        ];
+        let random = &mut Random::new(seed);
+        // A volume that a standalone container uses cannot move.
+        let moves = random.happens(300);
+        let count = if moves { 3 } else { 6 };
+        let bystanders = (0..count)
+            .map(|number| (format!("by{number}"), Bystander::generate(!moves, random)))
+            .collect();
+        let failed_update = Step::FailedUpdate {
+            failure_action: random.pick::<&str>(&["pause", "continue", "rollback"]),
+            command: random.pick::<&str>(&["up -d", "up -d --wait"]),
+        };
+        let mut steps = vec![Step::Backup(random.pick::<&str>(&BACKUPS)), Step::Restore];
+        let others = [Step::Drain, Step::Update, failed_update];
+        for step in others.into_iter().chain(moves.then_some(Step::Move)) {
+            let position = random.index(steps.len() + 1);
+            steps.insert(position, step);
+        }
+        Self {
+            bystanders,
+            steps,
+            replicas: 1 + random.index(2),
+            update_config: random.pick::<&str>(&["null", "{monitor: 1s}"]),
+        }
+    }
+
+    /// Returns the running containers that have the data, starting with its owner.
+    pub(super) fn readers(&self) -> Vec<String> {
+        let mut readers = vec!["app-server-1".to_owned()];
+        for (name, bystander) in &self.bystanders {
+            match bystander {
+                Bystander::Sidecar => readers.push(format!("app-{name}-1")),
+                Bystander::Borrower { .. } => readers.push(name.clone()),
+                Bystander::Migration(_) | Bystander::Job(..) | Bystander::Created(_) => {}
+            }
+        }
+        readers
+    }
+
+    /// Returns the Compose file of the project `app`. It is deployed only once, because a later
+    /// `up` may rerun a migration.
+    pub(super) fn app(&self) -> String {
+        let both = "['journal:/journal', 'data:/data']";
+        let mut file = "volumes:\n  data:\n  journal:\nservices:\n".to_owned();
+        let mut add = |name: &str, attributes: &str| {
+            let _ = writeln!(file, "  {name}: {{image: {IMAGE}, {attributes}}}");
+        };
+        add("server", &format!("{SLEEP}, volumes: {both}"));
+        for (name, bystander) in &self.bystanders {
+            match bystander {
+                Bystander::Migration(ties) => {
+                    let volumes = if ties.mounts_data {
+                        both
+                    } else {
+                        "['journal:/journal']"
+                    };
+                    let script = script(name, 0);
+                    let mut job = format!("command: [sh, -c, '{script}'], volumes: {volumes}");
+                    if ties.shares_network {
+                        job += ", network_mode: 'service:server'";
+                    }
+                    add(name, &job);
+                    let waits = format!("{name}: {{condition: service_completed_successfully}}");
+                    let dependent = format!("{SLEEP}, depends_on: {{{waits}}}");
+                    add(&format!("after-{name}"), &dependent);
+                }
+                Bystander::Sidecar => add(name, &format!("{SLEEP}, volumes_from: [server]")),
+                Bystander::Job(..) | Bystander::Created(_) | Bystander::Borrower { .. } => {}
+            }
+        }
+        file
+    }
+
+    /// Returns the Compose file of the project `front`, whose service responds with its version.
+    pub(super) fn front(&self, version: usize) -> String {
+        let serve =
+            format!("mkdir -p /www && echo {version} >/www/index.html && exec httpd -f -h /www");
+        self.web(&serve, self.update_config)
+    }
+
+    /// Returns a version of `front` in which every container fails.
+    pub(super) fn broken_front(&self, failure_action: &str) -> String {
+        // The long period keeps a busy machine from noticing the failure too late.
+        let config = format!("{{monitor: 20s, failure_action: {failure_action}}}");
+        self.web("exit 7", &config)
+    }
+
+    fn web(&self, script: &str, update_config: &str) -> String {
+        let replicas = self.replicas;
+        format!(
+            "services:
+  web:
+    image: {IMAGE}
+    init: true
+    command: [sh, -c, '{script}']
+    ports: ['8080-8082:80']
+    deploy: {{replicas: {replicas}, update_config: {update_config}}}
+"
+        )
+    }
+}
+
+/// Returns a shell script that adds a line to the journal each time it runs.
+fn script(name: &str, code: i32) -> String {
+    format!("echo {name} >>/journal/runs; exit {code}")
+}
