@@ -84,6 +84,10 @@ impl Suite {
     fn runs_the_binary(self) -> bool {
         !matches!(self, Self::Simulation | Self::Fuzz)
     }
+
+    fn needs_docker_compose(self) -> bool {
+        matches!(self, Self::Compose | Self::ComposeFiles)
+    }
 }
 
 impl Soak {
@@ -95,6 +99,9 @@ impl Soak {
             !(self.once && suites.contains(&Suite::Fuzz)),
             "a seed does not reproduce a fuzzer's finding; use the command that the fuzzer printed"
         );
+        if suites.iter().any(|suite| suite.needs_docker_compose()) {
+            check_docker_compose()?;
+        }
         let seed = self.seed.map_or_else(seed_from_clock, Ok)?;
         run(Command::new("tests/install.sh").arg("soak"))?;
         let binary = (suites.iter().any(|suite| suite.runs_the_binary()))
@@ -127,6 +134,31 @@ impl Soak {
         }
         summary.into_iter().try_for_each(|(_, _, result)| result)
     }
+}
+
+/// Fails unless Docker Compose is where `tests/support/docker.rs` looks for it, or
+/// `tests/install.sh` can install it.
+fn check_docker_compose() -> anyhow::Result<()> {
+    if let Some(program) = std::env::var_os("DOCKER_COMPOSE").map(PathBuf::from) {
+        ensure!(
+            prints_version(&program),
+            "cannot run `{}`, which DOCKER_COMPOSE names. Correct or unset the variable.",
+            program.display()
+        );
+        return Ok(());
+    }
+    ensure!(
+        Path::new("target/conda/bin/docker-compose").exists()
+            || prints_version(Path::new("micromamba")),
+        "the suites `compose` and `compose-files` need Docker Compose, which is not installed. \
+         Install micromamba, set DOCKER_COMPOSE, or select other suites with --only."
+    );
+    Ok(())
+}
+
+fn prints_version(program: &Path) -> bool {
+    let output = Command::new(program).arg("--version").output();
+    output.is_ok_and(|output| output.status.success())
 }
 
 /// Returns a seed that leaves room for a thousand cases per second before the next soak's.
