@@ -63,6 +63,20 @@ fn rm_removes_a_container_that_was_only_created() {
     host.leaves_nothing();
 }
 
+/// Source: `create` of Docker Compose 5.5.1.
+#[test]
+fn create_returns_after_the_replaced_container_is_removed() {
+    let host = Host::new();
+    // Without an init process, `sleep` ignores SIGTERM.
+    let file = FILE.replace("init: true", "stop_grace_period: 2s");
+    host.compose("app", &file, "up -d").succeeds();
+    host.compose("app", FILE, "create").succeeds();
+    let listed = host.wharfie("-p app ps -a --format {{.State}}");
+    assert_eq!(listed.succeeds().stdout, "created\n");
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
 /// Source: `pause` of Docker Compose 5.5.1.
 #[test]
 fn pause_leaves_the_containers_of_run_alone() {

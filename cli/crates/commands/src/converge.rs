@@ -173,7 +173,7 @@ fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
 /// The state that `up` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// `--no-start`: the containers exist.
+    /// `--no-start`: the containers exist, and the ones that they replace are gone.
     Created,
     /// The containers have been started.
     Started,
@@ -469,12 +469,27 @@ fn health(container: &ContainerStatus) -> Option<HealthStatus> {
     container.health.as_ref().map(|health| health.status)
 }
 
+/// Returns whether one of the service's containers has yet to be stopped or removed. Containers on
+/// unreachable nodes do not count, because those nodes may never return.
+fn has_leaving_containers(service: &ServiceStatus) -> bool {
+    let is_leaving = |container: &ContainerStatus| match container.desired {
+        DesiredState::Remove => container.state != TaskState::Orphaned,
+        DesiredState::Shutdown => !container.state.is_terminal(),
+        // It keeps running until its dependents have stopped.
+        DesiredState::Running => service.wanted == 0 && !container.state.is_terminal(),
+        DesiredState::Ready => false,
+    };
+    (service.containers.iter())
+        .any(|container| !container.one_off && !container.is_stale && is_leaving(container))
+}
+
 fn has_reached(service: &ServiceStatus, goal: Goal) -> bool {
     let is_settled = service.phase == ServicePhase::Settled;
     match goal {
         Goal::Created => {
             is_settled
                 || wanted_containers(service).all(|container| container.state >= TaskState::Ready)
+                    && !has_leaving_containers(service)
         }
         Goal::Started => match service.phase {
             ServicePhase::Settled => true,

@@ -108,6 +108,30 @@ fn a_program_that_exits_with_an_error_has_been_started() {
 }
 
 #[test]
+fn create_waits_until_the_replaced_container_is_gone() {
+    let judge = |state, desired| {
+        let mut stack = parse_stack("web:ready.2/progressing");
+        let web = &mut stack.services[0];
+        web.wanted = 0;
+        web.containers[0].desired = DesiredState::Ready;
+        let mut old = parse_stack("web:running").services[0].containers[0].clone();
+        (old.state, old.desired, old.current) = (state, desired, false);
+        web.containers.push(old);
+        reached(&stack, &[], Goal::Created)
+    };
+    for (state, desired) in [
+        (TaskState::Running, DesiredState::Running),
+        (TaskState::Running, DesiredState::Shutdown),
+        (TaskState::Shutdown, DesiredState::Remove),
+    ] {
+        assert_eq!(judge(state, desired), Convergence::Pending);
+    }
+    // A completed migration is kept until its successor has completed.
+    let kept = judge(TaskState::Complete, DesiredState::Shutdown);
+    assert_eq!(kept, Convergence::Reached);
+}
+
+#[test]
 fn removed_services_are_waited_for() {
     check(
         Goal::Started,
