@@ -434,6 +434,10 @@ fn a_paused_container_is_not_mistaken_for_a_running_one() {
     for command in ["up -d --wait", "up -d", "up", "up -d web", "start"] {
         (host.compose("app", &file, command).fails_with(1)).says("`wharfie unpause db`");
     }
+    (host.compose("app", &file, "create").succeeds()).says("app-db-1 Paused");
+    (host.wharfie("-p app why").succeeds())
+        .says("db: 0 of 1 running")
+        .says("app-db-1 is paused");
     (host.compose("app", &file, "run web true").fails_with(1)).says("`wharfie unpause db`");
     (host.exec("app", "db", "true").fails_with(1)).says("is paused");
     for command in [

@@ -79,7 +79,9 @@ pub(crate) async fn converge(
     progress: &mut Progress,
     goal: impl Fn(&StackStatus) -> Convergence,
 ) -> Result<(Convergence, StackStatus), ApiError> {
-    let mut statuses = watch(client, stack).await?;
+    let marking = paused::mark(client, stack, status_diff);
+    let (statuses, ()) = tokio::join!(watch(client, stack), marking);
+    let mut statuses = statuses?;
     let mut redraws = interval(REDRAW_INTERVAL);
     redraws.set_missed_tick_behavior(MissedTickBehavior::Skip);
     // Skip the first tick, which is immediate, so that a command that has already reached its goal

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use scheduler::status::ServicePhase;
 use scheduler::why::{FAILURES, Failure, NodeEligibility, Waiting, Why};
+use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::system::SystemInfo;
 use wharfie_api_types::x::stack::FormerLog;
 use wharfie_client::{ApiError, Client, escape};
@@ -18,6 +19,7 @@ use wharfie_output::Table;
 use super::resource::ListFormat;
 use super::{CommandResult, job};
 use crate::converge;
+use crate::docker;
 use crate::error::CliError;
 use crate::log::{self, LogQuery, LogReader};
 use crate::nodes::{unreachable_peers, warn_about_cluster};
@@ -68,9 +70,12 @@ impl Args {
         mut services: Vec<Why>,
     ) -> Result<(), CliError> {
         let former = log::former(client, stack).await?;
+        let paused = docker::list_in_states(client, stack, &["paused"]).await?;
         for why in &mut services {
             add_former_failures(why, &former);
+            add_paused(why, &paused);
         }
+        services.sort_by_key(severity);
         let mut parts = Vec::new();
         for why in &services {
             if self.format == ListFormat::Json {
@@ -119,6 +124,25 @@ fn add_former_failures(why: &mut Why, former: &[FormerLog]) {
     why.failures.truncate(FAILURES);
 }
 
+/// Reports the service's paused containers, which the scheduler counts as running.
+fn add_paused(why: &mut Why, paused: &[ContainerSummary]) {
+    for container in paused {
+        if container.service() != why.service || container.is_one_off() {
+            continue;
+        }
+        why.running = why.running.saturating_sub(1);
+        let name = container.node_name();
+        if let Some(node) = why.nodes.iter_mut().find(|node| node.node == name) {
+            node.running = node.running.saturating_sub(1);
+        }
+        why.warnings.push(format!(
+            "{} is paused. Resume it with `wharfie unpause {}`.",
+            container.name(),
+            why.service
+        ));
+    }
+}
+
 /// Prints the node's warnings about its host.
 async fn warn_about_host(client: &Client) {
     let info = client.get::<SystemInfo>("/info").await;
@@ -133,7 +157,7 @@ async fn explain(client: &Client, stack: &str, service: &str) -> Result<Why, Api
     client.get(&path).await
 }
 
-/// Explains each service of a stack, the most serious problem first.
+/// Explains each service of a stack.
 async fn explain_all(client: &Client, stack: &str) -> Result<Vec<Why>, CliError> {
     let status = converge::status(client, stack).await?;
     let mut services = Vec::new();
@@ -149,7 +173,6 @@ async fn explain_all(client: &Client, stack: &str) -> Result<Vec<Why>, CliError>
         let message = format!("project \"{stack}\" has no deployed services");
         return Err(CliError::new(message).hint("Start it with `wharfie up -d`."));
     }
-    services.sort_by_key(severity);
     Ok(services)
 }
 

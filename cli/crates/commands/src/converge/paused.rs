@@ -1,5 +1,5 @@
 //! Fails a command that starts services if one of their containers is paused, as Docker Compose
-//! 5.5.1 does.
+//! 5.5.1 does, and shows such containers as paused in the progress lines.
 //!
 //! A stack's status only reveals a pause through a health check, so this module asks the nodes.
 
@@ -13,9 +13,27 @@ use wharfie_model::task::TaskState;
 use super::Convergence;
 use crate::docker;
 use crate::error::CliError;
+use crate::progress::StatusDiff;
 
 /// Maximum age at which a list of paused containers is considered current.
 const MAX_LIST_AGE: Duration = Duration::from_secs(1);
+
+/// Maximum time that the progress lines wait for the list. A node may not be responding.
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Tells `status_diff` which containers are paused, if it would otherwise report them as running.
+///
+/// This affects only the wording, so a failed request does not fail the command. [`refuse_paused`]
+/// decides the result.
+pub(super) async fn mark(client: &Client, stack: &str, status_diff: &mut StatusDiff) {
+    if !status_diff.reports_running_containers() {
+        return;
+    }
+    let listing = docker::list_in_states(client, stack, &["paused"]);
+    if let Ok(Ok(paused)) = tokio::time::timeout(MARK_TIMEOUT, listing).await {
+        status_diff.set_paused(paused.into_iter().map(|container| container.id).collect());
+    }
+}
 
 /// Waits for `converging`, and fails if it has reached its goal with a paused container. `scope` is empty for all services.
 pub(crate) async fn refuse_paused(

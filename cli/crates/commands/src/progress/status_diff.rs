@@ -42,6 +42,8 @@ pub(crate) struct StatusDiff {
     reported: BTreeMap<String, ProgressEvent>,
     /// IDs of containers that have had a node. Other containers are not reported as removed.
     created: BTreeSet<String>,
+    /// IDs of the containers that were paused when the command began to wait.
+    paused: BTreeSet<String>,
     pulls: Pulls,
     /// The services to report; empty for all.
     services: Vec<String>,
@@ -81,6 +83,7 @@ impl StatusDiff {
             ),
             reported: BTreeMap::new(),
             created: created_ids(before).collect(),
+            paused: BTreeSet::new(),
             pulls: Pulls::Shown,
             services: Vec::new(),
             neighbours: BTreeSet::new(),
@@ -114,6 +117,17 @@ impl StatusDiff {
     /// Hides pull events, for `--quiet-pull`.
     pub(crate) fn hide_pulls(&mut self) {
         self.pulls = Pulls::Hidden;
+    }
+
+    /// Returns whether any container that was already running gets a line, even if it is unchanged.
+    pub(crate) fn reports_running_containers(&self) -> bool {
+        matches!(self.intent, Intent::Up | Intent::UpAndWait)
+            && (self.before.values()).any(|container| container.state == TaskState::Running)
+    }
+
+    /// Sets the IDs of the paused containers. A status reveals a pause only through a health check.
+    pub(crate) fn set_paused(&mut self, ids: BTreeSet<String>) {
+        self.paused = ids;
     }
 
     /// Returns the events since the previous status.
@@ -510,6 +524,11 @@ impl StatusDiff {
                 ("Unknown", EventStatus::Warning, details)
             }
             Some(_) if now.is_paused() => ("Paused", EventStatus::Warning, String::new()),
+            None if self.paused.contains(now.id.as_str())
+                && before.is_some_and(|container| container.task == now.task) =>
+            {
+                ("Paused", EventStatus::Warning, String::new())
+            }
             Some(health) if is_awaited => match health.status {
                 // A container in a crash loop is not reported as waiting after each start.
                 HealthStatus::Starting if now.restarted_after.is_some() => {

@@ -163,6 +163,20 @@ pub(crate) fn with_containers(
 }
 
 #[test]
+fn a_paused_container_without_a_health_check_is_not_reported_as_running() {
+    let stack = parse_stack("db:running web:running");
+    let mut status_diff = StatusDiff::new(&stack, Intent::Up);
+    status_diff.set_paused(["db-1".to_owned()].into());
+    assert_eq!(
+        lines(&status_diff.events(&stack)),
+        [
+            " Container shop-db-1 Paused",
+            " Container shop-web-1 Running"
+        ]
+    );
+}
+
+#[test]
 fn a_new_stack_is_created_and_started() {
     check(
         Intent::Up,

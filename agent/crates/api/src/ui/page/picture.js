@@ -92,7 +92,7 @@ export function reasonOf(container) {
   const [level, word] = stateOf(container);
   if (container.waits_for_node) return container.waits_for_node;
   if (word === RESTARTING) return restartsOf(container);
-  const isFine = level === "ok" || word === CREATED;
+  const isFine = level === "ok" || word === CREATED || word === "paused";
   return container.unhealthy_reason ?? container.start_error ?? (isFine ? "" : container.reason);
 }
 
@@ -111,6 +111,7 @@ export function stateOf(container) {
   if (isCutOff) return ["bad", "node is not responding"];
   if (desired !== "running") return ["busy", "stopping"];
   if (!health) return ["ok", "running"];
+  if (health.is_paused) return ["off", "paused"];
   return { healthy: ["ok", "healthy"], unhealthy: ["bad", "unhealthy"] }[health.status] ?? ["busy", "not yet healthy"];
 }
 
@@ -156,6 +157,7 @@ function settled(service, { wanted, running }, states) {
   if (states.some(([level]) => level === "bad")) return ["bad", states.find(([level]) => level === "bad")[1]];
   if (running === 0 && states.some(([, word]) => word === "completed")) return ["off", "completed"];
   if (running === 0 && states.some(([, word]) => word === CREATED)) return ["off", CREATED];
+  if (states.some(([, word]) => word === "paused")) return ["off", "paused"];
   if (wanted === 0 || running === 0) return ["off", "stopped"];
   return states.some(([, word]) => word === "not yet healthy") ? ["busy", "starting"] : ["ok", "running"];
 }

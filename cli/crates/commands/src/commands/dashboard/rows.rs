@@ -85,11 +85,16 @@ pub(super) fn of<'a>(
 
 fn service_row(service: &ServiceView) -> Row<'_> {
     let status = &service.status;
-    let is_running =
-        |container: &&ContainerStatus| container.state == TaskState::Running && !container.is_stale;
+    let is_running = |container: &&ContainerStatus| {
+        container.state == TaskState::Running && !container.is_stale && !container.is_paused()
+    };
+    let is_paused = |container: &ContainerStatus| container.is_paused() && !container.is_stale;
     let running = status.containers.iter().filter(is_running).count();
     let is_unhealthy = |container| health(container) == Some(HealthStatus::Unhealthy);
     let (condition, word) = match status.phase {
+        ServicePhase::Settled if status.containers.iter().any(is_paused) => {
+            (Condition::Idle, "paused")
+        }
         ServicePhase::Settled if status.containers.iter().any(is_unhealthy) => {
             (Condition::Failed, "unhealthy")
         }
@@ -152,6 +157,7 @@ fn container_row(container: &ContainerStatus) -> Row<'_> {
             Condition::Failed,
             "unknown: its node is not responding".to_owned(),
         ),
+        _ if container.is_paused() => (Condition::Idle, "paused".to_owned()),
         (TaskState::Running, None) => (Condition::Good, "running".to_owned()),
         (TaskState::Running, Some(HealthStatus::Healthy)) => {
             (Condition::Good, "running (healthy)".to_owned())

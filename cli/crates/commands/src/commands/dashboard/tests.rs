@@ -55,6 +55,18 @@ fn a_container_on_a_dead_node_does_not_count_as_running() {
 }
 
 #[test]
+fn a_paused_container_does_not_count_as_running() {
+    let mut model = Model::default();
+    show(&mut model, "web:running+");
+    for service in model.services.values_mut() {
+        let health = service.status.containers[0].health.as_mut();
+        health.unwrap().is_paused = true;
+    }
+    let shown = screen(&model, 100, 10);
+    assert!(shown.contains("0/1") && shown.contains("paused"), "{shown}");
+}
+
+#[test]
 fn read_only_token_is_offered_no_actions() {
     let mut model = Model::default();
     model.is_read_only = true;
