@@ -14,7 +14,7 @@ use super::volume::VolumeSpec;
 use crate::content_template::is_template;
 
 /// The Compose version that wharfie reports in labels, for tools that compare it.
-pub const COMPOSE_VERSION: &str = "2.40.3";
+pub const COMPOSE_VERSION: &str = "5.5.1";
 
 /// The desired state of one project, as `up` sends it.
 ///

@@ -278,6 +278,7 @@ fn a_built_service_needs_no_image() {
     assert_eq!(web.context.to_str(), Some("/shop/web"));
     assert_eq!(web.args["A"], "1");
     assert_eq!(web.labels["com.docker.compose.service"], "web");
+    assert_eq!(web.labels["com.docker.compose.version"], "5.5.1");
     assert_eq!(project.stack.services["web"].container.image, "shop-web");
 }
 
