@@ -123,6 +123,12 @@ pub(super) fn deploy_because(
             }
         }
         schedule_dependents(draft, &stack.name, &selected, &replaced, &changed);
+    } else {
+        let unchanged = selected.difference(&changed);
+        for service in dependents_to_stop(&before, draft.state(), &stack.name, unchanged, &replaced)
+        {
+            services::stop_service(draft, &service, &stop_request(options))?;
+        }
     }
     if let DeploymentCause::RollBack(_) = cause {
         for name in &replaced {
@@ -233,6 +239,37 @@ pub(super) fn schedule_dependents(
             });
         }
     }
+}
+
+/// Returns the running `candidates` that have `restart: true` for a service whose containers
+/// `--no-start` replaces. As in Docker Compose, they are stopped now, so that they start again
+/// after the new containers.
+fn dependents_to_stop<'a>(
+    before: &State,
+    state: &State,
+    stack: &str,
+    candidates: impl Iterator<Item = &'a String>,
+    replaced: &BTreeSet<String>,
+) -> Vec<Arc<Service>> {
+    let loses_containers = |name: &String| {
+        replaced.contains(name)
+            && before.service_named(stack, name).is_some_and(|old| {
+                let mut tasks = before.service_tasks(&old.id);
+                !old.is_scheduled() && tasks.any(|task| task.desired != DesiredState::Remove)
+            })
+    };
+    let must_stop = |service: &&Arc<Service>| {
+        let mut dependencies = service.spec.depends_on.iter();
+        let mut tasks = state.service_tasks(&service.id);
+        !service.is_scheduled()
+            && dependencies.any(|(name, dependency)| dependency.restart && loses_containers(name))
+            && tasks.any(|task| services::is_up(task))
+    };
+    candidates
+        .filter_map(|name| state.service_named(stack, name))
+        .filter(must_stop)
+        .cloned()
+        .collect()
 }
 
 /// Rejects a deployment that is based on a stale definition of a service.

@@ -151,7 +151,7 @@ fn standalone_container(state: &State, service: &Service) -> Option<ContainerId>
     service.is_standalone().then(|| task.container.clone())
 }
 
-fn stop_service(
+pub(super) fn stop_service(
     draft: &mut Draft<'_>,
     service: &Service,
     request: &StopRequest,

@@ -1086,6 +1086,31 @@ fn dependents_restart_when_a_dependency_that_has_exited_is_replaced() {
     assert_eq!(world.tasks(), "job.1 complete, web.1 running");
 }
 
+/// Source: Docker Compose, `planStopDependents` in `pkg/compose/reconcile.go`.
+#[test]
+fn no_start_stops_the_dependents_that_restart_with_a_replaced_service() {
+    let mut world = World::new();
+    world.fate("job", Fate::Exit(0));
+    let file = |image| {
+        format!("api v1 needs job:completed\nweb v1 needs job:completed+restart\njob {image}")
+    };
+    world.up(&file("v1")).unwrap();
+    world.settle();
+    let later = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    world.up_with(&file("v2"), later).unwrap();
+    world.settle();
+    assert_eq!(world.tasks(), "api.1 running, job.1 ready, web.1 shutdown");
+    world.up(&file("v2")).unwrap();
+    world.finish_update();
+    assert_eq!(
+        world.tasks(),
+        "api.1 running, job.1 complete, web.1 running"
+    );
+}
+
 #[test]
 fn dependents_restart_only_when_their_dependency_is_replaced() {
     let mut world = World::new();
