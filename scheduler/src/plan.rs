@@ -7,32 +7,30 @@
 //! Nothing is written. Deploying the same definition to the same state does what the plan says,
 //! unless a container fails. [`Plan::base`] shows whether the stack has changed since.
 
+mod data_warnings;
 pub mod difference;
 mod outlook;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::container::MountSource;
 use wharfie_model::content::FORMER_MARK;
-use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
 use wharfie_model::quantity::plural;
-use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec, UpdateOrder};
+use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, Task, WaitsFor};
 use wharfie_model::time::Timestamp;
 
+use self::data_warnings::Direction;
 use self::difference::{Difference, differences};
 use crate::assignment::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
-use crate::reconcile::data::{self, Access};
-use crate::reconcile::{rollout, slot};
+use crate::reconcile::{data, rollout, slot};
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
 
@@ -197,6 +195,7 @@ pub fn deployment(
     let mut plan = compare(state, draft.state(), &name);
     plan.resources.extend(removed_one_offs(state, &deployed));
     let restarts = restarts(state, &deployed, &name);
+    add_data_warnings(&mut plan, state, &deployed, Direction::Forward);
     for service in &mut plan.services {
         let row = deployed.service_named(&name, &service.name);
         let is_known = |task: &Arc<Task>| state.container(&task.container).is_some();
@@ -214,7 +213,6 @@ pub fn deployment(
         if orphans.contains(&service.name) {
             service.action = Action::Orphan;
         }
-        (service.warnings).extend(row.and_then(|row| renewed_volumes(&deployed, row)));
         let replaced = row.filter(|_| service.action == Action::Replace);
         service.replacement = replaced.map(|row| {
             replacement(
@@ -258,10 +256,12 @@ pub fn command(
 ) -> Result<Plan, CommandError> {
     let mut ids = IdGenerator::new(SEED);
     let mut draft = Draft::new(state, &mut ids, now);
+    let direction = Direction::of(&command);
     execute(&mut draft, command)?;
     let commanded = draft.state().clone();
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), stack);
+    add_data_warnings(&mut plan, state, &commanded, direction);
     for service in &mut plan.services {
         let Some(row) = commanded.service_named(stack, &service.name) else {
             continue;
@@ -286,6 +286,31 @@ pub fn command(
         }
     }
     Ok(plan)
+}
+
+/// Returns the warnings about data that the plan of a command has, each after its service's name.
+/// Unlike a plan, this does not simulate the rollout.
+pub fn warnings_about_data(state: &State, stack: &str, command: Command) -> Vec<String> {
+    let mut ids = IdGenerator::new(SEED);
+    let mut draft = Draft::new(state, &mut ids, state.at);
+    let direction = Direction::of(&command);
+    // The leader may have a newer state, and accept the command.
+    if let Err(error) = execute(&mut draft, command) {
+        return vec![format!("cannot tell whether data is left behind: {error}")];
+    }
+    let mut lines = Vec::new();
+    for (service, warnings) in data_warnings::by_service(state, draft.state(), stack, direction) {
+        lines.extend(warnings.iter().map(|text| format!("{service}: {text}")));
+    }
+    lines
+}
+
+fn add_data_warnings(plan: &mut Plan, before: &State, after: &State, direction: Direction) {
+    let mut warnings = data_warnings::by_service(before, after, &plan.stack, direction);
+    for service in &mut plan.services {
+        let own = warnings.remove(&service.name);
+        service.warnings.extend(own.into_iter().flatten());
+    }
 }
 
 fn restart_reason(waits_for: WaitsFor) -> &'static str {
@@ -557,7 +582,7 @@ fn compare_service(
         replacement: None,
         restart: None,
         placements: changed,
-        warnings: new.map_or_else(Vec::new, |new| left_volumes(old, new)),
+        warnings: Vec::new(),
     }
 }
 
@@ -582,33 +607,6 @@ fn unapplied(before: &State, service: &Service, after: &State) -> Vec<Difference
 
 fn runs_once(state: &State, service: &Service) -> bool {
     !service.is_scheduled() && (service.is_job() || slot::is_one_shot(state, service))
-}
-
-/// Warns if `--renew-anon-volumes` deletes data.
-fn renewed_volumes(deployed: &State, service: &Service) -> Option<String> {
-    let mut tasks = deployed.service_tasks(&service.id);
-    let loses_data = service.anonymous_volumes == AnonymousVolumes::Renew
-        && tasks.any(|task| task.version != service.version && task.status.anonymous_volumes);
-    loses_data.then(|| "the data in its anonymous volumes is deleted".to_owned())
-}
-
-/// Warns about the volumes and writable bind mounts that only the old definition has.
-fn left_volumes(old: &Service, new: &Service) -> Vec<String> {
-    let stack = old.stack.as_deref().unwrap_or_default();
-    let kept = data::mounted(stack, &new.spec.container, Access::Any);
-    let before = data::mounted(stack, &old.spec.container, Access::Write);
-    let anonymous = |service: &Service| -> BTreeSet<PathBuf> {
-        let mounts = service.spec.container.mounts.iter();
-        let mounts = mounts.filter(|mount| matches!(mount.source, MountSource::Anonymous { .. }));
-        mounts.map(|mount| PathBuf::from(&mount.target)).collect()
-    };
-    let targets = &anonymous(old) - &anonymous(new);
-    let targets = (targets.iter()).map(|at| format!("the anonymous volume at {}", at.display()));
-    let left = before.difference(&kept).map(Data::to_string).chain(targets);
-    left.map(|data| {
-        format!("the data in {data} is left behind: the new containers do not mount it")
-    })
-    .collect()
 }
 
 fn schedule(service: &Service) -> Option<String> {

@@ -283,6 +283,27 @@ fn a_rollback_finds_the_anonymous_volume_that_later_versions_did_not_mount() {
 }
 
 #[test]
+fn up_and_rollback_warn_about_anonymous_volumes_that_they_do_not_keep() {
+    let host = Host::new();
+    let file = |name: &str, volume: &str| {
+        format!(
+            "services: {{{name}: {{image: busybox:1.35, {SLEEP}, volumes: ['{volume}']}}}}\nvolumes: {{data: }}"
+        )
+    };
+    host.compose("app", &file("db", "/data"), "up -d")
+        .succeeds();
+    for command in ["plan", "up -d"] {
+        (host
+            .compose("app", &file("db", "data:/data"), command)
+            .succeeds())
+        .says("the data in the anonymous volume at /data is left behind");
+    }
+    (host.compose("app", &file("web", "data:/data"), "up -d --remove-orphans")).succeeds();
+    (host.wharfie("-p app rollback --to 1").succeeds())
+        .says("db: the service had been removed, so its anonymous volumes start without");
+}
+
+#[test]
 fn data_on_a_worker_is_found_by_run_and_by_another_project_and_is_reported_when_missing() {
     let cluster = Cluster::of(1, 1);
     let (first, worker) = (cluster.host(0), cluster.host(1));

@@ -17,7 +17,7 @@ use wharfie_model::volume::VolumeSpec;
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
 use crate::control_plane::command::{
-    Command, CopyStep, Dependents, DeployOptions, Force, Start, Volumes,
+    Command, CopyStep, Dependents, DeployOptions, Force, Orphans, Start, Volumes,
 };
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::stack;
@@ -396,6 +396,61 @@ fn the_plan_of_a_rollback_knows_about_anonymous_volumes() {
     };
     let plan = plan::command(&fleet.state, "shop", command, fleet.now).unwrap();
     assert!(plan.services[0].replacement.as_ref().unwrap().interrupts);
+}
+
+/// Returns the warnings about data for a command, and checks that its plan has the same ones.
+fn data_warnings(fleet: &Fleet, command: Command) -> String {
+    let warnings = plan::warnings_about_data(&fleet.state, "shop", command.clone());
+    let plan = match command {
+        Command::Deploy { stack, options } => {
+            plan::deployment(&fleet.state, stack, options, fleet.now)
+        }
+        command => plan::command(&fleet.state, "shop", command, fleet.now),
+    };
+    let mut planned = Vec::new();
+    for service in plan.unwrap().services {
+        let name = &service.name;
+        planned.extend(
+            service
+                .warnings
+                .iter()
+                .map(|text| format!("{name}: {text}")),
+        );
+    }
+    assert_eq!(warnings, planned);
+    warnings.join("\n")
+}
+
+#[test]
+fn deployments_and_rollbacks_warn_about_the_same_data_as_their_plans() {
+    let deploy = |text: &str| Command::Deploy {
+        stack: stack("shop", text),
+        options: DeployOptions {
+            orphans: Orphans::Remove,
+            ..DeployOptions::default()
+        },
+    };
+    let back_to = |number: u64| Command::RollBack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        to: Some(number),
+        by: String::new(),
+    };
+    let check = |fleet: &Fleet, command: Command, expected: &str| {
+        let warnings = data_warnings(fleet, command);
+        assert!(warnings.contains(expected), "{warnings}");
+    };
+    let mut fleet = with_db("anonymous");
+    assert_eq!(data_warnings(&fleet, deploy("db v2")), "");
+    check(&fleet, deploy("db v1 volume data"), "`VOLUME` at /data");
+    check(&fleet, deploy("web v1"), "anonymous volumes is given up");
+
+    run(&mut fleet, deploy("web v1")).unwrap();
+    fleet.run(30);
+    check(&fleet, back_to(1), "db: the service had been removed");
+
+    up(&mut fleet, "web v1 volume data", "");
+    check(&fleet, back_to(2), "`shop_data` is left behind");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use scheduler::control_plane::command::{Command, DeployOptions, ExpectedService, Orphans, Reply};
 use scheduler::control_plane::host_binding::bind_ports;
+use scheduler::plan;
 use scheduler::reconcile::data::awaited;
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, DeployRequest};
@@ -216,7 +217,13 @@ impl Prepared {
         let keeps_orphans = options.orphans == Orphans::Keep;
         let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
         let name = stack.name.clone();
-        let answer = context.command(Command::Deploy { stack, options }).await?;
+        let command = Command::Deploy { stack, options };
+        warnings.extend(plan::warnings_about_data(
+            &context.state(),
+            &name,
+            command.clone(),
+        ));
+        let answer = context.command(command).await?;
         if has_routes {
             warnings.extend(
                 super::ingress::certificate_warnings(context, &name, answer.revision).await?,

@@ -76,8 +76,16 @@ pub(super) async fn run_action(
 ) -> ApiResult<Json<Accepted>> {
     let by = user_of(context, &request);
     let body = read_current(context, &mut request, name).await?;
-    let warnings = outdated_copies(&context.state(), name, &body);
-    execute(context, command(name, action, body, by)?, warnings).await
+    let mut warnings = outdated_copies(&context.state(), name, &body);
+    let command = command(name, action, body, by)?;
+    if matches!(action, Action::RollBack | Action::AbortRollout) {
+        warnings.extend(plan::warnings_about_data(
+            &context.state(),
+            name,
+            command.clone(),
+        ));
+    }
+    execute(context, command, warnings).await
 }
 
 /// Reads the request's body, and rejects it if the stack has changed since the client previewed the action.

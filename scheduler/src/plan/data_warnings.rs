@@ -1,0 +1,171 @@
+//! Warnings about data that a command takes away from a service. Plans, deployments and rollbacks
+//! all get their warnings here.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use wharfie_model::container::{ContainerSpec, Mount, MountSource};
+use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec};
+
+use crate::control_plane::command::Command;
+use crate::control_plane::history;
+use crate::reconcile::data::{self, Access};
+use crate::state::State;
+
+/// Whether the user expects the services to be as they were earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Forward,
+    Back,
+}
+
+impl Direction {
+    pub(super) fn of(command: &Command) -> Self {
+        match command {
+            Command::RollBack { .. } => Self::Back,
+            _ => Self::Forward,
+        }
+    }
+}
+
+/// Returns the warnings for each service. `after` is the state right after the command, before any
+/// container has been replaced.
+pub(super) fn by_service(
+    before: &State,
+    after: &State,
+    stack: &str,
+    direction: Direction,
+) -> BTreeMap<String, Vec<String>> {
+    let services = (before.stack_services(stack)).chain(after.stack_services(stack));
+    let mut all: BTreeMap<String, Vec<String>> = services
+        .map(|service| (service.spec.name.clone(), Vec::new()))
+        .collect();
+    for (name, warnings) in &mut all {
+        let old = before.service_named(stack, name);
+        let is_deployed = old.is_some_and(|old| old.removal.is_none());
+        let had_volumes = old.is_some_and(|old| has_anonymous_volumes(before, old));
+        let new = after.service_named(stack, name);
+        let Some(new) = new.filter(|new| new.removal.is_none()) else {
+            if is_deployed && had_volumes {
+                warnings.push(
+                    "the data in its anonymous volumes is given up: if the service is deployed again, it gets new ones"
+                        .to_owned(),
+                );
+            }
+            continue;
+        };
+        if let Some(old) = old {
+            let (old, new) = (&old.spec.container, &new.spec.container);
+            warnings.extend(unmounted(stack, old, new));
+            if had_volumes {
+                warnings.extend(covered_image_volumes(old, new));
+            }
+        }
+        warnings.extend(renewed(after, new));
+        if !is_deployed && !new.is_job() && !has_anonymous_volumes(after, new) {
+            warnings.extend(brought_back(before, stack, &new.spec, direction));
+        }
+    }
+    all
+}
+
+fn has_anonymous_volumes(state: &State, service: &Service) -> bool {
+    let mut tasks = state.service_tasks(&service.id);
+    service.spec.pre_start_of.is_none()
+        && tasks.any(|task| data::keeps_anonymous_volumes(service, task))
+}
+
+fn is_anonymous(mount: &Mount) -> bool {
+    matches!(mount.source, MountSource::Anonymous { .. })
+}
+
+fn mount_at<'a>(container: &'a ContainerSpec, target: &str) -> Option<&'a Mount> {
+    let mut mounts = container.mounts.iter();
+    mounts.find(|mount| Path::new(&mount.target) == Path::new(target))
+}
+
+/// Returns the name of a mounted volume and the mounted directory, which is empty for all of it.
+fn volume_part(mount: &Mount) -> Option<(&str, &Path)> {
+    let MountSource::Volume { name, subpath, .. } = &mount.source else {
+        return None;
+    };
+    let directory = Path::new(subpath.as_deref().unwrap_or_default());
+    Some((name.as_str(), directory))
+}
+
+/// Warns about the volumes and writable bind mounts that only the old definition has.
+fn unmounted(stack: &str, old: &ContainerSpec, new: &ContainerSpec) -> Vec<String> {
+    let left = |data: String| {
+        format!("the data in {data} is left behind: the new containers do not mount it")
+    };
+    let kept = data::mounted(stack, new, Access::Any);
+    let before = data::mounted(stack, old, Access::Write);
+    let gone = before.difference(&kept);
+    let mut warnings: Vec<String> = gone.map(|data| left(data.to_string())).collect();
+    for (name, directory) in old.mounts.iter().filter_map(volume_part) {
+        let mut parts = new.mounts.iter().filter_map(volume_part);
+        let is_kept = parts.any(|(other, parent)| other == name && directory.starts_with(parent));
+        if !is_kept && new.named_volumes().any(|other| other == name) {
+            warnings.push(format!(
+                "some data in volume `{name}` is left behind: the new containers mount another `subpath`"
+            ));
+        }
+    }
+    for mount in old.mounts.iter().filter(|mount| is_anonymous(mount)) {
+        let warning = left(format!("the anonymous volume at {}", mount.target));
+        match mount_at(new, &mount.target) {
+            Some(successor) if is_anonymous(successor) => {}
+            Some(_) => warnings.push(warning),
+            None => warnings.push(warning + ", unless the image has a `VOLUME` there"),
+        }
+    }
+    warnings
+}
+
+/// Warns about new mounts that may take the place of an image's `VOLUME`. Managers know whether a
+/// container has anonymous volumes, but not their paths.
+fn covered_image_volumes(old: &ContainerSpec, new: &ContainerSpec) -> Vec<String> {
+    let mounts = new.mounts.iter();
+    mounts
+        .filter(|mount| !mount.read_only && !is_anonymous(mount))
+        .filter(|mount| mount_at(old, &mount.target).is_none())
+        .map(|mount| {
+            format!(
+                "if its image has a `VOLUME` at {}, the data there is left behind: the new mount takes its place",
+                mount.target
+            )
+        })
+        .collect()
+}
+
+/// Warns if `--renew-anon-volumes` deletes data.
+fn renewed(after: &State, service: &Service) -> Option<String> {
+    let mut tasks = after.service_tasks(&service.id);
+    let loses_data = service.anonymous_volumes == AnonymousVolumes::Renew
+        && tasks.any(|task| task.version != service.version && task.status.anonymous_volumes);
+    loses_data.then(|| "the data in its anonymous volumes is deleted".to_owned())
+}
+
+/// Warns that a service that had been removed does not get its anonymous volumes back.
+fn brought_back(
+    before: &State,
+    stack: &str,
+    spec: &ServiceSpec,
+    direction: Direction,
+) -> Option<String> {
+    let mut earlier = history::deployments(before, stack);
+    let was_deployed = earlier.any(|record| record.definition.services.contains_key(&spec.name));
+    if !was_deployed || spec.pre_start_of.is_some() {
+        return None;
+    }
+    let volumes = if spec.container.mounts.iter().any(is_anonymous) {
+        "its anonymous volumes start"
+    } else if direction == Direction::Back {
+        "any `VOLUME` of its image that has no mount starts"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the service had been removed, so {volumes} without the earlier data"
+    ))
+}
