@@ -534,8 +534,8 @@ fn compare_service(
         .filter(|(id, task)| !old_containers.contains_key(*id) || task.node.is_none())
         .map(|(_, task)| placement(after, task))
         .collect();
-    let differences = new.map_or_else(Vec::new, |new| differences(&old.spec, &new.spec));
-    let unapplied = unapplied(before, old, after);
+    let mut differences = new.map_or_else(Vec::new, |new| differences(&old.spec, &new.spec));
+    let mut unapplied = unapplied(before, old, after);
     let (before, after) = (slots(&old_containers), slots(&new_containers));
     let survives = |slot: u32| {
         let mut old = old_containers.iter();
@@ -566,6 +566,14 @@ fn compare_service(
         Some(_) if !differences.is_empty() => Action::Update,
         Some(_) => Action::Keep,
     };
+    if action != Action::Keep {
+        unapplied.retain(|earlier| {
+            differences
+                .iter()
+                .all(|own| own.attribute != earlier.attribute)
+        });
+        differences.append(&mut unapplied);
+    }
     ServicePlan {
         name: old.spec.name.clone(),
         action,
@@ -574,11 +582,7 @@ fn compare_service(
         schedule: new.and_then(|new| schedule(new)),
         one_shot,
         containers_replaced,
-        differences: if differences.is_empty() && action != Action::Keep {
-            unapplied
-        } else {
-            differences
-        },
+        differences,
         replacement: None,
         restart: None,
         placements: changed,
@@ -597,9 +601,12 @@ fn unapplied(before: &State, service: &Service, after: &State) -> Vec<Difference
     let Some(spec) = outdated.and_then(|task| spec_of(before, task)) else {
         return Vec::new();
     };
-    // Compare only the container spec: the replica count, for example, changed immediately.
+    // Compare only what needs new containers: the replica count, for example, changed immediately.
     let former = ServiceSpec {
         container: spec.container.clone(),
+        container_name: spec.container_name.clone(),
+        content_digest: spec.content_digest.clone(),
+        force_update: spec.force_update,
         ..(*service.spec).clone()
     };
     differences(&former, &service.spec)

@@ -1,13 +1,17 @@
 //! The attributes in which two definitions of a service differ, by their names in Compose files.
 //!
 //! Lists are compared as sets of their elements: an added port is one difference, not a shift of all others.
+//! Every serialized field is compared, so a new field is reported under its own name by default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use wharfie_model::container::{BindCopy, Mount, MountSource, NetworkMode, PublishedPort};
+use wharfie_model::container::{
+    BindCopy, Mount, MountSource, NetworkMode, PublishMode, PublishedPort,
+};
 use wharfie_model::http_route::HttpRoute;
+use wharfie_model::image::ImagePin;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
 
 /// One attribute, or one element of a list.
@@ -21,24 +25,71 @@ pub struct Difference {
     pub after: Option<String>,
 }
 
-/// Returns the differences between two definitions of a service.
+/// A field of a definition. An absent field has null values.
+#[derive(Default)]
+struct Field {
+    /// The value that decides whether the field has changed.
+    exact: Value,
+    /// The value for users, which may omit details.
+    shown: Value,
+}
+
+/// Returns the differences between two definitions of a service, sorted by attribute.
 pub fn differences(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Difference> {
-    let (before, after) = (attributes(before), attributes(after));
+    let (before, after) = (fields(before), fields(after));
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-    let none = BTreeSet::new();
+    let absent = Field::default();
+    let mut differences = Vec::new();
+    for name in names {
+        let old = before.get(name).unwrap_or(&absent);
+        let new = after.get(name).unwrap_or(&absent);
+        if old.exact == new.exact {
+            continue;
+        }
+        let details = compare(name, &old.shown, &new.shown);
+        if details.is_empty() {
+            let whole =
+                |value: &Value| (old.shown != new.shown && !value.is_null()).then(|| text(value));
+            differences.push(Difference {
+                attribute: name.clone(),
+                before: whole(&old.shown),
+                after: whole(&new.shown),
+            });
+        }
+        differences.extend(details);
+    }
+    differences.sort_by(|one, other| one.attribute.cmp(&other.attribute));
+    differences
+}
+
+/// Compares the nested attributes and the elements of two values.
+fn compare(name: &str, old: &Value, new: &Value) -> Vec<Difference> {
+    let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
+    flatten(name, old, &mut before);
+    flatten(name, new, &mut after);
+    let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let none = Vec::new();
     let mut differences = Vec::new();
     for name in names {
         let old = before.get(name).unwrap_or(&none);
         let new = after.get(name).unwrap_or(&none);
-        let removed: Vec<&String> = old.difference(new).collect();
-        let added: Vec<&String> = new.difference(old).collect();
+        if old == new {
+            continue;
+        }
+        let old_set: BTreeSet<&String> = old.iter().collect();
+        let new_set: BTreeSet<&String> = new.iter().collect();
+        let removed: Vec<&String> = old_set.difference(&new_set).copied().collect();
+        let added: Vec<&String> = new_set.difference(&old_set).copied().collect();
         let difference = |before: Option<&String>, after: Option<&String>| Difference {
             attribute: name.clone(),
             before: before.cloned(),
             after: after.cloned(),
         };
         match (removed.as_slice(), added.as_slice()) {
-            ([], []) => {}
+            // The elements are in another order, or one is repeated.
+            ([], []) => {
+                differences.push(difference(Some(&old.join(", ")), Some(&new.join(", "))));
+            }
             ([removed], [added]) => differences.push(difference(Some(removed), Some(added))),
             (removed, added) => {
                 differences.extend(removed.iter().map(|value| difference(Some(value), None)));
@@ -49,94 +100,119 @@ pub fn differences(before: &ServiceSpec, after: &ServiceSpec) -> Vec<Difference>
     differences
 }
 
-/// Returns the values of each attribute; lists have several.
-fn attributes(spec: &ServiceSpec) -> BTreeMap<String, BTreeSet<String>> {
-    let container = spec.container.with_current_names();
-    let mut values = object(&*container);
-    values.remove("pin");
-    values.remove("mount_pins");
-    values.remove("requested");
-    values.remove("bind_copies");
-    for (path, copy) in &container.bind_copies {
-        let content = match copy {
-            BindCopy::Content { digest, .. } => digest.as_str(),
-            BindCopy::TooLarge => "too large for other nodes",
-        };
-        values.insert(format!("content of {path}"), content.into());
-    }
-    let mounts = container.mounts.iter().map(mount).collect();
-    let ports = container
-        .ports
-        .iter()
-        .map(PublishedPort::key)
-        .map(Value::String);
-    values.insert("volumes".to_owned(), Value::Array(mounts));
-    values.insert("ports".to_owned(), Value::Array(ports.collect()));
-    values.remove("mounts");
-    if let Some(network) = values.remove("network") {
-        let value = match &container.network {
-            NetworkMode::Attached(_) => ("networks", network),
-            NetworkMode::None => ("network_mode", "none".into()),
-            NetworkMode::Host => ("network_mode", "host".into()),
-            NetworkMode::Container(name) => ("network_mode", format!("container:{name}").into()),
-            NetworkMode::Service(name) => ("network_mode", format!("service:{name}").into()),
-        };
-        values.insert(value.0.to_owned(), value.1);
-    }
-    if let Some(pin) = &container.pin {
-        let digest = pin.digest.as_ref().unwrap_or(&pin.id);
-        values.insert("image digest".to_owned(), digest.as_str().into());
-    }
-    for (image, pin) in &container.mount_pins {
-        let digest = pin.digest.as_ref().unwrap_or(&pin.id);
-        values.insert(format!("image digest of {image}"), digest.as_str().into());
-    }
-    let mut deploy = Map::new();
-    match spec.mode {
-        ServiceMode::Replicated { replicas } => {
-            deploy.insert("replicas".to_owned(), replicas.into())
-        }
-        mode => deploy.insert(
-            "mode".to_owned(),
-            serde_json::to_value(mode).unwrap_or_default(),
-        ),
+/// Returns all fields of a definition, by attribute.
+fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
+    let mut fields = BTreeMap::new();
+    let mut add = |name: &str, exact: Value, shown: Option<Value>| {
+        let shown = shown.unwrap_or_else(|| exact.clone());
+        fields.insert(name.to_owned(), Field { exact, shown });
     };
-    let of_service = object(spec);
-    for (field, name) in [
-        ("update", "update_config"),
-        ("rollback", "rollback_config"),
-        ("placement", "placement"),
-        ("endpoint_mode", "endpoint_mode"),
-        ("labels", "labels"),
-    ] {
-        let value = of_service.get(field).cloned().unwrap_or_default();
-        deploy.insert(name.to_owned(), value);
-    }
-    values.insert("deploy".to_owned(), Value::Object(deploy));
-    for (field, name) in [
-        ("container_name", "container_name"),
-        ("depends_on", "depends_on"),
-        ("restart", "restart"),
-        ("policy", "x-wharfie"),
-        ("content_digest", "content of secrets and configs"),
-    ] {
-        let value = of_service.get(field).cloned().unwrap_or_default();
-        values.insert(name.to_owned(), value);
-    }
-    let routes = spec.routes.iter().map(HttpRoute::to_string);
-    let routes = routes.map(Value::String).collect();
-    values.insert("x-wharfie.ingress".to_owned(), Value::Array(routes));
-    if let Some(schedule) = &spec.schedule {
-        let fields = object(&**schedule);
-        values.insert("x-wharfie.schedule".to_owned(), schedule.to_string().into());
-        for name in ["overlap", "missed"] {
-            let value = fields.get(name).cloned().unwrap_or_default();
-            values.insert(format!("x-wharfie.{name}"), value);
+    let container = spec.container.with_current_names();
+    for (field, value) in object(&*container) {
+        match field.as_str() {
+            // The same content can have several ids and names, so only the digests count.
+            "pin" => {
+                let digest = container.pin.as_ref().map_or(Value::Null, image_digest);
+                add("image digest", digest, None);
+            }
+            "mount_pins" => {
+                for (image, pin) in &container.mount_pins {
+                    add(&format!("image digest of {image}"), image_digest(pin), None);
+                }
+            }
+            "bind_copies" => {
+                for (path, copy) in &container.bind_copies {
+                    let content = match copy {
+                        BindCopy::Content { digest, .. } => digest.as_str(),
+                        BindCopy::TooLarge => "too large for other nodes",
+                    };
+                    add(&format!("content of {path}"), content.into(), None);
+                }
+            }
+            "requested" => add("Engine API request", value, Some(Value::Null)),
+            "environment" => {
+                let variables = container.environment.iter().map(|(name, value)| {
+                    (
+                        name.clone(),
+                        Value::from(value.as_deref().unwrap_or("(unset)")),
+                    )
+                });
+                add(
+                    "environment",
+                    value,
+                    Some(Value::Object(variables.collect())),
+                );
+            }
+            "mounts" => {
+                let mounts = container.mounts.iter().map(mount).collect();
+                add("volumes", value, Some(Value::Array(mounts)));
+            }
+            "ports" => {
+                let ports = container.ports.iter().map(port).collect();
+                add("ports", value, Some(Value::Array(ports)));
+            }
+            "network" => match network_mode(&container.network) {
+                Some(mode) => add("network_mode", mode.into(), None),
+                None => add("networks", value, None),
+            },
+            name => add(name, value, None),
         }
     }
-    let mut attributes = BTreeMap::new();
-    flatten("", &Value::Object(values), &mut attributes);
-    attributes
+    for (field, value) in object(spec) {
+        match field.as_str() {
+            "container" => {}
+            "mode" => match spec.mode {
+                ServiceMode::Replicated { replicas } => {
+                    add("deploy.replicas", replicas.into(), None)
+                }
+                _ => add("deploy.mode", value, None),
+            },
+            "update" | "rollback" => add(&format!("deploy.{field}_config"), value, None),
+            "placement" | "endpoint_mode" | "labels" => {
+                add(&format!("deploy.{field}"), value, None)
+            }
+            "policy" => add("x-wharfie", value, None),
+            "content_digest" => add("content of secrets and configs", value, None),
+            "routes" => {
+                let routes = spec.routes.iter().map(HttpRoute::to_string);
+                let routes = routes.map(Value::String).collect();
+                add("x-wharfie.ingress", value, Some(Value::Array(routes)));
+            }
+            "schedule" => {
+                let mut times = object(&value);
+                for name in ["overlap", "missed"] {
+                    let setting = times.remove(name).unwrap_or_default();
+                    add(&format!("x-wharfie.{name}"), setting, None);
+                }
+                let shown = (spec.schedule.as_ref()).map(|it| Value::String(it.to_string()));
+                add("x-wharfie.schedule", Value::Object(times), shown);
+            }
+            name => add(name, value, None),
+        }
+    }
+    fields
+}
+
+fn image_digest(pin: &ImagePin) -> Value {
+    pin.digest.as_ref().unwrap_or(&pin.id).as_str().into()
+}
+
+fn network_mode(network: &NetworkMode) -> Option<String> {
+    match network {
+        NetworkMode::Attached(_) => None,
+        NetworkMode::None => Some("none".to_owned()),
+        NetworkMode::Host => Some("host".to_owned()),
+        NetworkMode::Container(name) => Some(format!("container:{name}")),
+        NetworkMode::Service(name) => Some(format!("service:{name}")),
+    }
+}
+
+fn port(port: &PublishedPort) -> Value {
+    let mode = match port.mode {
+        PublishMode::Ingress => "",
+        PublishMode::Host => " (mode: host)",
+    };
+    format!("{}{mode}", port.key()).into()
 }
 
 fn object(value: &impl Serialize) -> Map<String, Value> {
@@ -146,7 +222,8 @@ fn object(value: &impl Serialize) -> Map<String, Value> {
     }
 }
 
-/// Formats a mount in Compose short syntax: `data:/var/lib/data:ro`.
+/// Formats a mount in Compose short syntax, with the options that are not the default:
+/// `data:/var/lib/data:ro (subpath: db)`.
 fn mount(mount: &Mount) -> Value {
     let source = match &mount.source {
         MountSource::Volume { name, .. } => format!("{name}:"),
@@ -156,25 +233,35 @@ fn mount(mount: &Mount) -> Value {
         MountSource::Anonymous { .. } => String::new(),
     };
     let mode = if mount.read_only { ":ro" } else { "" };
-    format!("{source}{}{mode}", mount.target).into()
+    let mut shown = format!("{source}{}{mode}", mount.target);
+    // The source is serialized as one object, under the name of its kind.
+    let kinds = object(&mount.source);
+    for (name, value) in kinds.values().flat_map(object) {
+        let is_omitted = match name.as_str() {
+            "name" | "path" | "image" => true,
+            "create" | "recursive" => value.as_bool() == Some(true),
+            _ => {
+                value.is_null()
+                    || value.as_bool() == Some(false)
+                    || value.as_array().is_some_and(Vec::is_empty)
+            }
+        };
+        if !is_omitted {
+            shown += &format!(" ({name}: {})", text(&value));
+        }
+    }
+    shown.into()
 }
 
-fn flatten(name: &str, value: &Value, attributes: &mut BTreeMap<String, BTreeSet<String>>) {
-    let mut add = |text: String| {
-        let values = attributes.entry(name.to_owned()).or_default();
-        values.insert(text);
-    };
+fn flatten(name: &str, value: &Value, attributes: &mut BTreeMap<String, Vec<String>>) {
+    let mut add = |text: String| attributes.entry(name.to_owned()).or_default().push(text);
     match value {
         Value::Null => {}
         Value::Object(fields) => match duration(fields) {
             Some(duration) => add(duration),
             None => {
                 for (field, value) in fields {
-                    let name = match name {
-                        "" => field.clone(),
-                        name => format!("{name}.{field}"),
-                    };
-                    flatten(&name, value, attributes);
+                    flatten(&format!("{name}.{field}"), value, attributes);
                 }
             }
         },

@@ -1,5 +1,6 @@
 //! Compares plans with the deployments that they preview.
 
+use serde_json::{Value, json};
 use wharfie_model::node::Availability;
 use wharfie_model::task::HealthStatus;
 
@@ -75,6 +76,45 @@ fn previews_what_is_created_replaced_and_kept() {
     let last = plan(&world, "web v2 x4\ndb v2 volume data\nold v1");
     assert!(!last.has_changes(), "{}", shown(&last));
     assert_ne!(next.base, last.base);
+}
+
+#[test]
+fn every_changed_attribute_is_named() {
+    let check = |before: Value, after: Value, expected: &[&str]| {
+        let spec = |value: Value| serde_json::from_value::<ServiceSpec>(value).unwrap();
+        let found = differences(&spec(before), &spec(after));
+        let names: Vec<&str> = found.iter().map(|it| it.attribute.as_str()).collect();
+        assert_eq!(names, expected);
+    };
+    let volume = |subpath: &str| {
+        let source = json!({"volume": {"name": "data", "no_copy": false, "subpath": subpath}});
+        json!([{"target": "/data", "read_only": false, "source": source}])
+    };
+    let port = |mode: &str| json!([{"target": 80, "protocol": "tcp", "mode": mode}]);
+    for (field, before, after, attribute) in [
+        ("mounts", volume("a"), volume("b"), "volumes"),
+        ("ports", port("ingress"), port("host"), "ports"),
+        ("command", json!(["a", "b"]), json!(["b", "a"]), "command"),
+        ("command", json!(["-v"]), json!(["-v", "-v"]), "command"),
+        ("entrypoint", json!(null), json!([]), "entrypoint"),
+        (
+            "environment",
+            json!({}),
+            json!({"A": null}),
+            "environment.A",
+        ),
+        ("healthcheck", json!(null), json!({}), "healthcheck"),
+        ("requested", json!("1"), json!("2"), "Engine API request"),
+    ] {
+        let service = |value: Value| json!({"container": {field: value}});
+        check(service(before), service(after), &[attribute]);
+    }
+    let changed = json!({"attach": true, "force_update": 1, "pre_start_of": "web"});
+    check(
+        json!({}),
+        changed,
+        &["attach", "force_update", "pre_start_of"],
+    );
 }
 
 #[test]
