@@ -143,6 +143,11 @@ impl ServiceChecker<'_> {
             self.problems
                 .warn(Rule::NoEffect, ports.span, title)
                 .set_help(help);
+        } else if text == "none" {
+            let title = format!("service `{}` publishes ports but has no network", self.name);
+            self.problems
+                .warn(Rule::NoEffect, ports.span, title)
+                .set_help("remove `ports`, or `network_mode: none`");
         } else if text.starts_with("service:") || text.starts_with("container:") {
             let title = format!(
                 "service `{}` publishes ports but has no network of its own",

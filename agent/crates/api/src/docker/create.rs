@@ -98,7 +98,15 @@ pub(crate) fn warnings(host: &HostConfig) -> Vec<String> {
         .filter(|(_, is_set)| *is_set)
         .map(|(setting, _)| format!("{setting} has no effect."))
         .chain(log_warnings(host))
+        .chain(port_warning(host))
         .collect()
+}
+
+/// Warns about ports that cannot be published, in dockerd's wording.
+fn port_warning(host: &HostConfig) -> Option<String> {
+    let mode = host.network_mode.as_str();
+    (matches!(mode, "host" | "none") && !host.port_bindings.is_empty())
+        .then(|| format!("Published ports are discarded when using {mode} network mode"))
 }
 
 fn log_warnings(host: &HostConfig) -> Vec<String> {

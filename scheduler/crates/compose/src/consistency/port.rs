@@ -33,7 +33,7 @@ pub(super) fn check_collisions(
         let node = &entry.node;
         let replicas = at(node, "deploy.replicas").or_else(|| node.get("scale"));
         if replicas.and_then(Node::as_float) == Some(0.0)
-            || node.get_str("network_mode") == Some("host")
+            || matches!(node.get_str("network_mode"), Some("host" | "none"))
             || reach::unreachable(model, node).is_some()
         {
             continue;

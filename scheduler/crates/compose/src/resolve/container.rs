@@ -167,7 +167,7 @@ impl Resolver<'_> {
         let mut ports = Vec::new();
         // Ports have no effect on the host network, or without a network to publish them on; a
         // warning has already been reported.
-        if service.get_str("network_mode") == Some("host")
+        if matches!(service.get_str("network_mode"), Some("host" | "none"))
             || reach::unreachable(self.model, service).is_some()
         {
             return ports;

@@ -205,6 +205,18 @@ compose.yaml:3:58 service `a` publishes ports but uses the host's network
 }
 
 #[test]
+fn warns_about_ports_without_a_network() {
+    let text = "services:\n  a: {image: x, network_mode: none, ports: ['80:80']}\n  b: {image: x, ports: ['80:80']}\n";
+    let project = Case::new(text).project();
+    let found = titles(&project.warnings);
+    assert!(
+        found.contains("service `a` publishes ports but has no network"),
+        "{found}"
+    );
+    assert!(project.stack.services["a"].container.ports.is_empty());
+}
+
+#[test]
 fn ports_and_domains_need_a_network_reachable_from_the_host() {
     let file = |networks: &str, rest: &str| {
         format!(

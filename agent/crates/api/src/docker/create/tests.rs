@@ -33,6 +33,22 @@ fn refuses(json: &str, expected: &str) {
 }
 
 #[test]
+fn warns_about_ports_that_the_network_mode_discards() {
+    let with_ports = |mode: &str| {
+        warnings(&HostConfig {
+            network_mode: mode.to_owned(),
+            port_bindings: [("80/tcp".to_owned(), Vec::new())].into(),
+            ..HostConfig::default()
+        })
+    };
+    for mode in ["host", "none"] {
+        let expected = format!("Published ports are discarded when using {mode} network mode");
+        assert_eq!(with_ports(mode), [expected]);
+    }
+    assert!(with_ports("bridge").is_empty());
+}
+
+#[test]
 fn defaults_of_the_docker_cli_have_no_effect() {
     let spec = container(
         r#"{"Image":"bb","Cmd":null,"Entrypoint":[],"Env":[],"Volumes":{},"HostConfig":{
