@@ -58,6 +58,7 @@ pub(super) fn check(model: &Node, selection: &Selection, problems: &mut Problems
             service.check_references(model, section);
         }
         service.check_dependencies(&services, selection);
+        service.check_volumes_from(model, &services);
     }
     check_container_names(&services, problems);
     if problems.is_to_run() {
@@ -370,6 +371,38 @@ impl ServiceChecker<'_> {
         }
     }
 
+    /// Reports secrets and configs that Docker Compose would pass on through `volumes_from`, because
+    /// it bind-mounts their files.
+    fn check_volumes_from(&mut self, model: &Node, services: &BTreeMap<&str, &Entry>) {
+        let sources = self.node.get("volumes_from").map(Node::items);
+        for source in sources.unwrap_or_default() {
+            let text = source.as_str().unwrap_or_default();
+            let name = text.split(':').next().unwrap_or(text);
+            let other = services.get(name);
+            let Some(other) = other.filter(|_| !text.starts_with("container:")) else {
+                continue;
+            };
+            for section in ["secrets", "configs"] {
+                let own = granted(self.node, section);
+                for key in granted(&other.node, section) {
+                    let declared = model.get(section).and_then(|all| all.get(key));
+                    if own.contains(&key) || declared.and_then(|it| it.get("file")).is_none() {
+                        continue;
+                    }
+                    let title = format!(
+                        "service `{}` does not get the {} `{key}` through `volumes_from`",
+                        self.name,
+                        section.trim_end_matches('s')
+                    );
+                    let help = format!("if the service needs it, add `{key}` to its `{section}`");
+                    self.problems
+                        .warn(Rule::NoEffect, source.span, title)
+                        .set_help(help);
+                }
+            }
+        }
+    }
+
     /// Reports a dependency on the health of a service whose health check is disabled.
     fn check_health_condition(
         &mut self,
@@ -395,6 +428,13 @@ impl ServiceChecker<'_> {
             self.problems.relate(check.span, "disabled here");
         }
     }
+}
+
+/// Returns the keys of the secrets or configs that a service's containers mount.
+fn granted<'a>(service: &'a Node, section: &str) -> Vec<&'a str> {
+    let items = service.get(section).map(Node::items).unwrap_or_default();
+    let keys = items.iter().filter_map(|item| item.get_str("source"));
+    keys.collect()
 }
 
 /// Returns help text that lists the services other than `name`.

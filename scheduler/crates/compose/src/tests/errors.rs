@@ -217,6 +217,22 @@ fn warns_about_ports_without_a_network() {
 }
 
 #[test]
+fn warns_about_secrets_that_volumes_from_does_not_pass_on() {
+    let text = "services:
+  db: {image: x, secrets: [key], configs: [inline]}
+  a: {image: x, volumes_from: ['db:ro']}
+  b: {image: x, volumes_from: [db], secrets: [key]}
+secrets: {key: {file: ./key}}
+configs: {inline: {content: text}}
+";
+    let files = format!("=== compose.yaml\n{text}=== key\nsecret\n");
+    let found = titles(&Case::new(&files).project().warnings);
+    let expected = "service `a` does not get the secret `key` through `volumes_from`";
+    assert!(found.contains(expected), "{found}");
+    assert_eq!(found.matches("volumes_from").count(), 1, "{found}");
+}
+
+#[test]
 fn ports_and_domains_need_a_network_reachable_from_the_host() {
     let file = |networks: &str, rest: &str| {
         format!(
