@@ -122,6 +122,20 @@ pub(super) fn subpath_at(volume: &Path, mount_point: &Path) -> Result<Option<Str
     if_exists::found(fs::read_to_string(&record)).map_err(io_error("read", &record))
 }
 
+/// Copies the records of [`bind_subpath`] to the directory that replaces a volume's directory, so
+/// that the mount points which containers have recorded can be mounted again.
+pub(super) fn copy_subpath_records(volume: &Path, successor: &Path) -> io::Result<()> {
+    let copies = successor.join("subpaths");
+    for entry in if_exists::entries(volume.join("subpaths"))? {
+        let record = entry.path();
+        if record.extension().is_some_and(|it| it == SUBPATH_RECORD) {
+            fs::create_dir_all(&copies)?;
+            durable::replace(&copies.join(entry.file_name()), &fs::read(&record)?)?;
+        }
+    }
+    Ok(())
+}
+
 /// Opens a path beneath a directory with `O_PATH`. Links that escape the directory are an error.
 pub(super) fn open_beneath(directory: &Path, path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;

@@ -110,8 +110,10 @@ impl StagedVolume {
                     }
                     Err(error) => return Err(error),
                 };
-                staged.write_record(&stored)?;
                 let target = volumes.root.join(&name);
+                mounts::copy_subpath_records(&target, &staged.path)
+                    .map_err(io_error("copy the subpaths of", &target))?;
+                staged.write_record(&stored)?;
                 mounts::unmount_below(&target)?;
                 staged
                     .exchange(&target)

@@ -281,6 +281,23 @@ fn a_path_of_a_volume_can_be_attached_again() {
 }
 
 #[test]
+fn a_subpath_can_be_attached_again_after_the_data_is_replaced() {
+    in_namespace(|root| async move {
+        let volumes = Volumes::open(&root).unwrap();
+        let data = volumes.ensure(&spec("data", &[]), NOW).await.unwrap();
+        tree(&data, &[("sub/file", "old")]);
+        let path = volumes.attach("data", Some("sub")).await.unwrap();
+        let unused = volumes.unused("data").await.unwrap();
+        let staged = volumes.stage().await.unwrap();
+        tree(&staged.data(), &[("sub/file", "new")]);
+        staged.replace(unused, NOW).await.unwrap();
+        volumes.reattach(&path).await.unwrap();
+        assert_eq!(fs::read_to_string(path.join("file")).unwrap(), "new");
+        volumes.remove("data").await.unwrap();
+    });
+}
+
+#[test]
 fn a_volume_in_use_is_not_removed() {
     in_namespace(|root| async move {
         let volumes = Volumes::open(&root.join("volumes")).unwrap();
