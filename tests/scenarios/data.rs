@@ -433,6 +433,28 @@ fn a_volume_is_not_deleted_while_a_container_has_a_subpath_through_volumes_from(
 }
 
 #[test]
+fn a_restore_restarts_containers_that_borrow_from_a_removed_container() {
+    let host = Host::new();
+    let run = |words: &str| host.wharfie(&format!("container {words}")).succeeds();
+    run("run --name maker -v named:/named busybox:1.35 mkdir -p /named/sub/kept");
+    run(
+        "run --name owner --mount type=volume,src=named,dst=/sub,volume-subpath=sub busybox:1.35 true",
+    );
+    run("run --name middle --volumes-from owner busybox:1.35 true");
+    run("run -d --init --name user --volumes-from middle busybox:1.35 sleep 1000");
+    run("rm maker owner middle");
+    let backup = host.path("named.tar").display().to_string();
+    host.wharfie(&format!("volume backup named {backup}"))
+        .succeeds();
+    run("exec user rmdir /sub/kept");
+    host.wharfie(&format!("volume restore named {backup}"))
+        .succeeds();
+    run("exec user ls /sub/kept");
+    run("rm -f user");
+    host.wharfie("volume rm named").succeeds();
+}
+
+#[test]
 fn volumes_from_mounts_the_driver_opts_of_a_stopped_source() {
     let host = Host::new();
     let device = host.path("device");

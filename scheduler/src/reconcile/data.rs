@@ -7,7 +7,7 @@
 //! | bind mount that the stack writes to | the node in its record: see [`host_paths`] | a user adopts it on another node |
 //! | bind mount of `docker run` | the container's node: see [`standalone`] | the container is removed |
 //! | anonymous volumes | the node of the container and of each successor | the slot has no container |
-//! | `volumes_from` | the other container's node | |
+//! | `volumes_from` | the other container's node, or that of the borrowed volumes if it is gone | |
 //!
 //! When a node is permanently gone, its data is *lost* ([`loss`]). Containers never start on an
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.
@@ -28,7 +28,6 @@ use wharfie_model::container::ContainerSpec;
 use wharfie_model::content_template::is_template;
 use wharfie_model::data::{Data, DataRecord, Location};
 use wharfie_model::id::NodeId;
-use wharfie_model::join::Join;
 use wharfie_model::node::{Availability, Node};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
@@ -320,13 +319,28 @@ fn held_within(state: &State, task: &Task, depth: usize) -> BTreeSet<Data> {
     if keeps_anonymous_volumes(service, task) {
         held.insert(anonymous_volumes(task));
     }
-    if depth > 0 && !spec.container.volumes_from.is_empty() {
-        let joined = joined_containers(state, service, &spec.container, task);
-        let sources = (joined.iter())
-            .filter(|(kind, _)| matches!(kind, Join::Volumes(_)))
-            .filter_map(|(_, container)| state.container(container))
+    let sources = volume_sources(state, task);
+    if sources.iter().any(Option::is_none) {
+        let borrowed = task.status.borrowed().filter(is_here);
+        held.extend(borrowed.map(|name| Data::Volume { name: name.into() }));
+    }
+    if depth > 0 {
+        let sources = (sources.into_iter().flatten())
             .filter(|other| is_on_node(other) && other.node == task.node);
         held.extend(sources.flat_map(|other| held_within(state, other, depth - 1)));
     }
     held
+}
+
+/// Returns the container for each entry in a task's `volumes_from`, or `None` for one that is gone.
+pub(super) fn volume_sources<'a>(state: &'a State, task: &Task) -> Vec<Option<&'a Arc<Task>>> {
+    let spec = spec_of(state, task).filter(|spec| !spec.container.volumes_from.is_empty());
+    let Some((service, spec)) = state.service_of(task).zip(spec) else {
+        return Vec::new();
+    };
+    let joined = joined_containers(state, service, &spec.container, task);
+    let sources = spec.container.volumes_from.iter();
+    sources
+        .map(|from| state.container(joined.get(&from.key())?))
+        .collect()
 }

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
-use wharfie_model::join::Join;
 use wharfie_model::node::{Node, NodeState};
 use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
@@ -26,7 +25,7 @@ use wharfie_model::volume::{Volume, VolumeCopy};
 use super::data::{self, MAX_SHARING_DEPTH};
 use super::slot::{self, RerunCause};
 use super::{allocate, own_volumes, place};
-use crate::assignment::{joined_containers, spec_of};
+use crate::assignment::spec_of;
 use crate::state::{Change, Draft, State};
 
 /// Lease duration of a copy. The manager that makes the copy renews it several times in this
@@ -246,13 +245,22 @@ pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
 }
 
 /// Returns whether a task's container mounts the volume, directly or through another container's
-/// volumes.
+/// volumes. The definitions tell what it mounts from its next start on, and its node tells what it
+/// has borrowed, even from a container that no longer exists.
 pub(super) fn mounts(state: &State, task: &Task, volume: &str) -> bool {
-    mounts_within(state, task, volume, MAX_SHARING_DEPTH)
+    borrows(state, task, volume) || mounts_within(state, task, volume, MAX_SHARING_DEPTH)
+}
+
+/// Returns whether the container's node has reported that it has the volume through `volumes_from`.
+pub fn borrows(state: &State, task: &Task, volume: &str) -> bool {
+    // A run that has ended may predate a change of the container's sources.
+    let latest = (state.container(&task.container)).filter(|_| !slot::is_live(task));
+    let status = latest.map_or(&task.status, |run| &run.status);
+    status.borrowed().any(|name| name == volume)
 }
 
 fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool {
-    let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
+    let Some(spec) = spec_of(state, task) else {
         return false;
     };
     let spec = own_volumes::with_names(state, spec, task);
@@ -262,11 +270,32 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
     if depth == 0 || spec.container.volumes_from.is_empty() {
         return false;
     }
-    joined_containers(state, service, &spec.container, task)
-        .iter()
-        .filter(|(kind, _)| matches!(kind, Join::Volumes(_)))
-        .filter_map(|(_, container)| state.container(container))
-        .any(|other| mounts_within(state, other, volume, depth - 1))
+    data::volume_sources(state, task)
+        .into_iter()
+        .flatten()
+        .any(|other| {
+            borrows(state, other, volume) || mounts_within(state, other, volume, depth - 1)
+        })
+}
+
+/// Returns a container that would not get its `volumes_from` again after a move to this node. There
+/// it is created from scratch, and gets the mounts only from sources that are created there too.
+pub fn cut_off_borrower(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
+    let will_run =
+        |task: &Task| task.desired == DesiredState::Running && !task.status.state.is_terminal();
+    users(state, volume).into_iter().find(|task| {
+        let is_moved = task.desired != DesiredState::Remove
+            && task.node.as_ref() != Some(to)
+            && slot::is_latest_run(state, task);
+        let is_missing = |source: Option<&Arc<Task>>| {
+            source.is_none_or(|source| will_run(task) && !will_run(source))
+        };
+        is_moved
+            && (data::volume_sources(state, task)
+                .into_iter()
+                .any(is_missing)
+                || !mounts_within(state, task, volume, MAX_SHARING_DEPTH))
+    })
 }
 
 /// Returns whether the node that holds a volume's data is unresponsive. If so, its containers

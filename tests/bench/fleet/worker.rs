@@ -278,6 +278,7 @@ impl Host for IdleHost {
             Op::Prepare(run) => Done::Prepared {
                 image_id: run.task.spec.image.clone(),
                 anonymous_volumes: false,
+                borrowed_volumes: None,
             },
             Op::Start(run) => {
                 let (container, task) = (run.task.container.clone(), run.task.id.clone());
@@ -293,6 +294,7 @@ impl Host for IdleHost {
                     networks: interfaces
                         .map(|interface| interface.network.clone())
                         .collect(),
+                    borrowed_volumes: None,
                     warnings: Vec::new(),
                 }
             }

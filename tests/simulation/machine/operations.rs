@@ -102,6 +102,7 @@ impl MachineState {
         Ok(Done::Prepared {
             image_id,
             anonymous_volumes: self.files.anonymous_of(id).is_some(),
+            borrowed_volumes: None,
         })
     }
 
@@ -237,6 +238,7 @@ impl Container {
             networks: (self.task.interfaces.iter())
                 .map(|interface| interface.network.clone())
                 .collect(),
+            borrowed_volumes: None,
             warnings: Vec::new(),
         }
     }

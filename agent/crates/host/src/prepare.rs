@@ -82,6 +82,7 @@ impl LinuxHost {
         Ok(Done::Prepared {
             image_id: image.id.to_string(),
             anonymous_volumes,
+            borrowed_volumes: self.borrowed_volumes(run).await?,
         })
     }
 

@@ -80,6 +80,7 @@ impl LinuxHost {
             etc_files(&self.complete(run), &hostname(run, containers), containers).await?;
         }
         self.attach_borrowed(run).await?;
+        let borrowed_volumes = self.borrowed_volumes(run).await?;
         let defaults = Self::image_defaults(&image);
         let created = self
             .drivers
@@ -109,6 +110,7 @@ impl LinuxHost {
                     hooks: Hooks::after_start_of(task),
                     namespaces: namespaces_of(pid),
                     networks: self.networks_of(&task.container),
+                    borrowed_volumes,
                     warnings,
                 })
             }
@@ -296,6 +298,11 @@ impl LinuxHost {
                 ImageDefaults::default()
             }
         };
+        // The managers keep the last report, so this is no reason to fail a running container.
+        let borrowed_volumes = self.borrowed_volumes(run).await.unwrap_or_else(|error| {
+            warn!(%error, "cannot read which volumes a running container borrows");
+            None
+        });
         let last = self.last_health(id).await;
         let health = self.register(run, &defaults, pid, started_at, last);
         self.balance_again(run, pid).await;
@@ -307,6 +314,7 @@ impl LinuxHost {
             hooks: self.hooks_of_adopted(run).await,
             namespaces: namespaces_of(pid),
             networks: self.networks_of(id),
+            borrowed_volumes,
             warnings: self.drivers.containers.warnings(id),
         })
     }

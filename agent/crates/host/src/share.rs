@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +18,7 @@ use wharfie_distribution::puller::ImageRequest;
 use wharfie_model::container::{MountSource, VolumesFrom};
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Join;
-use wharfie_model::task::DesiredState;
+use wharfie_model::task::{BorrowedVolumes, DesiredState};
 use wharfie_model::volume::is_generated_name;
 use wharfie_node::host::{OpError, Run};
 use wharfie_runtime::Containers;
@@ -243,6 +244,27 @@ impl LinuxHost {
         }
         write_record(directory, BORROWED, borrowed.clone()).await?;
         Ok(borrowed)
+    }
+
+    /// Returns the volumes that a prepared container mounts through `volumes_from`, or `None` if it
+    /// has no such sources.
+    pub(super) async fn borrowed_volumes(
+        &self,
+        run: &Run,
+    ) -> Result<Option<BorrowedVolumes>, OpError> {
+        if run.task.spec.volumes_from.is_empty() {
+            return Ok(None);
+        }
+        let directory = self.drivers.containers.directory(&run.task.container);
+        let borrowed: Borrowed = read_record(directory.join(BORROWED)).await?;
+        let mut names = BTreeSet::new();
+        for mount in self.recorded_mounts(&run.task.container).await? {
+            let is_borrowed = (borrowed.values().flatten()).any(|it| it.source == mount.source);
+            if is_borrowed && let ResolvedSource::Host { path, .. } = &mount.source {
+                names.extend(self.drivers.volumes.containing(path).map(str::to_owned));
+            }
+        }
+        Ok(Some(Arc::new(names)))
     }
 
     /// Mounts the `driver_opts` and subpaths of the volumes from `volumes_from`. After a reboot,

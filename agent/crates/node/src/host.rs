@@ -19,7 +19,7 @@ use wharfie_model::id::{ContainerId, NetworkId, TaskId};
 use wharfie_model::join::Namespace;
 use wharfie_model::run::Exit;
 use wharfie_model::run::FormerContainer;
-use wharfie_model::task::Health;
+use wharfie_model::task::{BorrowedVolumes, Health};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::VolumeSpec;
 use wharfie_sys::error_chain::ErrorChain;
@@ -57,6 +57,8 @@ pub struct HostContainer {
     pub image_id: Option<String>,
     /// Whether the container has anonymous volumes.
     pub anonymous_volumes: bool,
+    /// `None` without `volumes_from`, or until this process has prepared or adopted the container.
+    pub borrowed_volumes: Option<BorrowedVolumes>,
     /// Bound ports: container port (`80/tcp`) to host port.
     pub ports: BTreeMap<String, u16>,
     /// The networks that a running container has interfaces on; `None` before its start or adoption.
@@ -80,6 +82,7 @@ impl HostContainer {
             volume_sources: BTreeSet::new(),
             image_id: None,
             anonymous_volumes: false,
+            borrowed_volumes: None,
             ports: BTreeMap::new(),
             networks: None,
             connect_error: None,
@@ -309,6 +312,8 @@ pub enum Done {
         image_id: String,
         /// See [`HostContainer::anonymous_volumes`].
         anonymous_volumes: bool,
+        /// See [`HostContainer::borrowed_volumes`].
+        borrowed_volumes: Option<BorrowedVolumes>,
     },
     Started {
         pid: u32,
@@ -319,6 +324,8 @@ pub enum Done {
         hooks: Hooks,
         namespaces: NamespaceIds,
         networks: BTreeSet<NetworkId>,
+        /// See [`HostContainer::borrowed_volumes`].
+        borrowed_volumes: Option<BorrowedVolumes>,
         /// User-facing messages about container settings that this host does not support.
         warnings: Vec<String>,
     },

@@ -251,10 +251,12 @@ impl<H: Host> NodeLoop<H> {
                 if let Done::Prepared {
                     image_id,
                     anonymous_volumes,
+                    borrowed_volumes,
                 } = done
                 {
                     current.image_id = Some(image_id);
                     current.anonymous_volumes = anonymous_volumes;
+                    current.borrowed_volumes = borrowed_volumes;
                     // The container has taken over the abandoned volumes, or has newer ones.
                     if anonymous_volumes {
                         self.observed.abandoned_volumes.remove(&run.task.name);
@@ -274,12 +276,14 @@ impl<H: Host> NodeLoop<H> {
                     hooks,
                     namespaces,
                     networks,
+                    borrowed_volumes,
                     warnings,
                 },
             ) => {
                 let volume_sources = task_status::volume_sources(&run.task, &self.observed);
                 if let Some(current) = self.observed.containers.get_mut(&run.task.container) {
                     current.volume_sources = volume_sources;
+                    current.borrowed_volumes = borrowed_volumes;
                     current.ports = ports;
                     current.hooks = hooks;
                     current.namespaces = namespaces;

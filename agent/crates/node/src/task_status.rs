@@ -78,6 +78,7 @@ pub fn status(
     let mut status = of_phase(task, own, observed, now)?;
     status.image_id = own.image_id.as_deref().map(Into::into);
     status.anonymous_volumes = own.anonymous_volumes;
+    status.borrowed_volumes.clone_from(&own.borrowed_volumes);
     status.ports.clone_from(&own.ports);
     let missing_interface = missing_interface(task, own);
     status.warnings = (own.warnings.iter().cloned())

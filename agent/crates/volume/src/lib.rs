@@ -288,8 +288,7 @@ impl Volumes {
             self.attach(&name, None).await?;
             return Ok(());
         }
-        let below = path.strip_prefix(&self.root).ok();
-        let Some(name) = below.and_then(|below| below.iter().next()?.to_str()) else {
+        let Some(name) = self.containing(path) else {
             return Ok(());
         };
         let (volume, mount_point) = (self.directory(name), path.to_owned());
@@ -367,6 +366,11 @@ impl Volumes {
     /// Returns the directory that contains every path that [`Self::attach`] returns for a volume.
     pub fn directory(&self, name: &str) -> PathBuf {
         self.root.join(name)
+    }
+
+    /// Returns the name of the volume whose [directory](Self::directory) contains this path.
+    pub fn containing<'a>(&self, path: &'a Path) -> Option<&'a str> {
+        path.strip_prefix(&self.root).ok()?.iter().next()?.to_str()
     }
 
     /// Returns a volume's data directory (Docker's `Mountpoint`). The volume does not need to

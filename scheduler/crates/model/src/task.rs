@@ -10,7 +10,7 @@
 //! same container if the definition has not changed (so that the container keeps its id, its name and
 //! its files), otherwise a new one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -179,6 +179,9 @@ pub struct LastFailure {
     pub reason: String,
 }
 
+/// The names of the volumes that a container mounts through `volumes_from`, directly or transitively.
+pub type BorrowedVolumes = Arc<BTreeSet<String>>;
+
 /// The observed state of a task. From `Preparing` on, its node reports it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TaskStatus {
@@ -207,6 +210,10 @@ pub struct TaskStatus {
     /// The container has anonymous volumes, or is about to take over its predecessor's anonymous volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_volumes: bool,
+    /// The container keeps these volumes after their source has been removed. `None` if it has no
+    /// `volumes_from`, or if its node has not reported them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub borrowed_volumes: Option<BorrowedVolumes>,
     /// Whether the container runs in a namespace whose owner was restarted and now has a new
     /// namespace.
     #[serde(default)]
@@ -234,6 +241,7 @@ impl TaskStatus {
             finished_at: None,
             image_id: None,
             anonymous_volumes: false,
+            borrowed_volumes: None,
             stale_namespace: false,
             ports: BTreeMap::new(),
             warnings: Box::default(),
@@ -244,6 +252,12 @@ impl TaskStatus {
     /// of its bind mounts.
     pub fn was_prepared(&self) -> bool {
         self.image_id.is_some() || self.started_at.is_some()
+    }
+
+    /// Returns the names in [`Self::borrowed_volumes`].
+    pub fn borrowed(&self) -> impl Iterator<Item = &str> {
+        let known = self.borrowed_volumes.iter();
+        known.flat_map(|names| names.iter().map(String::as_str))
     }
 
     /// Returns whether the task ended before its program could run.
@@ -278,6 +292,9 @@ impl TaskStatus {
     pub fn followed_by(&self, mut next: Self) -> Self {
         let is_first_answer = next.image_id.is_some() && self.image_id.is_none();
         next.anonymous_volumes |= self.anonymous_volumes && !is_first_answer;
+        if next.borrowed_volumes.is_none() {
+            next.borrowed_volumes.clone_from(&self.borrowed_volumes);
+        }
         next
     }
 }

@@ -488,6 +488,16 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
             "inside" => {
                 container.network = NetworkMode::Service(words.next().unwrap().into());
             }
+            "borrows" => {
+                let source = words.next().unwrap();
+                container.volumes_from.push(VolumesFrom {
+                    container: match source.strip_prefix("container:") {
+                        Some(name) => Sibling::Container(name.into()),
+                        None => Sibling::Service(source.into()),
+                    },
+                    read_only: false,
+                });
+            }
             "named" => spec.container_name = Some(words.next().unwrap().into()),
             "start-first" => update(&mut spec).order = UpdateOrder::StartFirst,
             "one-by-one" => update(&mut spec).parallelism = 1,

@@ -1,14 +1,19 @@
 //! Containers stop while their volume is copied, and follow it to its new node.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Availability;
+use wharfie_model::task::Task;
 use wharfie_model::task_report::Report;
 
-use super::fleet::Fleet;
+use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
 use crate::control_plane::command::{Command, CopyStep};
 use crate::reconcile::slot;
-use crate::reconcile::volume_copies::{COPY_LEASE, left_behind, users};
+use crate::reconcile::volume_copies::{COPY_LEASE, cut_off_borrower, left_behind, users};
+use crate::state::Change;
 
 const VOLUME: &str = "shop_data";
 
@@ -158,4 +163,46 @@ fn a_volume_without_its_data_is_removed_again() {
     step(&mut fleet, CopyStep::Begin { to: Some(node) }).unwrap();
     step(&mut fleet, CopyStep::Abort).unwrap();
     assert!(!fleet.state.volumes[VOLUME].removing);
+}
+
+#[test]
+fn a_borrower_stops_for_a_restore_after_its_source_is_gone() {
+    let mut fleet = Fleet::new("n1");
+    let (home, other) = (NodeId::new("n1"), NodeId::new("n2"));
+    fleet.up("db v1 volume data\nweb v2 borrows db");
+    let web = Task::clone(slot::named(&fleet.state, "shop-web-1").unwrap());
+    let mut status = web.status;
+    status.borrowed_volumes = Some(Arc::new(BTreeSet::from([VOLUME.to_owned()])));
+    fleet.change(|_| vec![Change::Observe(web.id, Box::new(status))]);
+    assert_eq!(cut_off_borrower(&fleet.state, VOLUME, &other), None);
+    let db = fleet.state.service_named("shop", "db").unwrap();
+    let db = fleet.state.slots(&db.id)[&1].container.clone();
+    fleet.change(|state| {
+        let mut service = (**state.service_named("shop", "db").unwrap()).clone();
+        service.stopped_slots.insert(1);
+        vec![
+            Change::SetService(Arc::new(service)),
+            Change::ForgetContainer(db),
+        ]
+    });
+    fleet.settle();
+    assert_eq!(fleet.serving("db"), "");
+    assert!(cut_off_borrower(&fleet.state, VOLUME, &other).is_some());
+    // The second copy finds a run that has only inherited the report.
+    for _ in 0..2 {
+        let to = Some(home.clone());
+        step(&mut fleet, CopyStep::Begin { to }).unwrap();
+        assert_eq!(fleet.serving("web"), "");
+        step(&mut fleet, CopyStep::Finish).unwrap();
+        assert_eq!(fleet.serving("web"), "1:v2");
+    }
+}
+
+#[test]
+fn a_running_borrower_cannot_move_with_a_source_that_has_exited() {
+    let mut fleet = Fleet::new("n1");
+    fleet.fates.insert("once".into(), Fate::Completes);
+    fleet.up("db once volume data\nweb v1 borrows db");
+    let cut_off = cut_off_borrower(&fleet.state, VOLUME, &NodeId::new("n2"));
+    assert_eq!(cut_off.unwrap().name, "shop-web-1");
 }

@@ -205,7 +205,7 @@ fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
         spec.mounts.iter().any(|mount| {
             mount.target == filter
                 || matches!(&mount.source, MountSource::Volume { name, .. } if name == filter)
-        })
+        }) || task.status.borrowed().any(|name| name == filter)
     };
     let has_image = |filter: &str| {
         spec.image == filter

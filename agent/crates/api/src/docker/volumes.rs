@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::StatusCode;
-use scheduler::assignment::spec_of;
 use scheduler::control_plane::Command;
+use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use wharfie_api_types::docker::config::DriverConfig;
 use wharfie_api_types::docker::volume::{VolumeCreate, VolumeInspect, VolumeList};
 use wharfie_host::first_to_mount;
-use wharfie_model::container::{MountSource, Sibling};
+use wharfie_model::container::MountSource;
 use wharfie_model::id::ContainerId;
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::time::Timestamp;
@@ -133,6 +133,7 @@ pub(super) fn count_refs(
             .filter(|(_, row)| row.is_held_by(&container.task))
             .map(|(name, _)| name.as_str());
         names.extend(anonymous);
+        names.extend(container.task.status.borrowed());
         for name in names {
             *counts.entry(name.to_owned()).or_default() += 1;
         }
@@ -273,7 +274,7 @@ pub(super) async fn remove(context: &Context, name: &str) -> Result<(), EngineEr
 }
 
 /// Checks that the volume is not in use through `volumes_from`. Such a container keeps its mounts
-/// after the source container is removed, and from then on only its node knows about them.
+/// after the source container is removed.
 async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineError> {
     let state = context.state();
     let borrows = |task: &&Arc<Task>| {
@@ -281,20 +282,14 @@ async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineE
         task.desired != DesiredState::Remove
             && service.is_some_and(|service| !service.spec.container.volumes_from.is_empty())
     };
-    let homes = state
-        .volumes
-        .get(name)
-        .into_iter()
-        .flat_map(|volume| volume.nodes());
-    for node in homes.filter(|node| **node != context.node) {
-        let mut tasks = state.node_tasks(node).filter(borrows);
-        if let Some(task) = tasks.find(|task| has_lost_volume_source(&state, task)) {
-            return Err(EngineError::Conflict(format!(
-                "remove {name}: container {} on the volume's node may be using it through the volumes of a removed container: remove {0} first",
-                task.name
-            )));
-        }
+    let is_user = |task: &&Arc<Task>| volume_copies::borrows(&state, task, name);
+    if let Some(task) = state.tasks.values().filter(borrows).find(is_user) {
+        return Err(EngineError::Conflict(format!(
+            "remove {name}: volume is in use - [{}]: container {} has it through volumes_from",
+            task.container, task.name
+        )));
     }
+    // This node's records also cover the containers that it has not reported yet.
     let tasks = state.node_tasks(&context.node).filter(borrows);
     let candidates = tasks.map(|task| task.container.clone()).collect();
     let directory = context.volumes.directory(name);
@@ -305,16 +300,6 @@ async fn check_not_borrowed(context: &Context, name: &str) -> Result<(), EngineE
         ))),
         None => Ok(()),
     }
-}
-
-fn has_lost_volume_source(state: &State, task: &Task) -> bool {
-    let spec = spec_of(state, task).into_iter();
-    spec.flat_map(|spec| &spec.container.volumes_from)
-        .any(|from| match &from.container {
-            Sibling::Container(name) => lookup::container(state, name).is_err(),
-            // Such a container follows the service's mounts.
-            Sibling::Service(_) => false,
-        })
 }
 
 fn check_not_held(state: &State, row: &VolumeRow) -> Result<(), EngineError> {

@@ -224,6 +224,17 @@ pub(super) async fn relocate(
                 )),
             });
         }
+        let cut_off = volume_copies::cut_off_borrower(&state, name, &node);
+        if let Some(task) = cut_off.filter(|_| volume.node.as_ref() != Some(&node)) {
+            let container = &task.name;
+            return Err(EngineError::Hinted {
+                status: StatusCode::CONFLICT,
+                message: format!(
+                    "container {container} uses volume {name}, and cannot move: a container in its `volumes_from` has exited, or was removed or replaced"
+                ),
+                hint: Some("Run `wharfie down`, move the volume, and run `wharfie up`.".to_owned()),
+            });
+        }
         if volume.found_on.contains(&node) && !overwrite {
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,

@@ -147,6 +147,7 @@ impl Host for SimulatedHost {
                 Done::Prepared {
                     image_id: format!("sha256:{image}"),
                     anonymous_volumes: false,
+                    borrowed_volumes: None,
                 }
             }
             Op::Start(run) | Op::Adopt(run) => Done::Started {
@@ -159,6 +160,7 @@ impl Host for SimulatedHost {
                 networks: (run.task.interfaces.iter())
                     .map(|interface| interface.network.clone())
                     .collect(),
+                borrowed_volumes: None,
                 warnings: Vec::new(),
             },
             Op::Signal { container, .. } | Op::Kill(container) => {
