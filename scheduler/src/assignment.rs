@@ -344,27 +344,41 @@ pub(crate) fn joined_containers(
     spec: &ContainerSpec,
     task: &Task,
 ) -> BTreeMap<Join, ContainerId> {
+    let node = task.node.as_ref().filter(|_| service.is_on_each_node());
+    joined_from(state, service.stack.as_deref(), spec, task.slot, node)
+}
+
+/// Like [`joined_containers`], for a container that may not exist yet. `node` is the node of a
+/// global service's container.
+pub(crate) fn joined_from(
+    state: &State,
+    stack: Option<&str>,
+    spec: &ContainerSpec,
+    slot: u32,
+    node: Option<&NodeId>,
+) -> BTreeMap<Join, ContainerId> {
+    let of_service = |name: &str| sibling(state, stack?, name, slot, node);
     let mut joins = BTreeMap::new();
     let mut join = |kind: Join, container: Option<ContainerId>| {
         joins.extend(container.map(|container| (kind, container)));
     };
     let network = Join::Namespace(Namespace::Network);
     match &spec.network {
-        NetworkMode::Service(name) => join(network, sibling(state, service, name, task)),
+        NetworkMode::Service(name) => join(network, of_service(name)),
         NetworkMode::Container(name) => join(network, container_joined(state, name)),
         NetworkMode::Attached(_) | NetworkMode::Host | NetworkMode::None => {}
     }
     for (kind, mode) in [(Namespace::Pid, &spec.pid), (Namespace::Ipc, &spec.ipc)] {
         let kind = Join::Namespace(kind);
         match mode {
-            NamespaceMode::Service(name) => join(kind, sibling(state, service, name, task)),
+            NamespaceMode::Service(name) => join(kind, of_service(name)),
             NamespaceMode::Container(name) => join(kind, container_joined(state, name)),
             NamespaceMode::Private | NamespaceMode::Host | NamespaceMode::Shareable => {}
         }
     }
     for from in &spec.volumes_from {
         let container = match &from.container {
-            Sibling::Service(name) => sibling(state, service, name, task),
+            Sibling::Service(name) => of_service(name),
             Sibling::Container(name) => container_joined(state, name),
         };
         join(from.key(), container);
@@ -374,15 +388,22 @@ pub(crate) fn joined_containers(
 
 /// Returns the container of another service in the stack: the one in the same slot, or otherwise
 /// the first one. Tasks of a global service prefer the container on their own node.
-fn sibling(state: &State, service: &Service, name: &str, task: &Task) -> Option<ContainerId> {
-    let other = state.service_named(service.stack.as_deref()?, name)?;
+fn sibling(
+    state: &State,
+    stack: &str,
+    name: &str,
+    slot: u32,
+    node: Option<&NodeId>,
+) -> Option<ContainerId> {
+    let other = state.service_named(stack, name)?;
     let slots = state.slots(&other.id);
-    let on_same_node = service
-        .is_on_each_node()
-        .then(|| slots.values().find(|other| other.node == task.node))
-        .flatten();
+    let on_same_node = node.and_then(|node| {
+        slots
+            .values()
+            .find(|other| other.node.as_ref() == Some(node))
+    });
     let sibling = on_same_node
-        .or_else(|| slots.get(&task.slot))
+        .or_else(|| slots.get(&slot))
         .or_else(|| slots.values().next())?;
     // After a failed update, use the container that is still serving.
     let current = (other.rollout.has_ended())

@@ -33,7 +33,7 @@ use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::{DesiredState, Task};
 
 use super::{own_volumes, place};
-use crate::assignment::{filled_for_slot, joined_containers, spec_of};
+use crate::assignment::{filled_for_slot, joined_containers, joined_from, spec_of};
 use crate::state::{Draft, State, is_on_node};
 
 /// Depth limit for `volumes_from`: a container may share the volumes of another that in turn shares
@@ -98,9 +98,26 @@ pub(crate) fn remaining_requirements(
     (each_requirement(state, service, spec, task).flatten()).collect()
 }
 
-/// Returns the node for a one-off container: the caller's own, unless the service's data or
-/// constraints require another.
+/// Returns the containers whose namespaces or volumes a one-off container would share.
+pub fn joined_by_one_off<'a>(
+    state: &'a State,
+    stack: &str,
+    spec: &ServiceSpec,
+) -> Vec<&'a Arc<Task>> {
+    let joined = joined_from(state, Some(stack), &spec.container, 1, None);
+    joined
+        .values()
+        .filter_map(|id| state.container(id))
+        .collect()
+}
+
+/// Returns the node for a one-off container: the caller's own, unless the containers that it joins,
+/// or the service's data or constraints, require another.
 pub fn one_off_node(state: &State, stack: &str, spec: &ServiceSpec, own: &NodeId) -> NodeId {
+    let joined = joined_by_one_off(state, stack, spec);
+    if let Some(node) = joined.iter().find_map(|other| other.node.clone()) {
+        return node;
+    }
     // The service itself need not be deployed: users run migrations first.
     let spec = &ServiceSpec {
         container: filled_for_slot(stack, spec, 1),

@@ -593,6 +593,17 @@ fn a_one_off_container_goes_where_the_data_of_its_service_is() {
 }
 
 #[test]
+fn a_one_off_container_goes_to_the_container_that_it_joins() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 on node.hostname==n2");
+    for words in ["inside db", "borrows db", "borrows container:shop-db-1"] {
+        let spec = &stack("shop", &format!("web v1 {words}")).services["web"];
+        let node = one_off_node(&fleet.state, "shop", spec, &NodeId::new("n1"));
+        assert_eq!(node.as_str(), "n2", "{words}");
+    }
+}
+
+#[test]
 fn a_container_runs_only_where_its_host_files_are() {
     let check = |services: &str, files: &str, expected: &str| {
         let mut fleet = Fleet::new("n1\nn2\nn3");

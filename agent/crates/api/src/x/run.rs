@@ -1,10 +1,12 @@
 //! `POST /x/stacks/{name}/run`: creates a one-off container for a service of a stack.
 //!
 //! Deploys the service's dependencies first, as `up` does, then creates the container: on this node, or on the one with
-//! the service's data. The client attaches to it and starts it through the Docker API.
+//! the service's data or with the containers that it joins. The client attaches to it and starts it through the
+//! Docker API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::StatusCode;
 use scheduler::control_plane::CommandError;
@@ -12,7 +14,7 @@ use scheduler::control_plane::command::{Command, Dependencies, DeployOptions, Re
 use scheduler::control_plane::host_binding::bind_ports;
 use scheduler::reconcile::data::host_paths::{BindMount, location, replica_mounts};
 use scheduler::reconcile::data::survey::{Survey, paths_of};
-use scheduler::reconcile::data::{devices, one_off_node};
+use scheduler::reconcile::data::{devices, joined_by_one_off, one_off_node};
 use scheduler::state::State;
 use wharfie_api_types::x::stack::{Accepted, RunCreated, RunRequest};
 use wharfie_model::cluster::Secret;
@@ -28,10 +30,14 @@ use super::image_resolution::Resolution;
 use super::pull_override::FilePolicies;
 use super::{host_paths, image_resolution, login};
 use crate::Context;
+use crate::docker::lifecycle::wait_for_state;
 use crate::endpoint::body::Json;
 use crate::error::EngineError;
 use crate::response::ApiResult;
 use crate::typed::JsonRequest;
+
+/// Timeout for a dependency to get a node, which may have to wait for its own dependencies.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `POST /x/stacks/{name}/run`
 pub(super) async fn run(
@@ -68,6 +74,7 @@ pub(super) async fn run(
     choose_node(context, &body, &survey)?;
     let accepted = deploy_dependencies(context, &body, stack, logins, by).await?;
     ensure_resources(context, &body).await?;
+    wait_for_joined(context, &body, accepted.revision).await;
     let node = choose_node(context, &body, &survey)?;
     drop_copies_of_own_files(context, &mut body, &survey, &node);
     let container_name = body
@@ -134,6 +141,19 @@ async fn survey(context: &Context, body: &mut RunRequest) -> Result<Survey, Engi
     let copies = &mut Arc::make_mut(&mut body.spec.container).bind_copies;
     copies.retain(|path, _| needed.is_some_and(|needed| needed.contains_key(path)));
     Ok(survey)
+}
+
+/// Waits until the containers whose namespaces or volumes the container shares have a node, as of
+/// this revision. If that takes too long, the scheduler refuses a container on the wrong node.
+async fn wait_for_joined(context: &Context, body: &RunRequest, revision: u64) {
+    if context.state().nodes.len() == 1 || !body.spec.container.shares_with_others() {
+        return;
+    }
+    let are_placed = wait_for_state(context, |state| {
+        let joined = joined_by_one_off(state, &body.stack.name, &body.spec);
+        (state.version >= revision && joined.iter().all(|task| task.node.is_some())).then_some(())
+    });
+    let _ = tokio::time::timeout(PLACEMENT_TIMEOUT, are_placed).await;
 }
 
 /// Chooses the node that has the service's data, provided it also has the files that the container
