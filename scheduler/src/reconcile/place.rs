@@ -137,6 +137,9 @@ impl Placer {
             }
             return self.stay(state, spec, data, task, node);
         }
+        if let Some(container) = affinity::awaited(state, service, spec, task) {
+            return Err(Unschedulable::ContainerAwaited { container });
+        }
         let preferences = sharers::preferences(state, service, spec);
         if !preferences.is_empty() {
             let preferred = [data.as_slice(), &preferences].concat();

@@ -6,7 +6,9 @@
 //!
 //! [`joined_containers`] finds the other containers, also for the assignment of the node.
 
+use wharfie_model::container::{NamespaceMode, NetworkMode};
 use wharfie_model::id::NodeId;
+use wharfie_model::join::{Join, Namespace};
 use wharfie_model::service::{Service, ServiceSpec};
 use wharfie_model::task::Task;
 
@@ -62,4 +64,30 @@ pub(super) fn home(
         }
     }
     Ok(home)
+}
+
+/// Returns the name of a container that must get its node before this one, which would otherwise
+/// be placed anywhere. Only the namespace of a service implies a dependency that ensures this order.
+pub(super) fn awaited(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+    task: &Task,
+) -> Option<String> {
+    let container = &spec.container;
+    if state.nodes.len() == 1 || !container.shares_with_others() {
+        return None;
+    }
+    let is_ordered = |join: &Join| match join.namespace() {
+        Some(Namespace::Network) => matches!(container.network, NetworkMode::Service(_)),
+        Some(Namespace::Pid) => matches!(container.pid, NamespaceMode::Service(_)),
+        Some(Namespace::Ipc) => matches!(container.ipc, NamespaceMode::Service(_)),
+        None => false,
+    };
+    joined_containers(state, service, container, task)
+        .into_iter()
+        .filter(|(join, id)| !is_ordered(join) && *id != task.container)
+        .filter_map(|(_, id)| state.container(&id))
+        .find(|other| other.node.is_none())
+        .map(|other| other.name.clone())
 }

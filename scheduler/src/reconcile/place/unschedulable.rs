@@ -47,6 +47,10 @@ pub enum Unschedulable {
     NodeAwaited {
         node: String,
     },
+    /// A container whose namespaces or volumes it shares has no node yet.
+    ContainerAwaited {
+        container: String,
+    },
     DataLost(LostData),
     Constraint {
         error: String,
@@ -216,6 +220,9 @@ impl fmt::Display for Unschedulable {
             Self::NoNodes => f.write_str("no node has joined yet"),
             Self::VolumeBeingRemoved { volume } => {
                 write!(f, "waiting until volume {volume} has been deleted")
+            }
+            Self::ContainerAwaited { container } => {
+                write!(f, "waiting until container {container} has a node")
             }
             Self::VolumeBeingCopied { volume } => {
                 write!(f, "waiting until volume {volume} {COPIED}")

@@ -962,3 +962,19 @@ fn new_data_does_not_go_to_a_node_where_its_container_could_be_created_but_not_s
     run(&mut fleet, Command::Deploy { stack, options }).unwrap();
     assert_eq!(db(&fleet).node, Some(NodeId::new("n1")));
 }
+
+#[test]
+fn a_container_waits_for_the_node_of_the_container_whose_volumes_it_mounts() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("app v1 borrows container:files\ndb v1 named files on node.labels.disk==ssd");
+    let shown = fleet.shown();
+    assert!(
+        shown.contains("waiting until container files has a node"),
+        "{shown}"
+    );
+    fleet.node("n2", |node| {
+        node.labels.insert("disk".into(), "ssd".into());
+    });
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: | n2: app.1 db.1");
+}
