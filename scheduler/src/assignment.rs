@@ -233,6 +233,7 @@ fn assigned(state: &State, service: &Service, spec: &ServiceSpec, task: &Task) -
             .collect(),
         is_standalone: service.is_standalone(),
         replaces: task.replaces.clone(),
+        former_ports: task.former_ports.clone(),
         restart: spec.restart.clone(),
         restarts: task.restarts,
         failures: task.failures,

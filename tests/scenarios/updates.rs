@@ -307,6 +307,68 @@ fn a_container_with_data_stops_before_the_next_one_starts() {
     host.leaves_nothing();
 }
 
+/// Returns a service that responds to each HTTP request with its version.
+fn published_on(ports: &str, replicas: u32, version: u32) -> String {
+    format!(
+        "services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'mkdir /www; echo {version} > /www/index.html; exec httpd -f -h /www'
+    ports: ['{ports}:80']
+    deploy: {{replicas: {replicas}}}
+"
+    )
+}
+
+fn wait_for_version(host: &Host, port: u16, version: u32) {
+    let url = format!("http://127.0.0.1:{port}/");
+    eventually(&url, || {
+        let page = host.get(&url)?;
+        if page.trim() == version.to_string() {
+            Ok(())
+        } else {
+            Err(page)
+        }
+    });
+}
+
+#[test]
+fn an_update_keeps_the_host_ports_from_a_range() {
+    let host = Host::new();
+    for (replicas, ports) in [(1, 8081..=8081), (3, 8081..=8083)] {
+        let up = |version| {
+            let text = published_on("8080-8085", replicas, version);
+            host.compose("app", &text, "up -d --wait").succeeds()
+        };
+        // The lowest port of the range becomes free only after the first deployment.
+        let listener = host.tcp_listener("0.0.0.0:8080");
+        up(1);
+        drop(listener);
+        up(2).says("because the new container would get another host port");
+        for port in ports {
+            wait_for_version(&host, port, 2);
+        }
+        host.wharfie("-p app down -t0").succeeds();
+    }
+    host.leaves_nothing();
+}
+
+#[test]
+fn start_first_takes_another_host_port_from_a_range() {
+    let host = Host::new();
+    for (version, port) in [(1, 8080), (2, 8081)] {
+        let text = published_on("8080-8082", 1, version).replace(
+            "replicas: 1",
+            "update_config: {order: start-first, monitor: 1s}",
+        );
+        host.compose("app", &text, "up -d --wait").succeeds();
+        wait_for_version(&host, port, version);
+    }
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
 /// `plan` says what `up` does, and `rollout history` what it has done.
 #[test]
 fn a_plan_is_applied_and_recorded() {

@@ -266,6 +266,7 @@ fn is_same(old: &Task, new: &Task) -> bool {
         && old.attachments == new.attachments
         && old.resources == new.resources
         && old.replaces == new.replaces
+        && old.former_ports == new.former_ports
         && old.restarts == new.restarts
         && old.failures == new.failures
         && old.start_after == new.start_after

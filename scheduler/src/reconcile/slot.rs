@@ -144,6 +144,9 @@ pub fn make(
     let stays_with = heir_of.or_else(|| replaces.filter(has_local_data));
     let mut status = TaskStatus::new(TaskState::New, draft.now, "created");
     status.anonymous_volumes = heir_of.is_some();
+    let mut former_ports = replaces.map(Task::ports_to_keep).unwrap_or_default();
+    let ports = &service.spec.container.ports;
+    former_ports.retain(|key, _| ports.iter().any(|port| port.key() == *key));
     let task = Task {
         id: draft.task_id(),
         container: draft.container_id(),
@@ -161,6 +164,7 @@ pub fn make(
         replaces: replaces
             .filter(keeps_volumes)
             .and_then(|old| volume_owner(draft.state(), old)),
+        former_ports,
         failures: 0,
         restarts: 0,
         failed_nodes: 0,
@@ -229,6 +233,7 @@ pub fn rerun(
         stop: None,
         status: (before.status).followed_by(TaskStatus::new(TaskState::New, draft.now, reason)),
         waits_for,
+        former_ports: before.ports_to_keep(),
         failures,
         restarts,
         stopped_as_unhealthy: None,

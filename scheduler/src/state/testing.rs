@@ -111,6 +111,7 @@ pub(crate) fn new_task(name: &str, number: usize) -> Task {
         attachments: Vec::new(),
         waits_for: WaitsFor::default(),
         replaces: None,
+        former_ports: Default::default(),
         failures: 0,
         restarts: 0,
         failed_nodes: 0,

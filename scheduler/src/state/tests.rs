@@ -154,6 +154,7 @@ fn task() -> impl Strategy<Value = Arc<Task>> {
                 attachments: Vec::new(),
                 waits_for: WaitsFor::Nothing,
                 replaces: None,
+                former_ports: Default::default(),
                 failures: 0,
                 restarts: 0,
                 failed_nodes: 0,

@@ -16,7 +16,7 @@ use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_model::join::Namespace;
 use wharfie_model::task::Health;
 use wharfie_model::time::Timestamp;
-use wharfie_network::{BoundPort, Endpoint};
+use wharfie_network::{BoundPort, Endpoint, NetworkError};
 use wharfie_node::host::{Done, Hooks, HostEvent, NamespaceIds, OpError, Run};
 use wharfie_runtime::health::{HealthMonitor, HealthRecord};
 use wharfie_runtime::spec;
@@ -181,7 +181,14 @@ impl LinuxHost {
             let networks = &self.drivers.networks;
             networks.wait_for_ports(id, &ingress, &own).await;
             networks.check_ports_free(&ingress).await?;
-            let connected = networks.connect(id, pid, &endpoints, &own).await;
+            let kept = with_former_ports(&own, &run.task.former_ports);
+            let connected = match networks.connect(id, pid, &endpoints, &kept).await {
+                // Another port of the range may be free.
+                Err(NetworkError::PortInUse { .. }) if kept != own => {
+                    networks.connect(id, pid, &endpoints, &own).await
+                }
+                connected => connected,
+            };
             ports = bound(&own, &connected?.ports);
             self.serve_names(run, pid).await?;
         }
@@ -451,6 +458,22 @@ fn upstream(run: &Run) -> Upstream {
         [] => Upstream::Host,
         servers => Upstream::Servers(servers.to_vec()),
     }
+}
+
+/// Narrows each range to the port that the container's slot had before.
+fn with_former_ports(
+    published: &[PublishedPort],
+    former: &BTreeMap<String, u16>,
+) -> Vec<PublishedPort> {
+    let mut ports = published.to_vec();
+    for port in &mut ports {
+        if port.host_range().is_some()
+            && let Some(number) = former.get(&port.key())
+        {
+            port.published = Some((*number, *number));
+        }
+    }
+    ports
 }
 
 /// Returns the host port of each published port. `ports` were bound in the order of `published`.

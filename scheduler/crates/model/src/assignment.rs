@@ -129,6 +129,10 @@ pub struct AssignedTask {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_standalone: bool,
     pub replaces: Option<ContainerId>,
+    /// The host ports that the slot had before this run. The container prefers them to the other
+    /// ports of a range.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_ports: BTreeMap<String, u16>,
     /// The restart policy that the node applies when no manager is reachable.
     #[serde(default)]
     pub restart: RestartPolicy,

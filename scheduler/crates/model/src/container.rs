@@ -371,6 +371,12 @@ impl PublishedPort {
     pub fn is_ingress(&self) -> bool {
         self.ingress_port().is_some()
     }
+
+    /// Returns the host ports from which each container gets one, if there are several.
+    pub fn host_range(&self) -> Option<std::ops::RangeInclusive<u16>> {
+        let (first, last) = self.published?;
+        (first < last).then_some(first..=last)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

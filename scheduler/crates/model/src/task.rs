@@ -48,6 +48,9 @@ pub struct Task {
     /// The replaced container, whose anonymous volumes this one takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<ContainerId>,
+    /// The host ports that the slot had before this run, as in [`TaskStatus::ports`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_ports: BTreeMap<String, u16>,
     /// Consecutive failures in this slot before this run; they determine the restart backoff.
     pub failures: u32,
     /// Restarts of this container so far, as in `docker inspect`.
@@ -71,6 +74,16 @@ fn is_zero(count: &u8) -> bool {
 }
 
 impl Task {
+    /// Returns the host ports that the slot's next run should keep. A task that never started passes
+    /// on those of the run before it.
+    pub fn ports_to_keep(&self) -> BTreeMap<String, u16> {
+        if self.status.ports.is_empty() {
+            self.former_ports.clone()
+        } else {
+            self.status.ports.clone()
+        }
+    }
+
     /// Returns whether the task has the same address on the same network.
     pub fn has_address(&self, other: &Attachment) -> bool {
         let mut attachments = self.attachments.iter();

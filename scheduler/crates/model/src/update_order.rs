@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a fixed host port, address or name; the host's network | always: two containers cannot share them |
 //! | files, devices or a network namespace that both would use | without `update_config`: a program may not expect a second instance to use them |
+//! | a host port from a range | without `update_config`: the new container would get another port |
 //!
 //! If none of them applies and there is no `update_config`, the new container serves before the old
 //! one stops.
@@ -19,6 +20,8 @@ use super::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 pub enum StopFirstReason {
     ContainerName,
     HostPort,
+    /// The host port is chosen from a range.
+    PortRange,
     HostNetwork,
     Address,
     /// The only replica has no virtual IP on this network.
@@ -44,6 +47,7 @@ impl fmt::Display for StopFirstReason {
         match self {
             Self::ContainerName => f.write_str("`container_name` is fixed"),
             Self::HostPort => f.write_str("both containers would need the same host port"),
+            Self::PortRange => f.write_str("the new container would get another host port"),
             Self::HostNetwork => f.write_str("both containers would use the host's network"),
             Self::Address => f.write_str("its address is fixed"),
             Self::NoVirtualIp(network) => {
@@ -158,6 +162,10 @@ fn shared_resource(spec: &ServiceSpec) -> Option<StopFirstReason> {
     match &container.network {
         NetworkMode::Container(_) | NetworkMode::Service(_) => Some(StopFirstReason::SharedNetwork),
         NetworkMode::Host => Some(StopFirstReason::HostNetwork),
-        NetworkMode::None | NetworkMode::Attached(_) => None,
+        NetworkMode::None | NetworkMode::Attached(_) => {
+            let mut ports = container.ports.iter();
+            let has_range = ports.any(|port| port.host_range().is_some());
+            has_range.then_some(StopFirstReason::PortRange)
+        }
     }
 }

@@ -71,6 +71,8 @@ fn without_update_config_the_old_container_serves_until_the_new_one_does() {
         ("inside db", 0, 1),
         ("host-port 80", 0, 1),
         ("named web", 0, 1),
+        // The new container would get another port.
+        ("port 8080-8082", 0, 1),
         // No node has room for another one.
         ("cpus 3", 0, 1),
         ("cpus 2", 1, 2),
@@ -140,6 +142,31 @@ fn respects_the_limits_on_serving_and_running_containers() {
             "{order}"
         );
     }
+}
+
+#[test]
+fn a_successor_is_assigned_the_port_that_its_slot_had_from_a_range() {
+    let key = "8080-8082:80/tcp";
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 port 8080-8082");
+    fleet.run(60);
+    fleet.change(|state| {
+        let bind = |task: &Arc<Task>| {
+            let mut status = task.status.clone();
+            status.ports.insert(key.to_owned(), 8082);
+            Change::Observe(task.id.clone(), Box::new(status))
+        };
+        state.tasks.values().map(bind).collect()
+    });
+    // This version never starts, and so never reports a port.
+    fleet.fates.insert("v2".into(), Fate::Missing);
+    for version in ["v2", "v3"] {
+        fleet.up(&format!("web {version} port 8080-8082"));
+        fleet.run(60);
+    }
+    assert_eq!(fleet.serving("web"), "1:v3");
+    let last = fleet.state.tasks.values().next_back().unwrap();
+    assert_eq!(last.former_ports.get(key), Some(&8082));
 }
 
 #[test]

@@ -36,6 +36,7 @@ pub fn task(id: &str, desired: DesiredState) -> AssignedTask {
         depends_on: Vec::new(),
         is_standalone: false,
         replaces: None,
+        former_ports: BTreeMap::new(),
         restart: RestartPolicy::default(),
         restarts: 0,
         failures: 0,

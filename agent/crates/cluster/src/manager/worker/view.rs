@@ -195,6 +195,7 @@ fn task(assigned: &AssignedTask, node: &Node, status: Option<TaskStatus>) -> Tas
         attachments: attachments.collect(),
         waits_for: WaitsFor::Nothing,
         replaces: assigned.replaces.clone(),
+        former_ports: assigned.former_ports.clone(),
         failures: assigned.failures,
         restarts: assigned.restarts,
         failed_nodes: 0,
