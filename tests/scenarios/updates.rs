@@ -369,6 +369,24 @@ fn start_first_takes_another_host_port_from_a_range() {
     host.leaves_nothing();
 }
 
+#[test]
+fn a_host_port_stays_when_a_range_becomes_a_fixed_port_and_back() {
+    let host = Host::new();
+    for replicas in [1, 3] {
+        for (version, ports) in [(1, "8080-8085"), (2, "8080"), (3, "8080-8085")] {
+            let text = published_on(ports, replicas, version);
+            if version > 1 {
+                let plan = host.compose("app", &text, "plan").succeeds();
+                plan.says("the old container stops first");
+            }
+            host.compose("app", &text, "up -d --wait").succeeds();
+            wait_for_version(&host, 8080, version);
+        }
+        host.wharfie("-p app down -t0").succeeds();
+    }
+    host.leaves_nothing();
+}
+
 /// `plan` says what `up` does, and `rollout history` what it has done.
 #[test]
 fn a_plan_is_applied_and_recorded() {

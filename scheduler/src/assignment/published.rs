@@ -327,7 +327,7 @@ impl<'a> Backends<'a> {
     }
 
     /// Returns the nodes with a container whose version publishes the port in host mode instead, or
-    /// uses the host network.
+    /// uses the host network, or with a container that has the port from a range.
     fn bound_on(&self, port: HostPort) -> BTreeSet<NodeId> {
         let binds = |spec: &Arc<ServiceSpec>| {
             spec.container.network == NetworkMode::Host
@@ -336,7 +336,9 @@ impl<'a> Backends<'a> {
         let tasks = self.state.service_tasks(&self.service.id);
         tasks
             .filter(|task| {
-                !task.status.state.is_terminal() && spec_of(self.state, task).is_some_and(binds)
+                !task.status.state.is_terminal()
+                    && spec_of(self.state, task)
+                        .is_some_and(|spec| binds(spec) || has_from_range(task, spec, port))
             })
             .filter_map(|task| task.node.clone())
             .collect()
@@ -452,6 +454,15 @@ fn is_route_claimed(state: &State, route: &HttpRoute) -> bool {
             (INGRESS_PORTS.iter()).any(|number| publishes(&other.spec, (*number, Protocol::Tcp)));
         has_route && has_current_task(state, other, slot::is_serving)
             || takes_http && needs_ports(state, other)
+    })
+}
+
+/// Returns whether a container has bound this port as one of a range.
+fn has_from_range(task: &Task, spec: &ServiceSpec, (number, protocol): HostPort) -> bool {
+    spec.container.ports.iter().any(|port| {
+        port.protocol == protocol
+            && port.host_range().is_some()
+            && task.status.ports.get(&port.key()) == Some(&number)
     })
 }
 

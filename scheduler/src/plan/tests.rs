@@ -186,6 +186,24 @@ fn counts_only_the_containers_remaining_after_canaries() {
 }
 
 #[test]
+fn says_whether_a_change_of_a_port_range_interrupts() {
+    let cases = [
+        ("port 8080-8082", "port 8080", true),
+        ("port 8080-8082", "port 8080 start-first", true),
+        ("port 8080", "port 8080-8082", true),
+        ("port 8080-8082", "port 9090", false),
+    ];
+    for (before, after, interrupts) in cases {
+        let mut world = World::new();
+        world.up(&format!("web v1 {before}")).unwrap();
+        world.finish_update();
+        let next = plan(&world, &format!("web v1 {after}"));
+        let how = next.services[0].replacement.as_ref().unwrap();
+        assert_eq!(how.interrupts, interrupts, "{before} to {after}");
+    }
+}
+
+#[test]
 fn says_which_dependents_restart() {
     let mut world = World::new();
     world.up("web v1 needs db:started+restart\ndb v1").unwrap();

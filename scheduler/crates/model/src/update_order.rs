@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use super::container::{MountSource, NetworkMode};
+use super::container::{MountSource, NetworkMode, PublishedPort};
 use super::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 
 /// A reason to stop first. Its display text completes the sentence "the old container stops first,
@@ -90,7 +90,25 @@ impl Service {
             }
             NetworkMode::None | NetworkMode::Container(_) | NetworkMode::Service(_) => {}
         }
-        self.has_fixed_port().then_some(StopFirstReason::HostPort)
+        let needs_same_port = self.has_fixed_port() || self.takes_port_from_range();
+        needs_same_port.then_some(StopFirstReason::HostPort)
+    }
+
+    /// Returns whether the nodes are to publish a port that an old container may have bound itself,
+    /// as one of a range.
+    fn takes_port_from_range(&self) -> bool {
+        let was_in_range = |port: &PublishedPort| {
+            let Some(number) = port.ingress_port() else {
+                return false;
+            };
+            (self.versions.iter())
+                .filter(|(version, _)| **version != self.version)
+                .flat_map(|(_, spec)| &spec.container.ports)
+                .filter(|old| old.protocol == port.protocol)
+                .filter_map(PublishedPort::host_range)
+                .any(|range| range.contains(&number))
+        };
+        !self.rollout.is_finished() && self.spec.container.ports.iter().any(was_in_range)
     }
 
     /// Returns whether no host port would be left for a successor. A port range has a spare port
