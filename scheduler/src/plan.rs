@@ -9,6 +9,7 @@
 
 mod data_warnings;
 pub mod difference;
+mod followers;
 mod outlook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,6 +224,7 @@ pub fn deployment(
             )
         });
     }
+    followers::add_restarts(&mut plan, state, &deployed, draft.state());
     Ok(plan)
 }
 
@@ -285,6 +287,7 @@ pub fn command(
             Action::Create | Action::Update | Action::Remove | Action::Orphan => {}
         }
     }
+    followers::add_restarts(&mut plan, state, &commanded, draft.state());
     Ok(plan)
 }
 

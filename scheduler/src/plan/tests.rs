@@ -213,6 +213,30 @@ fn says_which_dependents_restart() {
 }
 
 #[test]
+fn says_which_services_restart_for_shared_volumes_and_namespaces() {
+    let text = |version: &str| {
+        format!(
+            "a v1 inside b\nb v1 borrows c\nc v1 borrows db\ndb {version}\ne v1 inside db\nf v1"
+        )
+    };
+    let mut world = World::new();
+    world.up(&text("v1")).unwrap();
+    world.finish_update();
+    assert!(!plan(&world, &text("v1")).has_changes());
+    let next = plan(&world, &text("v2"));
+    let reasons = next.services.iter().map(|row| row.restart.as_deref());
+    let expected = [
+        Some("b is restarted"),
+        Some("c is restarted"),
+        Some("db is replaced"),
+        None,
+        Some("db is replaced"),
+        None,
+    ];
+    assert_eq!(reasons.collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn a_schedule_is_previewed_without_its_runs() {
     let mut world = World::new();
     let first = plan(&world, "backup v1 every 60");

@@ -76,6 +76,26 @@ fn describe(service: &ServicePlan) -> (char, String) {
         }
         _ => {}
     }
+    if let Some(reason) = &service.restart
+        && matches!(service.action, Action::Update | Action::Orphan)
+    {
+        let restart = format!(
+            "restart {}, because {reason}",
+            containers(before.min(after))
+        );
+        let text = if service.action == Action::Orphan {
+            format!("not in the file, kept (`--remove-orphans` removes it); {restart}")
+        } else if before == after {
+            format!("update and {restart}")
+        } else {
+            format!(
+                "{} instead of {before}{}; {restart}",
+                containers(after),
+                nodes(service)
+            )
+        };
+        return ('~', text);
+    }
     let replaced = service.containers_replaced;
     match service.action {
         Action::Create => (
@@ -220,16 +240,17 @@ fn summary(plan: &Plan) -> String {
         let services = plan.services.iter();
         services.filter(|service| service.action == action).count()
     };
+    let is_unchanged = |service: &&ServicePlan| {
+        matches!(service.action, Action::Keep | Action::Orphan) && service.restart.is_none()
+    };
+    let unchanged = plan.services.iter().filter(is_unchanged).count();
     let parts = [
         (count(Action::Create), "to create"),
         (count(Action::Replace), "to replace"),
         (count(Action::Update), "to update"),
         (restarts, "to restart"),
         (count(Action::Remove), "to remove"),
-        (
-            count(Action::Keep) + count(Action::Orphan) - restarts,
-            "unchanged",
-        ),
+        (unchanged, "unchanged"),
     ];
     let parts = parts.iter().filter(|(count, _)| *count > 0);
     let parts: Vec<String> = parts

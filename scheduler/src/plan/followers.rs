@@ -1,0 +1,95 @@
+//! Finds the services that keep their containers, but restart because of another service.
+//!
+//! | the service has | it restarts when the other service |
+//! |---|---|
+//! | `depends_on` with `restart: true` | is replaced |
+//! | `volumes_from` | is replaced, or has `volumes_from` on a service that is |
+//! | a shared namespace | is replaced or restarts |
+//!
+//! The nodes notice the last two cases, even for services that a command does not name, so the
+//! passes alone do not show them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wharfie_model::dependency::shared_with;
+use wharfie_model::service::Service;
+
+use super::{Action, Plan, ServicePlan};
+use crate::reconcile::slot;
+use crate::state::State;
+
+/// Adds these restarts to a plan, given the states before the command, right after it, and at the end.
+pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, after: &State) {
+    let stack = plan.stack.as_str();
+    let mut reasons: BTreeMap<&str, String> = BTreeMap::new();
+    let mut replaced: BTreeSet<&str> = BTreeSet::new();
+    for service in commanded.stack_services(stack) {
+        if is_replaced(before, after, service) {
+            let name = service.spec.name.as_str();
+            replaced.insert(name);
+            for dependent in &service.rollout.dependents {
+                reasons.insert(dependent.as_str(), format!("{name} is replaced"));
+            }
+        }
+    }
+    let mut shares: Vec<(&str, &str, &str)> = Vec::new();
+    for service in commanded.stack_services(stack) {
+        let name = service.spec.name.as_str();
+        let owners = shared_with(&service.spec).into_iter();
+        shares.extend(owners.map(|(kind, owner)| (name, kind, owner)));
+    }
+    let planned = |name: &str| plan.services.iter().find(|service| service.name == name);
+    shares.retain(|(name, _, _)| planned(name).is_some_and(keeps_running));
+    let mut remounted = replaced.clone();
+    // Each round follows the chains of shared volumes and namespaces by at least one link.
+    loop {
+        let known = (reasons.len(), remounted.len());
+        for &(name, kind, owner) in &shares {
+            let is_affected = if kind == "volumes" {
+                remounted.contains(owner) && remounted.insert(name)
+            } else {
+                replaced.contains(owner)
+                    || reasons.contains_key(owner)
+                    || planned(owner).is_some_and(|owner| owner.restart.is_some())
+            };
+            if is_affected {
+                let event = if replaced.contains(owner) {
+                    "replaced"
+                } else {
+                    "restarted"
+                };
+                reasons.insert(name, format!("{owner} is {event}"));
+            }
+        }
+        if known == (reasons.len(), remounted.len()) {
+            break;
+        }
+    }
+    for service in &mut plan.services {
+        if service.restart.is_none() && keeps_running(service) {
+            service.restart = reasons.remove(service.name.as_str());
+        }
+    }
+}
+
+/// Returns whether one of a service's slots gets another container.
+fn is_replaced(before: &State, after: &State, service: &Service) -> bool {
+    let container = |state: &State, number: u32| {
+        let row = state.service(&service.id)?;
+        slot::current(state, row, number).map(|task| task.container.clone())
+    };
+    before.slots(&service.id).keys().any(|number| {
+        let both = container(before, *number).zip(container(after, *number));
+        both.is_some_and(|(old, new)| old != new)
+    })
+}
+
+/// Returns whether a service has containers that run before and after the command.
+fn keeps_running(service: &ServicePlan) -> bool {
+    matches!(
+        service.action,
+        Action::Keep | Action::Update | Action::Orphan
+    ) && service.one_shot.is_none()
+        && service.schedule.is_none()
+        && service.containers_before.min(service.containers_after) > 0
+}
