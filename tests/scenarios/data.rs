@@ -441,7 +441,7 @@ fn a_restore_restarts_containers_that_borrow_from_a_removed_container() {
         "run --name owner --mount type=volume,src=named,dst=/sub,volume-subpath=sub busybox:1.35 true",
     );
     run("run --name middle --volumes-from owner busybox:1.35 true");
-    run("run -d --init --name user --volumes-from middle busybox:1.35 sleep 1000");
+    run("run -d --init --restart always --name user --volumes-from middle busybox:1.35 sleep 1000");
     run("rm maker owner middle");
     let backup = host.path("named.tar").display().to_string();
     host.wharfie(&format!("volume backup named {backup}"))

@@ -184,3 +184,27 @@ fn a_manager_that_has_crashed_during_a_copy_ends_it_when_it_is_back() {
     });
     host.compose("app", &file, "down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_backup_does_not_repeat_a_standalone_job() {
+    let host = Host::new();
+    let script =
+        "echo start >>/data/log; until test -e /data/go; do sleep 0.1; done; echo end >>/data/log";
+    let backup = host.path("data.tar.gz").display().to_string();
+    let backup = format!("volume backup app_data {backup}");
+    host.compose("app", &with_volume(""), "up -d").succeeds();
+    for options in ["", "--pid container:app-db-1"] {
+        let run = format!(
+            "{} container run -d --name once -v app_data:/data {options} busybox:1.35 sh -c '{script}'",
+            binary()
+        );
+        host.shell(&run).succeeds();
+        log_becomes(&host, "start\n");
+        host.wharfie(&backup).succeeds();
+        host.exec("app", "db", "touch /data/go").succeeds();
+        log_becomes(&host, "start\nend\n");
+        host.wharfie("container rm -f once").succeeds();
+        host.exec("app", "db", "rm /data/go /data/log").succeeds();
+    }
+    host.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::control_plane::command::{Command, CopyStep};
-use scheduler::reconcile::{slot, volume_copies};
+use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use wharfie_model::volume::{Volume, VolumeCopy};
 
@@ -95,8 +95,7 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
 fn is_in_use(state: &State, volume: &Volume) -> bool {
     let users = volume_copies::users(state, &volume.spec.name);
     volume_copies::is_unreachable(state, volume)
-        || (users.iter())
-            .any(|task| slot::is_live(task) && !volume_copies::must_finish(state, task))
+        || (users.iter()).any(|task| volume_copies::delays_copy(state, task))
 }
 
 /// Copies a volume to its new host. Returns `None` if that is not possible now.

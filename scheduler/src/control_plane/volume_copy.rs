@@ -92,13 +92,20 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if volume_copies::is_unreachable(state, volume) {
         return Some("its node is down");
     }
+    if volume_copies::would_interrupt_job(state, &volume.spec.name) {
+        return Some(
+            "a job or a one-off container shares a namespace with a container that uses it; wait for it to exit, or stop it",
+        );
+    }
     let to = to?;
     let users = volume_copies::users(state, &volume.spec.name);
     if users
         .iter()
         .any(|task| volume_copies::must_finish(state, task))
     {
-        return Some("a job or a one-off container is using it; wait for it to exit, or stop it");
+        return Some(
+            "a job or a one-off container is using it; wait for it to exit, or stop it. This includes standalone containers whose restart policy is `no` or `on-failure`",
+        );
     }
     if !volume.spec.is_plain() {
         return Some(

@@ -60,7 +60,7 @@ pub(super) fn pass(draft: &mut Draft<'_>, open: Vec<Arc<Task>>) {
         };
         let mut group = Group::default();
         for task in tasks {
-            let awaited = |volume: &&String| volume_copies::mounts(draft.state(), task, volume);
+            let awaited = |volume: &&String| volume_copies::holds_back(draft.state(), task, volume);
             if let Some(volume) = copying.iter().find(awaited) {
                 let volume = volume.clone();
                 let reason = Unschedulable::VolumeBeingCopied { volume };

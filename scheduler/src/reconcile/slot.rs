@@ -108,6 +108,21 @@ pub(crate) fn runs_once(state: &State, service: &Service) -> bool {
     service.is_job() || is_one_shot(state, service)
 }
 
+/// Returns whether another run of the container may repeat its work, so that maintenance must not
+/// cause one. A standalone container may be a job unless its policy restarts it after it succeeds.
+pub(super) fn must_not_repeat(state: &State, task: &Task) -> bool {
+    state.service_of(task).is_some_and(|service| {
+        let ServiceMode::Standalone { auto_remove } = service.spec.mode else {
+            return runs_once(state, service);
+        };
+        let may_complete = matches!(
+            service.spec.restart.condition,
+            RestartCondition::Never | RestartCondition::OnFailure
+        );
+        auto_remove || may_complete || service.is_one_off()
+    })
+}
+
 /// Returns whether the service should have this slot.
 pub fn is_wanted(state: &State, service: &Service, slot: u32) -> bool {
     if service.is_scheduled() {

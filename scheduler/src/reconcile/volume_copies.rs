@@ -17,7 +17,7 @@ use std::time::Duration;
 use wharfie_model::data::Data;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeState};
-use wharfie_model::service::{Service, ServiceMode};
+use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy};
@@ -25,6 +25,7 @@ use wharfie_model::volume::{Volume, VolumeCopy};
 use super::data::{self, MAX_SHARING_DEPTH};
 use super::slot::{self, RerunCause};
 use super::{allocate, own_volumes, place};
+use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
 use crate::state::{Change, Draft, State};
 
@@ -76,16 +77,64 @@ fn stop_users(draft: &mut Draft<'_>, volume: &str) {
     }
 }
 
-/// Returns whether this is a running job, migration or one-off command. A copy never stops such a
-/// task, since its next run would redo the work.
+/// Returns whether this is a job, migration or one-off command that its node is running or
+/// starting. A copy never stops such a task, since its next run would redo the work. Its program
+/// may have started, or even exited, before the node reports it.
 pub fn must_finish(state: &State, task: &Task) -> bool {
-    let runs_once = |service: &Arc<Service>| {
-        let is_removed_at_end = service.spec.mode == ServiceMode::Standalone { auto_remove: true };
-        service.is_one_off() || is_removed_at_end || slot::runs_once(state, service)
-    };
-    task.status.state == TaskState::Running
+    slot::is_live(task)
         && task.desired == DesiredState::Running
-        && state.service_of(task).is_some_and(runs_once)
+        && slot::must_not_repeat(state, task)
+}
+
+/// Returns whether a copy must wait for this user of its volume: until it has stopped or, if it
+/// [must finish](must_finish), until it is running and can be paused.
+pub fn delays_copy(state: &State, task: &Task) -> bool {
+    let can_be_paused = task.status.state == TaskState::Running && must_finish(state, task);
+    slot::is_live(task) && !can_be_paused
+}
+
+/// Returns whether stopping the volume's containers would take a namespace away from a task that
+/// [must finish](must_finish). That task would fail, or start over in the new namespace.
+pub fn would_interrupt_job(state: &State, volume: &str) -> bool {
+    let would_stop = |owner: &Task| slot::is_live(owner) && is_stopped_for(state, owner, volume);
+    state.tasks.values().any(|task| {
+        joins_namespace(state, task, &would_stop, MAX_SHARING_DEPTH) && must_finish(state, task)
+    })
+}
+
+/// Returns whether a copy of the volume stops the task, or keeps it from starting.
+fn is_stopped_for(state: &State, task: &Task, volume: &str) -> bool {
+    mounts(state, task, volume) && !must_finish(state, task)
+}
+
+/// Returns whether a task joins a namespace of a matching container, directly or through others.
+fn joins_namespace(
+    state: &State,
+    task: &Task,
+    is_match: &dyn Fn(&Task) -> bool,
+    depth: usize,
+) -> bool {
+    let (Some(service), Some(spec)) = (state.service_of(task), spec_of(state, task)) else {
+        return false;
+    };
+    if depth == 0 || !spec.container.shares_namespace() {
+        return false;
+    }
+    joined_containers(state, service, &spec.container, task)
+        .iter()
+        .filter(|(kind, _)| kind.namespace().is_some())
+        .filter_map(|(_, container)| state.container(container))
+        .any(|owner| {
+            let owner: &Task = owner;
+            is_match(owner) || joins_namespace(state, owner, is_match, depth - 1)
+        })
+}
+
+/// Returns whether a task must not start during a copy of the volume, because it mounts the volume
+/// or joins a namespace of a container that stops for the copy.
+pub(super) fn holds_back(state: &State, task: &Task, volume: &str) -> bool {
+    let is_stopped = |owner: &Task| is_stopped_for(state, owner, volume);
+    mounts(state, task, volume) || joins_namespace(state, task, &is_stopped, MAX_SHARING_DEPTH)
 }
 
 /// Returns the node for restored data that has no node: the caller's own, unless the volume's
@@ -118,7 +167,8 @@ pub fn stranded(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
     })
 }
 
-/// Returns whether the task was stopped even though its service wants it to run.
+/// Returns whether the task was stopped even though its service wants it to run, and can run again
+/// without repeating its work.
 fn was_stopped(state: &State, task: &Task) -> bool {
     let Some(service) = state.service_of(task) else {
         return false;
@@ -130,6 +180,7 @@ fn was_stopped(state: &State, task: &Task) -> bool {
         && service.removal.is_none()
         && (task.version == service.version || service.rollout.has_ended())
         && !service.stopped_slots.contains(&task.slot)
+        && !(slot::has_run(task) && slot::must_not_repeat(state, task))
 }
 
 /// Lets the former node of a moved volume delete its copy, once no container is waiting to be

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wharfie_model::id::NodeId;
+use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Availability;
-use wharfie_model::task::Task;
+use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
 use crate::control_plane::command::{Command, CopyStep};
+use crate::control_plane::tests::world::stack;
 use crate::reconcile::slot;
-use crate::reconcile::volume_copies::{COPY_LEASE, cut_off_borrower, left_behind, users};
+use crate::reconcile::volume_copies::{
+    COPY_LEASE, cut_off_borrower, delays_copy, left_behind, users,
+};
 use crate::state::Change;
 
 const VOLUME: &str = "shop_data";
@@ -163,6 +166,87 @@ fn a_volume_without_its_data_is_removed_again() {
     step(&mut fleet, CopyStep::Begin { to: Some(node) }).unwrap();
     step(&mut fleet, CopyStep::Abort).unwrap();
     assert!(!fleet.state.volumes[VOLUME].removing);
+}
+
+/// Creates a standalone container from a line of a stack. The result is not settled.
+fn create(fleet: &mut Fleet, line: &str) -> ContainerId {
+    let spec = stack("shop", line).services.into_values().next().unwrap();
+    let name = spec.name.clone();
+    let create = Command::CreateContainer {
+        name: Some(name.clone()),
+        stack: None,
+        spec,
+        node: None,
+        anonymous_volumes: [].into(),
+    };
+    fleet.command(create).unwrap();
+    slot::named(&fleet.state, &name).unwrap().container.clone()
+}
+
+fn start(fleet: &mut Fleet, container: &ContainerId) {
+    let container = container.clone();
+    let start = Command::StartContainer { container };
+    fleet.command(start).unwrap();
+}
+
+/// Returns the states of a container's runs.
+fn runs(fleet: &Fleet, container: &ContainerId) -> Vec<TaskState> {
+    let runs = fleet.state.container_tasks(container);
+    runs.map(|run| run.status.state).collect()
+}
+
+fn is_delayed(fleet: &Fleet) -> bool {
+    let users = users(&fleet.state, VOLUME);
+    users.iter().any(|task| delays_copy(&fleet.state, task))
+}
+
+#[test]
+fn a_copy_restarts_a_standalone_container_only_if_it_cannot_be_a_job() {
+    for (policy, count) in [("", 1), ("restart on-failure", 1), ("restart always", 2)] {
+        let (mut fleet, home, _) = fleet();
+        let container = create(&mut fleet, &format!("once j1 volume data {policy}"));
+        start(&mut fleet, &container);
+        fleet.settle();
+        step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+        assert!(!is_delayed(&fleet), "{policy}");
+        step(&mut fleet, CopyStep::Abort).unwrap();
+        assert_eq!(runs(&fleet, &container).len(), count, "{policy}");
+        let restore = step(&mut fleet, CopyStep::Begin { to: Some(home) });
+        assert_eq!(restore.is_err(), count == 1, "{policy}");
+    }
+}
+
+#[test]
+fn a_backup_waits_for_a_job_that_is_starting() {
+    let (mut fleet, _, _) = fleet();
+    fleet.fates.insert("j1".into(), Fate::Pulls);
+    let container = create(&mut fleet, "once j1 volume data");
+    start(&mut fleet, &container);
+    fleet.settle();
+    step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+    assert!(is_delayed(&fleet));
+    fleet.fates.insert("j1".into(), Fate::Completes);
+    fleet.settle();
+    assert!(!is_delayed(&fleet));
+    step(&mut fleet, CopyStep::Abort).unwrap();
+    assert_eq!(runs(&fleet, &container), [TaskState::Complete]);
+}
+
+#[test]
+fn a_copy_does_not_stop_a_container_whose_namespace_a_migration_uses() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("db v1 volume data
+        proxy p1 inside db
+        migrate m1 inside proxy
+        web v1 needs migrate:completed");
+    let refused = step(&mut fleet, CopyStep::Begin { to: None });
+    assert!(matches!(refused, Err(CommandError::VolumeNotCopied { .. })));
+    fleet.fates.insert("m1".into(), Fate::Completes);
+    fleet.settle();
+    step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+    step(&mut fleet, CopyStep::Abort).unwrap();
+    let migration = slot::named(&fleet.state, "shop-migrate-1").unwrap();
+    assert_eq!(runs(&fleet, &migration.container), [TaskState::Complete]);
 }
 
 #[test]

@@ -130,23 +130,27 @@ pub(super) async fn open(
         root: root.to_owned(),
         ..ReadRequest::default()
     };
-    match quiescence {
-        Quiescence::Paused => request.pause = running.map(|task| task.container.clone()).collect(),
-        Quiescence::Hooks => {
-            // Commands cannot run in a paused container.
-            let awake = running.filter(|task| !users.is_paused(&task.container));
-            let hooks = awake.filter_map(|task| {
-                let service = state.service_of(task)?;
-                Some(ContainerHooks {
-                    service: service.to_string(),
-                    container: task.container.clone(),
-                    hooks: service.spec.policy.backup.clone()?,
-                })
-            });
-            request.hooks = hooks.collect();
-        }
+    if quiescence == Quiescence::Hooks {
+        // Commands cannot run in a paused container.
+        let awake = running
+            .clone()
+            .filter(|task| !users.is_paused(&task.container));
+        let hooks = awake.filter_map(|task| {
+            let service = state.service_of(task)?;
+            Some(ContainerHooks {
+                service: service.to_string(),
+                container: task.container.clone(),
+                hooks: service.spec.policy.backup.clone()?,
+            })
+        });
+        request.hooks = hooks.collect();
     }
-    if quiescence == Quiescence::Paused || !request.hooks.is_empty() || users.are_paused() {
+    let must_pause = quiescence == Quiescence::Paused
+        || request.hooks.is_empty() && volume_copies::would_interrupt_job(&state, name);
+    if must_pause {
+        request.pause = running.map(|task| task.container.clone()).collect();
+    }
+    if must_pause || !request.hooks.is_empty() || users.are_paused() {
         return read_from(context, node, name, request).await;
     }
     users.check_restartable(&state, name, node)?;

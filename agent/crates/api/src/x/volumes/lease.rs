@@ -15,7 +15,6 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use scheduler::control_plane::command::CopyStep;
 use scheduler::control_plane::{Command, CommandError};
-use scheduler::reconcile::slot;
 use scheduler::reconcile::volume_copies::{self, COPY_LEASE};
 use scheduler::state::State;
 use tokio::runtime::Handle;
@@ -105,7 +104,7 @@ impl CopyLease {
             let users = volume_copies::users(state, volume);
             let is_used = users
                 .iter()
-                .any(|task| slot::is_live(task) && !volume_copies::must_finish(state, task));
+                .any(|task| volume_copies::delays_copy(state, task));
             let row = state.volumes.get(volume);
             let is_unreachable = row.is_some_and(|row| volume_copies::is_unreachable(state, row));
             (!is_used || is_unreachable).then_some(!is_used)
