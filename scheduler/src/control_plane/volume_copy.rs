@@ -11,7 +11,7 @@ use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
-use crate::reconcile::{place, slot, volume_copies};
+use crate::reconcile::{place, volume_copies};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn execute(
@@ -53,7 +53,10 @@ pub(super) fn execute(
         (CopyStep::Begin { .. } | CopyStep::Renew, Some(copy)) => renew(draft, &volume, copy),
         (CopyStep::Finish, Some(_)) => {
             let users = volume_copies::users(draft.state(), name);
-            let running = users.iter().filter(|task| slot::is_live(task));
+            let state = draft.state();
+            let running = users.iter().filter(|task| {
+                volume_copies::delays_copy(state, task) || volume_copies::must_finish(state, task)
+            });
             let users: Vec<String> = running.map(|task| task.name.clone()).collect();
             if !users.is_empty() {
                 let volume = name.to_owned();

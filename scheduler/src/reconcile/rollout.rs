@@ -38,7 +38,7 @@ pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::{data, nodes, slot};
+use super::{data, nodes, slot, volume_copies};
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -396,6 +396,9 @@ fn advance(
             if is_first && gate::gate(draft.state(), service) != Gate::Open {
                 return;
             }
+            if waits_for_copy(draft.state(), new) {
+                return;
+            }
             reuse::before_start(draft, new);
             draft.desire(new, DesiredState::Running, None);
         } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
@@ -433,6 +436,14 @@ fn advance(
     if slot::is_serving(new) && may_take_over || has_done_its_work {
         stop(draft, service, &slot.old);
     }
+}
+
+/// Returns whether a container that its node already has must wait for the copy of a volume. Other
+/// containers wait before they are placed.
+fn waits_for_copy(state: &State, new: &Task) -> bool {
+    is_on_node(new)
+        && (volume_copies::in_progress(state).iter())
+            .any(|volume| volume_copies::holds_back(state, new, volume))
 }
 
 /// Returns whether a successor was placed on another node before the old container's node reported

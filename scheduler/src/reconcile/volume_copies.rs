@@ -64,7 +64,7 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
 /// Stops the containers, and adds their next runs, which wait for the end of the copy.
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
     for task in users(draft.state(), volume) {
-        if must_finish(draft.state(), &task) {
+        if must_finish(draft.state(), &task) || is_only_created(draft.state(), &task) {
             continue;
         }
         let reason = format!("volume {volume} is being copied");
@@ -86,11 +86,21 @@ pub fn must_finish(state: &State, task: &Task) -> bool {
         && slot::must_not_repeat(state, task)
 }
 
+/// Returns whether the container has never been told to start, and replaces no other. A copy leaves
+/// it alone, and [holds back](holds_back) its start.
+fn is_only_created(state: &State, task: &Task) -> bool {
+    task.desired == DesiredState::Ready
+        && (state.service_tasks(&task.service))
+            .all(|other| other.slot != task.slot || other.id == task.id)
+}
+
 /// Returns whether a copy must wait for this user of its volume: until it has stopped or, if it
-/// [must finish](must_finish), until it is running and can be paused.
+/// [must finish](must_finish), until it is running and can be paused. The creation of a container
+/// must finish too, since it may fill the volume.
 pub fn delays_copy(state: &State, task: &Task) -> bool {
     let can_be_paused = task.status.state == TaskState::Running && must_finish(state, task);
-    slot::is_live(task) && !can_be_paused
+    let is_idle = task.status.state == TaskState::Ready && is_only_created(state, task);
+    slot::is_live(task) && !can_be_paused && !is_idle
 }
 
 /// Returns whether stopping the volume's containers would take a namespace away from a task that
@@ -229,6 +239,12 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     let name = volume.spec.name.clone();
     // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));
+    // A container that was only created is created again on the new node.
+    for task in users(draft.state(), &name) {
+        if slot::is_live(&task) && task.node.as_ref() != Some(&node) {
+            data::loss::unassign(draft, &task.container, "its volume has moved");
+        }
+    }
     move_users(draft, &name, &node);
 }
 

@@ -290,3 +290,20 @@ fn a_running_borrower_cannot_move_with_a_source_that_has_exited() {
     let cut_off = cut_off_borrower(&fleet.state, VOLUME, &NodeId::new("n2"));
     assert_eq!(cut_off.unwrap().name, "shop-web-1");
 }
+
+#[test]
+fn a_created_container_stays_created_and_starts_only_after_a_copy() {
+    let (mut fleet, home, _) = fleet();
+    let container = create(&mut fleet, "later j1 volume data");
+    fleet.settle();
+    step(&mut fleet, CopyStep::Begin { to: Some(home) }).unwrap();
+    assert!(!is_delayed(&fleet));
+    step(&mut fleet, CopyStep::Finish).unwrap();
+    assert_eq!(runs(&fleet, &container), [TaskState::Ready]);
+    step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+    start(&mut fleet, &container);
+    fleet.settle();
+    assert_eq!(runs(&fleet, &container), [TaskState::Ready]);
+    step(&mut fleet, CopyStep::Abort).unwrap();
+    assert_eq!(runs(&fleet, &container), [TaskState::Running]);
+}
