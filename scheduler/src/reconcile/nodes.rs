@@ -169,7 +169,8 @@ fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     }
     let last =
         slot::last(draft.state(), &service, task.slot).is_some_and(|last| last.id == task.id);
-    if last && task.status.state == TaskState::Shutdown {
+    let would_repeat = slot::has_run(task) && slot::must_not_repeat(draft.state(), task);
+    if last && task.status.state == TaskState::Shutdown && !would_repeat {
         let cause = RerunCause::User(WaitsFor::Nothing);
         slot::rerun(draft, task, DesiredState::Running, cause, reason);
     }

@@ -34,7 +34,7 @@ use self::node_tree::{NodeTree, PlacementRequirements};
 use self::selection::{Demand, NodeSelection};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
 use super::data::{self, Requirement};
-use super::{nodes, own_volumes, slot, volume_copies};
+use super::{nodes, own_volumes, restart, slot, volume_copies};
 use crate::assignment::spec_of;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::resource_usage::{Claim, holds_resources};
@@ -509,7 +509,7 @@ impl<'a> Displaced<'a> {
 
     /// Returns the reason why a task must leave its node.
     pub(super) fn ineligible_reason(&self, task: &Task) -> Option<IneligibleReason> {
-        if self.service.is_standalone() {
+        if self.service.is_standalone() || self.has_finished(task) {
             return None;
         }
         let node = self.state.nodes.get(task.node.as_ref()?)?;
@@ -525,6 +525,13 @@ impl<'a> Displaced<'a> {
             filter.as_ref()?.unsuitable(node)?
         };
         (!nodes::is_bound(self.state, self.service, task)).then_some(reason)
+    }
+
+    /// Returns whether a job or a migration has exited for good. A replacement would run it again.
+    fn has_finished(&self, task: &Task) -> bool {
+        matches!(task.status.state, TaskState::Complete | TaskState::Failed)
+            && slot::must_not_repeat(self.state, task)
+            && restart::is_final(self.state, task)
     }
 
     /// Returns whether a task can be handed over. A job or a migration is not moved, since that

@@ -42,7 +42,8 @@ pub enum RerunCause {
 /// Returns the slots that a service should have, with their node if it is fixed.
 ///
 /// A global service has one slot per eligible node: the existing slot, or otherwise the lowest free
-/// number. A node that is down keeps its slot; a paused node gets no new slot.
+/// number. A node that is down keeps its slot, and so does a node where a job has completed. A
+/// paused node gets no new slot.
 ///
 /// A scheduled service has the slots of its current run.
 pub fn layout(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId>> {
@@ -65,20 +66,27 @@ fn scheduled(service: &Service) -> Range<u32> {
 }
 
 fn on_each_node(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId>> {
-    let mut slots: BTreeMap<&NodeId, u32> = BTreeMap::new();
+    let mut slots: BTreeMap<&NodeId, &Arc<Task>> = BTreeMap::new();
     let mut taken = BTreeSet::new();
     for task in state.service_tasks(&service.id) {
         taken.insert(task.slot);
         if let Some(node) = &task.node {
-            slots.insert(node, task.slot);
+            slots.insert(node, task);
         }
     }
     let mut free = (1..).filter(|number| !taken.contains(number));
     let eligibility = place::GlobalPlacement::of(state, service);
+    // Without its container, the job would run again when the node is eligible again.
+    let has_completed = |task: &Task| {
+        task.status.state == TaskState::Complete
+            && task.desired != DesiredState::Remove
+            && task.version == service.version
+            && runs_once(state, service)
+    };
     let mut layout = BTreeMap::new();
     for node in state.nodes.values() {
         let slot = match slots.get(&node.id) {
-            Some(slot) if eligibility.keeps(node) => Some(*slot),
+            Some(task) if eligibility.keeps(node) || has_completed(task) => Some(task.slot),
             None if eligibility.accepts(node) => free.next(),
             _ => None,
         };

@@ -361,6 +361,36 @@ fn runs_a_job_once_per_version_with_limited_concurrency() {
 }
 
 #[test]
+fn a_drain_does_not_repeat_a_completed_global_job() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("all v1 global-job");
+    let made = fleet.state.tasks_created;
+    fleet.drain("n1");
+    fleet.settle();
+    fleet.node("n1", |node| node.availability = Availability::Active);
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: all.1+ | n2: all.2+");
+    assert_eq!(fleet.state.tasks_created, made);
+}
+
+#[test]
+fn a_drain_moves_only_the_unfinished_containers_of_a_job() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.node("n2", |node| node.availability = Availability::Pause);
+    let stack = crate::control_plane::tests::world::stack("shop", "job v1 job 2/1");
+    let options = crate::control_plane::command::DeployOptions::default();
+    fleet.command(Command::Deploy { stack, options }).unwrap();
+    while fleet.shown() != "n1: job.1+ job.2 | n2:" {
+        assert!(fleet.turn(), "{}", fleet.shown());
+    }
+    fleet.node("n2", |node| node.availability = Availability::Active);
+    fleet.drain("n1");
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(fleet.shown(), "n1: job.1+ | n2: job.2+");
+}
+
+#[test]
 fn retries_the_replacement_of_a_lost_container() {
     let mut fleet = Fleet::new("n1\nn2");
     fleet.up("web v1 x2 restart always");
