@@ -208,3 +208,24 @@ fn a_backup_does_not_repeat_a_standalone_job() {
     }
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_created_container_stays_created_and_gets_the_restored_data() {
+    let host = Host::new();
+    host.compose("app", &with_volume(""), "up -d").succeeds();
+    let write = "mkdir /data/sub; echo kept >/data/sub/log";
+    host.exec("app", "db", write).succeeds();
+    let mount = "type=volume,src=app_data,dst=/sub,volume-subpath=sub";
+    let create = format!("container create --name later --mount {mount} busybox:1.35 cat /sub/log");
+    host.wharfie(&create).succeeds();
+    let backup = host.path("data.tar.gz").display().to_string();
+    for command in ["backup", "restore"] {
+        host.wharfie(&format!("volume {command} app_data {backup}"))
+            .succeeds();
+        let listed = host.wharfie("container ls -a").stdout;
+        assert!(listed.contains("Created"), "{listed}");
+    }
+    assert_eq!(host.wharfie("container start -a later").stdout, "kept\n");
+    host.wharfie("container rm later").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -11,7 +11,7 @@ use tracing::warn;
 use wharfie_dns::{DnsView, Upstream};
 use wharfie_image::Image;
 use wharfie_model::assignment::{AssignedNetwork, AssignedTask};
-use wharfie_model::container::{NamespaceMode, NetworkMode, PublishedPort};
+use wharfie_model::container::{MountSource, NamespaceMode, NetworkMode, PublishedPort};
 use wharfie_model::id::{ContainerId, NetworkId};
 use wharfie_model::join::Namespace;
 use wharfie_model::task::Health;
@@ -72,9 +72,23 @@ impl LinuxHost {
         check_joins(run)?;
         self.check_volume_sources(run).await?;
         let image = self.image(run).await?;
-        if !task.joins.is_empty() {
+        // A restore since the container was prepared has unmounted its subpaths.
+        let has_subpath = task.spec.mounts.iter().any(|mount| {
+            matches!(
+                mount.source,
+                MountSource::Volume {
+                    subpath: Some(_),
+                    ..
+                }
+            )
+        });
+        if !task.joins.is_empty() || has_subpath {
             self.write_bundle(run, &image).await?;
         } else {
+            // An abandoned restore must not replace the data from now on.
+            for name in task.spec.named_volumes() {
+                self.drivers.volumes.attach(name, None).await?;
+            }
             // Its own addresses may have changed since it was prepared.
             let containers = &self.drivers.containers;
             etc_files(&self.complete(run), &hostname(run, containers), containers).await?;
