@@ -6,6 +6,7 @@
 //! files are, and a container that shares a namespace or volumes with another follows it (see
 //! [`affinity`]). Containers of one service are placed together. Unhealthy nodes come last (see
 //! [`avoid`]). New data goes where the other services that mount it can follow (see [`sharers`]).
+//! An update leaves a container where clients know its ports (see [`host_ports`]).
 
 mod affinity;
 mod avoid;
@@ -13,6 +14,7 @@ mod capacity;
 pub mod constraint;
 mod filter;
 mod generic_resources;
+mod host_ports;
 mod node_tree;
 mod selection;
 mod sharers;
@@ -140,6 +142,13 @@ impl Placer {
         if let Some(container) = affinity::awaited(state, service, spec, task) {
             return Err(Unschedulable::ContainerAwaited { container });
         }
+        if let Some(node) = host_ports::former_node(state, spec, task)
+            && affinity::home(state, service, spec, task)?.is_none()
+            && AvoidedNodes::unhealthy(state).get(node).is_none()
+            && let Ok(node) = self.place_with(state, spec, data, task, node)
+        {
+            return Ok(node);
+        }
         let preferences = sharers::preferences(state, service, spec);
         if !preferences.is_empty() {
             let preferred = [data.as_slice(), &preferences].concat();
@@ -263,7 +272,7 @@ impl Placer {
         }
     }
 
-    /// Places a container on the node of the container that it shares a namespace or volumes with.
+    /// Places a container on this node, for example that of a container whose namespace it shares.
     fn place_with(
         &mut self,
         state: &State,

@@ -170,6 +170,23 @@ fn a_successor_is_assigned_the_port_that_its_slot_had_from_a_range() {
 }
 
 #[test]
+fn an_update_leaves_a_container_with_its_own_host_port_on_its_node() {
+    for port in ["port 8080-8082", "host-port 80"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.drain("n2");
+        fleet.up(&format!("db v1 x2\nweb v1 {port}"));
+        fleet.node("n2", |node| node.availability = Availability::Active);
+        fleet.fates.insert("v3".into(), Fate::Crashes);
+        for version in ["v2", "v3", "v4"] {
+            fleet.up(&format!("db v1 x2\nweb {version} {port}"));
+            fleet.run(60);
+        }
+        assert_eq!(fleet.serving("web"), "1:v4");
+        assert!(fleet.shown().ends_with("| n2:"), "{}", fleet.shown());
+    }
+}
+
+#[test]
 fn a_successor_takes_over_a_host_port() {
     let mut fleet = Fleet::new("n1");
     fleet.up("web v1 host-port 80");
