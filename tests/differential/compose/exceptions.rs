@@ -18,6 +18,8 @@ pub(super) struct Scene<'a> {
     pub(super) invocation: &'a Invocation,
     /// Docker Compose's outcome of the previous command.
     pub(super) earlier: Option<&'a Outcome>,
+    /// wharfie's outcome of the previous command.
+    pub(super) our_earlier: Option<&'a Outcome>,
     pub(super) theirs: &'a Outcome,
     pub(super) ours: &'a Outcome,
 }
@@ -72,6 +74,9 @@ impl Scene<'_> {
         if command == "run" && differences.iter().any(|it| self.is_volume_flag(it)) {
             return intended("run-volume-mode");
         }
+        if command == "run" && differences.iter().all(is_missing_resource) {
+            return intended("run-unused-resources");
+        }
         if command == "run" && differences.iter().all(has_kept_files) {
             return intended("anonymous-volumes-kept");
         }
@@ -100,7 +105,8 @@ impl Scene<'_> {
         if self.they_said("target /scratch already mounted as services.") {
             return intended("config-tmpfs-merge");
         }
-        if self.ours.ran.code != 0 && differences.iter().all(|it| it.ours.is_none()) {
+        let has_less = differences.iter().all(|it| it.ours.is_none());
+        if self.ours.ran.code != 0 && (has_less || self.we_changed_nothing()) {
             return intended("refused-up");
         }
         // Which containers Docker Compose changes before it fails is a matter of timing.
@@ -123,6 +129,16 @@ impl Scene<'_> {
         // Docker Compose races to run the hook before a short-lived program exits.
         let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
         command == "run" && self.mentions("post_start") && has_lost_race
+    }
+
+    /// Returns whether wharfie has the same containers as before, in the same states.
+    fn we_changed_nothing(&self) -> bool {
+        let is_life_cycle = |(name, _): &(&String, &String)| {
+            let mut endings = [": created", ": started", ": state"].into_iter();
+            endings.any(|ending| name.ends_with(ending))
+        };
+        let before = self.our_earlier.into_iter().flat_map(|it| &it.facts.0);
+        (before.filter(is_life_cycle)).eq(self.ours.facts.0.iter().filter(is_life_cycle))
     }
 
     /// Returns whether wharfie has intentionally kept a container, or the definition of a service.
@@ -436,6 +452,11 @@ fn is_failed_first_start(Difference { name, theirs, ours }: &Difference) -> bool
     let values = (theirs.as_deref(), ours.as_deref());
     name.ends_with(": state") && values == (Some("created"), Some("exited"))
         || name.ends_with(": exit code") && matches!(values, (None, Some("125" | "126" | "127")))
+}
+
+/// Returns whether only Docker Compose has this network or volume.
+fn is_missing_resource(Difference { name, ours, .. }: &Difference) -> bool {
+    ours.is_none() && (name.starts_with("network ") || name.starts_with("volume "))
 }
 
 fn is_only_ours_read_only(Difference { name, theirs, ours }: &Difference) -> bool {

@@ -24,13 +24,14 @@ pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec
         Step::Edit { .. } | Step::Tag(_) => None,
     });
     let (mut history, mut faults, mut reported) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut earlier = None;
+    let (mut earlier, mut our_earlier) = (None, None);
     for ((step, invocation), (theirs, ours)) in commands.zip(theirs.iter().zip(ours)) {
         history.push((Files::after(&case[..step]), invocation));
         let scene = Scene {
             history: &history,
             invocation,
             earlier: earlier.replace(theirs),
+            our_earlier: our_earlier.replace(ours),
             theirs,
             ours,
         };
