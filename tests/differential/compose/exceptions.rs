@@ -71,6 +71,9 @@ impl Scene<'_> {
         {
             return intended("volumes-from-read-only");
         }
+        if self.has_borrowed_content(differences) {
+            return intended("secrets-in-memory");
+        }
         if command == "run" && differences.iter().any(|it| self.is_volume_flag(it)) {
             return intended("run-volume-mode");
         }
@@ -129,6 +132,14 @@ impl Scene<'_> {
         // Docker Compose races to run the hook before a short-lived program exits.
         let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
         command == "run" && self.mentions("post_start") && has_lost_race
+    }
+
+    /// Returns whether only Docker Compose has passed on a secret or config through `volumes_from`.
+    fn has_borrowed_content(&self, differences: &[Difference]) -> bool {
+        let is_missing = |Difference { name, ours, .. }: &Difference| {
+            ours.is_none() && (name.contains("/run/secrets") || name.ends_with("/settings"))
+        };
+        self.mentions("volumes_from") && differences.iter().all(is_missing)
     }
 
     /// Returns whether wharfie has the same containers as before, in the same states.
