@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use wharfie_model::container::{ContainerSpec, Mount, MountSource};
+use wharfie_model::container::{ContainerSpec, Mount, MountSource, Sibling};
+use wharfie_model::id::ServiceId;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec};
 
 use crate::control_plane::command::Command;
 use crate::control_plane::history;
 use crate::reconcile::data::{self, Access};
+use crate::reconcile::slot;
 use crate::state::State;
 
 /// Whether the user expects the services to be as they were earlier.
@@ -25,6 +27,64 @@ impl Direction {
             Command::RollBack { .. } => Self::Back,
             _ => Self::Forward,
         }
+    }
+}
+
+/// The mounts of a service's containers, including those from `volumes_from`.
+#[derive(Default)]
+struct Mounts<'a> {
+    /// A definition that has only these mounts.
+    container: ContainerSpec,
+    /// The services in `volumes_from`, directly or through another one.
+    sources: Vec<&'a Service>,
+    /// The service that defines each borrowed mount, by target.
+    lenders: BTreeMap<String, &'a ServiceId>,
+}
+
+impl<'a> Mounts<'a> {
+    fn of(state: &'a State, service: &Service) -> Self {
+        let mut all = Self::default();
+        all.container.mounts = service.spec.container.mounts.clone();
+        all.add_borrowed(state, service, false);
+        all
+    }
+
+    /// As on the node, the first mount at a target wins.
+    fn add_borrowed(&mut self, state: &'a State, service: &Service, read_only: bool) {
+        for from in &service.spec.container.volumes_from {
+            let source = match &from.container {
+                Sibling::Service(name) => {
+                    (service.stack.as_deref()).and_then(|stack| state.service_named(stack, name))
+                }
+                Sibling::Container(name) => {
+                    slot::joined(state, name).and_then(|task| state.service_of(task))
+                }
+            };
+            let Some(source) = source.filter(|source| !self.borrows_from(source)) else {
+                continue;
+            };
+            self.sources.push(source);
+            let read_only = read_only || from.read_only;
+            for mount in &source.spec.container.mounts {
+                if mount_at(&self.container, &mount.target).is_none() {
+                    self.lenders.insert(mount.target.clone(), &source.id);
+                    self.container.mounts.push(Mount {
+                        read_only: read_only || mount.read_only,
+                        ..mount.clone()
+                    });
+                }
+            }
+            self.add_borrowed(state, source, read_only);
+        }
+    }
+
+    fn borrows_from(&self, service: &Service) -> bool {
+        self.sources.iter().any(|source| source.id == service.id)
+    }
+
+    /// Returns `None` for one of the service's own mounts.
+    fn lender(&self, mount: &Mount) -> Option<&'a ServiceId> {
+        self.lenders.get(&mount.target).copied()
     }
 }
 
@@ -55,10 +115,11 @@ pub(super) fn by_service(
             continue;
         };
         if let Some(old) = old {
-            let (old, new) = (&old.spec.container, &new.spec.container);
-            warnings.extend(unmounted(stack, old, new));
+            let (old, new) = (Mounts::of(before, old), Mounts::of(after, new));
+            warnings.extend(unmounted(stack, &old.container, &new.container));
+            warnings.extend(unmounted_anonymous(before, &old, &new));
             if had_volumes {
-                warnings.extend(covered_image_volumes(old, new));
+                warnings.extend(covered_image_volumes(&old, &new));
             }
         }
         warnings.extend(renewed(after, new));
@@ -93,15 +154,16 @@ fn volume_part(mount: &Mount) -> Option<(&str, &Path)> {
     Some((name.as_str(), directory))
 }
 
-/// Warns about the volumes and writable bind mounts that only the old definition has.
+fn left(data: &str) -> String {
+    format!("the data in {data} is left behind: the new containers do not mount it")
+}
+
+/// Warns about the named volumes and writable bind mounts that only the old definition has.
 fn unmounted(stack: &str, old: &ContainerSpec, new: &ContainerSpec) -> Vec<String> {
-    let left = |data: String| {
-        format!("the data in {data} is left behind: the new containers do not mount it")
-    };
     let kept = data::mounted(stack, new, Access::Any);
     let before = data::mounted(stack, old, Access::Write);
     let gone = before.difference(&kept);
-    let mut warnings: Vec<String> = gone.map(|data| left(data.to_string())).collect();
+    let mut warnings: Vec<String> = gone.map(|data| left(&data.to_string())).collect();
     for (name, directory) in old.mounts.iter().filter_map(volume_part) {
         let mut parts = new.mounts.iter().filter_map(volume_part);
         let is_kept = parts.any(|(other, parent)| other == name && directory.starts_with(parent));
@@ -111,12 +173,31 @@ fn unmounted(stack: &str, old: &ContainerSpec, new: &ContainerSpec) -> Vec<Strin
             ));
         }
     }
-    for mount in old.mounts.iter().filter(|mount| is_anonymous(mount)) {
-        let warning = left(format!("the anonymous volume at {}", mount.target));
-        match mount_at(new, &mount.target) {
-            Some(successor) if is_anonymous(successor) => {}
-            Some(_) => warnings.push(warning),
-            None => warnings.push(warning + ", unless the image has a `VOLUME` there"),
+    warnings
+}
+
+/// Warns about the anonymous volumes that only the old definition has. Each belongs to one service,
+/// so another service's volume at the same path does not have its data.
+fn unmounted_anonymous(before: &State, old: &Mounts<'_>, new: &Mounts<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mounts = old.container.mounts.iter();
+    for mount in mounts.filter(|mount| is_anonymous(mount)) {
+        let warning = left(&format!("the anonymous volume at {}", mount.target));
+        let lender = old.lender(mount);
+        match mount_at(&new.container, &mount.target) {
+            Some(successor) if is_anonymous(successor) && new.lender(successor) == lender => {}
+            None if lender.is_none() => {
+                warnings.push(warning + ", unless the image has a `VOLUME` there");
+            }
+            Some(_) | None => warnings.push(warning),
+        }
+    }
+    // The volumes of an image are not among the mounts.
+    for source in &old.sources {
+        let is_declared = source.spec.container.mounts.iter().any(is_anonymous);
+        if !is_declared && !new.borrows_from(source) && has_anonymous_volumes(before, source) {
+            let name = &source.spec.name;
+            warnings.push(left(&format!("the anonymous volumes of `{name}`")));
         }
     }
     warnings
@@ -124,11 +205,11 @@ fn unmounted(stack: &str, old: &ContainerSpec, new: &ContainerSpec) -> Vec<Strin
 
 /// Warns about new mounts that may take the place of an image's `VOLUME`. Managers know whether a
 /// container has anonymous volumes, but not their paths.
-fn covered_image_volumes(old: &ContainerSpec, new: &ContainerSpec) -> Vec<String> {
-    let mounts = new.mounts.iter();
+fn covered_image_volumes(old: &Mounts<'_>, new: &Mounts<'_>) -> Vec<String> {
+    let mounts = new.container.mounts.iter();
     mounts
-        .filter(|mount| !mount.read_only && !is_anonymous(mount))
-        .filter(|mount| mount_at(old, &mount.target).is_none())
+        .filter(|mount| !mount.read_only && (!is_anonymous(mount) || new.lender(mount).is_some()))
+        .filter(|mount| mount_at(&old.container, &mount.target).is_none())
         .map(|mount| {
             format!(
                 "if its image has a `VOLUME` at {}, the data there is left behind: the new mount takes its place",

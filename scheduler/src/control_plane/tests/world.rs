@@ -471,6 +471,11 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                     },
                 });
             }
+            "unnamed-volume" => container.mounts.push(Mount {
+                target: "/data".into(),
+                read_only: false,
+                source: MountSource::Anonymous { no_copy: false },
+            }),
             "writes" | "reads" => {
                 let path = words.next().unwrap();
                 container.mounts.push(Mount {

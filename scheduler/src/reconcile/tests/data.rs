@@ -454,6 +454,39 @@ fn deployments_and_rollbacks_warn_about_the_same_data_as_their_plans() {
 }
 
 #[test]
+fn warnings_about_data_follow_volumes_from() {
+    let check = |kind: &str, old: &str, new: &str, data: Option<&str>| {
+        let file = |web: &str| format!("db v1 {kind}\nlink v1 borrows db\nweb v1 {web}");
+        let mut fleet = with_db(kind);
+        up(&mut fleet, &file(old), "");
+        let command = Command::Deploy {
+            stack: stack("shop", &file(new).replace("anonymous", "")),
+            options: DeployOptions::default(),
+        };
+        let warnings = plan::warnings_about_data(&fleet.state, "shop", command);
+        let expected = data.map(|data| {
+            format!("web: the data in {data} is left behind: the new containers do not mount it")
+        });
+        assert_eq!(warnings, Vec::from_iter(expected), "{kind}: {old} → {new}");
+    };
+    let (named, unnamed) = ("volume data", "unnamed-volume");
+    check(named, named, "borrows link", None);
+    check(named, "borrows link", named, None);
+    check(named, "borrows link", "", Some("volume `shop_data`"));
+
+    let at_data = Some("the anonymous volume at /data");
+    check(unnamed, "borrows db", "borrows link", None);
+    check(unnamed, "borrows db", "", at_data);
+    check(unnamed, "borrows db", unnamed, at_data);
+    check(unnamed, "borrows db", "borrows db unnamed-volume", at_data);
+    check(unnamed, unnamed, "borrows db", at_data);
+
+    let of_image = Some("the anonymous volumes of `db`");
+    check("anonymous", "borrows db", "borrows link", None);
+    check("anonymous", "borrows db", "", of_image);
+}
+
+#[test]
 fn the_plan_of_a_resumed_update_knows_about_anonymous_volumes() {
     let mut fleet = with_db("anonymous");
     fleet.fates.insert("v2".to_owned(), Fate::Missing);
