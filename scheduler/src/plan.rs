@@ -23,7 +23,7 @@ use wharfie_model::quantity::plural;
 use wharfie_model::service::{Service, ServiceSpec, UpdateOrder};
 use wharfie_model::sha256::Sha256;
 use wharfie_model::stack::Stack;
-use wharfie_model::task::{DesiredState, Task, WaitsFor};
+use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use self::data_warnings::Direction;
@@ -72,6 +72,9 @@ pub struct ServicePlan {
     /// How many of these containers are replaced. After a partial update, some are already new.
     #[serde(default)]
     pub containers_replaced: usize,
+    /// Number of existing containers that were only created, and are now started.
+    #[serde(default)]
+    pub containers_started: usize,
     /// The attributes that differ.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<Difference>,
@@ -109,7 +112,7 @@ pub enum Action {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum OneShot {
-    /// The service gets a new container.
+    /// The service gets a new container, or starts one that was only created.
     Runs,
     /// This version has been started before.
     HasRun,
@@ -160,7 +163,9 @@ pub struct ResourcePlan {
 impl Plan {
     pub fn has_changes(&self) -> bool {
         let is_change = |service: &ServicePlan| {
-            service.restart.is_some() || !matches!(service.action, Action::Keep | Action::Orphan)
+            service.restart.is_some()
+                || service.containers_started > 0
+                || !matches!(service.action, Action::Keep | Action::Orphan)
         };
         !self.resources.is_empty() || self.services.iter().any(is_change)
     }
@@ -354,6 +359,11 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
             };
             restarts.insert(name.clone(), reason.to_owned());
         }
+        let is_stopped = |row: &Service| row.job.as_ref().is_some_and(|job| job.is_stopped);
+        let was_stopped = (state.service(&service.id)).is_some_and(|old| is_stopped(old));
+        if service.is_scheduled() && was_stopped && !is_stopped(service) {
+            restarts.insert(name.clone(), "its schedule is stopped".to_owned());
+        }
         for dependent in &service.rollout.dependents {
             restarts.insert(dependent.clone(), format!("{name} is replaced"));
         }
@@ -504,6 +514,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         schedule: schedule(service),
         one_shot: runs_once(after, service).then_some(OneShot::Runs),
         containers_replaced: 0,
+        containers_started: 0,
         differences: Vec::new(),
         warnings: Vec::new(),
         replacement: None,
@@ -522,9 +533,15 @@ fn compare_service(
     new: Option<&Arc<Service>>,
 ) -> ServicePlan {
     let old_containers = running(before, old);
-    let one_shot = new.filter(|new| runs_once(after, new)).map(|new| {
+    let containers_started = (old_containers.values())
+        .filter(|task| is_first_start(old, task, after))
+        .count();
+    let has_new_container = new.is_some_and(|new| {
         let mut tasks = after.service_tasks(&new.id);
-        if tasks.any(|task| before.container(&task.container).is_none()) {
+        tasks.any(|task| before.container(&task.container).is_none())
+    });
+    let one_shot = new.filter(|new| runs_once(after, new)).map(|_| {
+        if has_new_container || containers_started > 0 {
             OneShot::Runs
         } else {
             OneShot::HasRun
@@ -562,7 +579,9 @@ fn compare_service(
     let action = match new {
         None => Action::Remove,
         // The container exits on its own, even if it is still running now.
-        Some(_) if one_shot == Some(OneShot::HasRun) && differences.is_empty() => Action::Keep,
+        Some(_) if one_shot.is_some() && !has_new_container && differences.is_empty() => {
+            Action::Keep
+        }
         Some(_) if one_shot.is_some() => Action::Update,
         Some(_) if replaced || is_new_version => Action::Replace,
         Some(_) if !changed.is_empty() || before != after => Action::Update,
@@ -585,12 +604,22 @@ fn compare_service(
         schedule: new.and_then(|new| schedule(new)),
         one_shot,
         containers_replaced,
+        containers_started,
         differences,
         replacement: None,
         restart: None,
         placements: changed,
         warnings: Vec::new(),
     }
+}
+
+/// Returns whether a container that was waiting for a user to start it has been started by the end.
+fn is_first_start(service: &Service, task: &Task, after: &State) -> bool {
+    task.desired == DesiredState::Ready
+        && service.stopped_slots.contains(&task.slot)
+        && after.container_tasks(&task.container).any(|run| {
+            run.desired == DesiredState::Running || run.status.state == TaskState::Complete
+        })
 }
 
 /// Returns the differences that an unfinished update has not applied to all containers yet, if

@@ -91,5 +91,5 @@ fn keeps_running(service: &ServicePlan) -> bool {
         Action::Keep | Action::Update | Action::Orphan
     ) && service.one_shot.is_none()
         && service.schedule.is_none()
-        && service.containers_before.min(service.containers_after) > 0
+        && service.containers_before.min(service.containers_after) > service.containers_started
 }

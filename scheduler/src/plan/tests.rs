@@ -5,7 +5,7 @@ use wharfie_model::node::Availability;
 use wharfie_model::task::HealthStatus;
 
 use super::*;
-use crate::control_plane::command::Dependents;
+use crate::control_plane::command::{Dependents, Start};
 use crate::control_plane::history;
 use crate::control_plane::tests::world::{Fate, World, stack};
 
@@ -445,4 +445,54 @@ fn a_container_that_has_failed_starts_again() {
     let next = plan(&world, "job v1");
     assert_eq!(shown(&next), "job: Keep 0 → 1");
     assert_eq!(next.services[0].restart.as_deref(), Some("it failed"));
+}
+
+fn create(world: &mut World, text: &str) {
+    let options = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    world.up_with(text, options).unwrap();
+    world.finish_update();
+}
+
+#[test]
+fn says_which_created_containers_start() {
+    let text = |version: u32| {
+        format!(
+            "job j{version} job 1/0\nmigrate m{version}\nweb w{version} needs migrate:completed"
+        )
+    };
+    for is_update in [false, true] {
+        let mut world = World::new();
+        world.fate("job", Fate::Exit(0));
+        world.fate("migrate", Fate::Exit(0));
+        if is_update {
+            world.up(&text(1)).unwrap();
+            world.finish_update();
+        }
+        create(&mut world, &text(2));
+        let next = plan(&world, &text(2));
+        assert!(next.has_changes(), "{next:?}");
+        let starts = next.services.iter();
+        let starts = starts.map(|row| (row.containers_started, row.one_shot));
+        let runs = (1, Some(OneShot::Runs));
+        assert_eq!(starts.collect::<Vec<_>>(), [runs, runs, (1, None)]);
+        world.up(&text(2)).unwrap();
+        world.finish_update();
+        let last = plan(&world, &text(2));
+        assert!(!last.has_changes(), "{last:?}");
+    }
+}
+
+#[test]
+fn says_that_a_stopped_schedule_starts() {
+    let mut world = World::new();
+    let text = "backup v1 every 60";
+    create(&mut world, text);
+    let next = plan(&world, text);
+    let reason = next.services[0].restart.as_deref();
+    assert_eq!(reason, Some("its schedule is stopped"));
+    world.up(text).unwrap();
+    assert!(!plan(&world, text).has_changes());
 }

@@ -51,6 +51,26 @@ pub(super) fn render(plan: &Plan) -> String {
 }
 
 fn describe(service: &ServicePlan) -> (char, String) {
+    let (sign, change) = describe_change(service);
+    if service.containers_started == 0 {
+        return (sign, change);
+    }
+    let created = plural(service.containers_started, "created container");
+    let text = match service.one_shot {
+        Some(_) if is_kept(service) => format!("run {created} once"),
+        Some(_) => change,
+        None if is_kept(service) => format!("start {created}"),
+        None => format!("{change}; start {created}"),
+    };
+    ('~', text)
+}
+
+/// Returns whether the service stays as it is, except that created containers may start.
+fn is_kept(service: &ServicePlan) -> bool {
+    matches!(service.action, Action::Keep | Action::Orphan) && service.restart.is_none()
+}
+
+fn describe_change(service: &ServicePlan) -> (char, String) {
     let (before, after) = (service.containers_before, service.containers_after);
     if let Some(schedule) = &service.schedule {
         match service.action {
@@ -61,7 +81,15 @@ fn describe(service: &ServicePlan) -> (char, String) {
                     format!("update starting with the next run, scheduled at `{schedule}`"),
                 );
             }
-            Action::Keep => return (' ', format!("keep, scheduled at `{schedule}`")),
+            Action::Keep => {
+                return match &service.restart {
+                    Some(reason) => (
+                        '~',
+                        format!("start, because {reason}; scheduled at `{schedule}`"),
+                    ),
+                    None => (' ', format!("keep, scheduled at `{schedule}`")),
+                };
+            }
             Action::Remove | Action::Orphan => {}
         }
     }
@@ -240,14 +268,16 @@ fn summary(plan: &Plan) -> String {
         let services = plan.services.iter();
         services.filter(|service| service.action == action).count()
     };
-    let is_unchanged = |service: &&ServicePlan| {
-        matches!(service.action, Action::Keep | Action::Orphan) && service.restart.is_none()
-    };
-    let unchanged = plan.services.iter().filter(is_unchanged).count();
+    let kept = || plan.services.iter().filter(|service| is_kept(service));
+    let starts = kept()
+        .filter(|service| service.containers_started > 0)
+        .count();
+    let unchanged = kept().count() - starts;
     let parts = [
         (count(Action::Create), "to create"),
         (count(Action::Replace), "to replace"),
         (count(Action::Update), "to update"),
+        (starts, "to start"),
         (restarts, "to restart"),
         (count(Action::Remove), "to remove"),
         (unchanged, "unchanged"),
@@ -303,5 +333,23 @@ mod tests {
         Services: 2 to create, 2 to replace, 1 unchanged.
         ");
         assert_eq!(render(&Plan::default()), "Nothing to do.\n");
+    }
+
+    #[test]
+    fn shows_that_created_containers_start() {
+        let plan: Plan = serde_json::from_value(serde_json::json!({
+            "services": [
+                {"name": "job", "action": "keep", "containers_before": 1, "containers_after": 0,
+                 "containers_started": 1, "one_shot": "runs"},
+                {"name": "web", "action": "keep", "containers_before": 2, "containers_after": 2,
+                 "containers_started": 2},
+            ],
+        }))
+        .unwrap();
+        insta::assert_snapshot!(render(&plan), @r"
+        ~ job  run 1 created container once
+        ~ web  start 2 created containers
+        Services: 2 to start.
+        ");
     }
 }

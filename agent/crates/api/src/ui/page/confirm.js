@@ -129,7 +129,9 @@ function sentence(service) {
     case "update":
       if (before === after) return where ? `gets ${count(placements.length, "new container")}${where}` : "is updated in place (no restart)";
       return `has ${count(after, "container")} instead of ${before}${where}`;
-    case "keep": return service.restart ? `restarts ${count(after, "container")}${how(service.replacement, after)}, because ${service.restart}` : null;
+    case "keep":
+      if (!service.restart && service.containers_started) return `starts ${count(service.containers_started, "created container")}`;
+      return service.restart ? `restarts ${count(after, "container")}${how(service.replacement, after)}, because ${service.restart}` : null;
     default: return null;
   }
 }
