@@ -86,12 +86,19 @@ pub fn must_finish(state: &State, task: &Task) -> bool {
         && slot::must_not_repeat(state, task)
 }
 
-/// Returns whether the container has never been told to start, and replaces no other. A copy leaves
-/// it alone, and [holds back](holds_back) its start.
+/// Returns whether the container has not been told to start, and no update is about to swap it for
+/// a running one. A copy leaves it alone, and [holds back](holds_back) its start.
 fn is_only_created(state: &State, task: &Task) -> bool {
-    task.desired == DesiredState::Ready
-        && (state.service_tasks(&task.service))
-            .all(|other| other.slot != task.slot || other.id == task.id)
+    let waits_for_user = || {
+        (state.service_of(task)).is_some_and(|service| service.stopped_slots.contains(&task.slot))
+    };
+    // A completed migration stays in the slot until its successor has completed too.
+    let is_alone = || {
+        state.service_tasks(&task.service).all(|other| {
+            other.slot != task.slot || other.id == task.id || other.status.state.is_terminal()
+        })
+    };
+    task.desired == DesiredState::Ready && (waits_for_user() || is_alone())
 }
 
 /// Returns whether a copy must wait for this user of its volume: until it has stopped or, if it

@@ -10,7 +10,7 @@ use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Start};
 use crate::control_plane::tests::world::stack;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::{
@@ -306,4 +306,33 @@ fn a_created_container_stays_created_and_starts_only_after_a_copy() {
     assert_eq!(runs(&fleet, &container), [TaskState::Ready]);
     step(&mut fleet, CopyStep::Abort).unwrap();
     assert_eq!(runs(&fleet, &container), [TaskState::Running]);
+}
+
+#[test]
+fn a_created_migration_stays_created_beside_its_completed_predecessor() {
+    let text = |image: &str| format!("migrate {image} volume data\nweb v1 needs migrate:completed");
+    for moves in [false, true] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.fates.insert("m1".into(), Fate::Completes);
+        fleet.fates.insert("m2".into(), Fate::Completes);
+        fleet.up(&text("m1"));
+        let create = Command::Deploy {
+            stack: stack("shop", &text("m2")),
+            options: DeployOptions {
+                start: Start::Later,
+                ..DeployOptions::default()
+            },
+        };
+        fleet.command(create).unwrap();
+        fleet.settle();
+        let created = Arc::clone(slot::named(&fleet.state, "shop-migrate-1").unwrap());
+        let nodes = ["n1", "n2"].map(NodeId::new);
+        let to = (nodes.into_iter()).find(|node| moves && created.node.as_ref() != Some(node));
+        step(&mut fleet, CopyStep::Begin { to }).unwrap();
+        assert!(!is_delayed(&fleet));
+        step(&mut fleet, CopyStep::Finish).unwrap();
+        assert_eq!(runs(&fleet, &created.container), [TaskState::Ready]);
+        fleet.up(&text("m2"));
+        assert_eq!(runs(&fleet, &created.container), [TaskState::Complete]);
+    }
 }
