@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_api_types::x::container::FreezerState;
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
@@ -44,10 +45,13 @@ impl Phase {
             return Self::Removing;
         };
         let ran_before = runs.any(|run| run.status.started_at.is_some());
+        let has_run = ran_before || slot::has_run(task) || task.status.exit_code.is_some();
         match task.status.state {
             TaskState::Running if freezer == FreezerState::Frozen => Self::Paused,
             TaskState::Running => Self::Running,
             _ if task.desired == DesiredState::Remove => Self::Removing,
+            // `Exited (0)` would claim that the program has succeeded.
+            TaskState::Shutdown | TaskState::Orphaned if !has_run => Self::Created,
             TaskState::Complete | TaskState::Shutdown | TaskState::Failed | TaskState::Orphaned => {
                 Self::Exited
             }
@@ -150,5 +154,27 @@ pub(crate) fn health_name(status: HealthStatus) -> &'static str {
         HealthStatus::Starting => "starting",
         HealthStatus::Healthy => "healthy",
         HealthStatus::Unhealthy => "unhealthy",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use scheduler::state::testing::draw;
+
+    use super::*;
+
+    #[test]
+    fn a_container_that_never_ran_has_not_exited() {
+        let state = draw("c shutdown");
+        let ran = Task::clone(state.tasks.values().next().unwrap());
+        let phase = |runs: &[&Task]| Phase::of(runs.iter().copied(), FreezerState::Thawed);
+        assert_eq!(phase(&[&ran]), Phase::Exited);
+        for end in [TaskState::Shutdown, TaskState::Orphaned] {
+            let mut unstarted = ran.clone();
+            unstarted.status.state = end;
+            unstarted.status.started_at = None;
+            assert_eq!(phase(&[&unstarted]), Phase::Created);
+            assert_eq!(phase(&[&ran, &unstarted]), Phase::Exited);
+        }
     }
 }
