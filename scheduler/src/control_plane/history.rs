@@ -146,7 +146,7 @@ pub(super) fn record(
             .filter_map(|row| before.service_named(name, row));
         let outcome = match outcome(before, last) {
             // Its containers are only being monitored a little longer.
-            DeploymentOutcome::InProgress if services.all(|row| deploy::serves(before, row)) => {
+            DeploymentOutcome::InProgress if services.all(|row| is_deployed(before, row)) => {
                 DeploymentOutcome::Completed
             }
             DeploymentOutcome::InProgress => DeploymentOutcome::Superseded,
@@ -257,10 +257,16 @@ fn add_unselected_resources(definition: &mut Stack, last: &Stack) {
 fn unfinished(before: &State, stack: &str, entry: &HistoryEntry) -> Vec<String> {
     let services = before.stack_services(stack);
     services
-        .filter(|service| !service.rollout.is_finished() && !deploy::serves(before, service))
+        .filter(|service| !is_deployed(before, service))
         .map(|service| service.spec.name.clone())
         .filter(|name| entry.selected.contains(name) && !entry.changed.contains(name))
         .collect()
+}
+
+/// Returns whether a service's rollout has finished, or is only monitoring containers that serve. A
+/// migration or a job that has completed no longer serves.
+fn is_deployed(state: &State, service: &Service) -> bool {
+    service.rollout.is_finished() || deploy::serves(state, service)
 }
 
 /// The parts of a record besides the definition.

@@ -147,6 +147,22 @@ fn a_superseded_deployment_is_not_completed() {
 }
 
 #[test]
+fn a_monitored_deployment_with_a_completed_migration_is_not_superseded() {
+    let text = |version: u32| format!("migrate m{version}\nweb w{version} needs migrate:completed");
+    let mut world = World::new();
+    world.fate("migrate", Fate::Exit(0));
+    world.up(&text(1)).unwrap();
+    world.finish_update();
+    world.up(&text(2)).unwrap();
+    world.settle();
+    assert_eq!(shown(&world)[1], "2 migrate web: InProgress");
+    world.up(&text(3)).unwrap();
+    assert_eq!(shown(&world)[1], "2 migrate web: Completed");
+    back(&mut world, &[], None).unwrap();
+    assert_eq!(images(&world), "migrate=m2 web=w2");
+}
+
+#[test]
 fn a_plan_is_applied_only_to_the_state_that_it_was_made_for() {
     let mut world = World::new();
     world.up("web v1").unwrap();
