@@ -57,7 +57,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use self::ingress::SharedInputs;
 use crate::reconcile::data::{abandoned, awaited, host_paths};
-use crate::reconcile::slot;
+use crate::reconcile::{owners, slot};
 use crate::state::{State, Table, is_on_node};
 
 /// The inputs of all assignments at one revision. Cheap to clone.
@@ -346,7 +346,10 @@ pub(crate) fn joined_containers(
     task: &Task,
 ) -> BTreeMap<Join, ContainerId> {
     let node = task.node.as_ref().filter(|_| service.is_on_each_node());
-    joined_from(state, service.stack.as_deref(), spec, task.slot, node)
+    joins(state, spec, |name| {
+        let owner = state.service_named(service.stack.as_deref()?, name)?;
+        owners::container(state, owner, task.slot, node, Some(task))
+    })
 }
 
 /// Like [`joined_containers`], for a container that may not exist yet. `node` is the node of a
@@ -358,7 +361,17 @@ pub(crate) fn joined_from(
     slot: u32,
     node: Option<&NodeId>,
 ) -> BTreeMap<Join, ContainerId> {
-    let of_service = |name: &str| sibling(state, stack?, name, slot, node);
+    joins(state, spec, |name| {
+        owners::container(state, state.service_named(stack?, name)?, slot, node, None)
+    })
+}
+
+/// `of_service` returns the container of another service in the stack.
+fn joins(
+    state: &State,
+    spec: &ContainerSpec,
+    of_service: impl Fn(&str) -> Option<ContainerId>,
+) -> BTreeMap<Join, ContainerId> {
     let mut joins = BTreeMap::new();
     let mut join = |kind: Join, container: Option<ContainerId>| {
         joins.extend(container.map(|container| (kind, container)));
@@ -385,32 +398,6 @@ pub(crate) fn joined_from(
         join(from.key(), container);
     }
     joins
-}
-
-/// Returns the container of another service in the stack: the one in the same slot, or otherwise
-/// the first one. Tasks of a global service prefer the container on their own node.
-fn sibling(
-    state: &State,
-    stack: &str,
-    name: &str,
-    slot: u32,
-    node: Option<&NodeId>,
-) -> Option<ContainerId> {
-    let other = state.service_named(stack, name)?;
-    let slots = state.slots(&other.id);
-    let on_same_node = node.and_then(|node| {
-        slots
-            .values()
-            .find(|other| other.node.as_ref() == Some(node))
-    });
-    let sibling = on_same_node
-        .or_else(|| slots.get(&slot))
-        .or_else(|| slots.values().next())?;
-    // After a failed update, use the container that is still serving.
-    let current = (other.rollout.has_ended())
-        .then(|| slot::current(state, other, sibling.slot))
-        .flatten();
-    Some(current.unwrap_or(sibling).container.clone())
 }
 
 fn container_joined(state: &State, name: &str) -> Option<ContainerId> {

@@ -17,6 +17,7 @@ pub mod gate;
 pub mod network_users;
 pub mod node_conditions;
 pub mod own_volumes;
+pub(crate) mod owners;
 pub mod place;
 pub mod restart;
 pub mod rolling_restart;

@@ -65,6 +65,39 @@ fn dependents_survive_a_failed_update_of_their_dependency() {
     host.leaves_nothing();
 }
 
+/// The owner's health check probes the port that its sidecar serves.
+#[test]
+fn a_sidecar_stays_when_its_new_owner_exits_and_moves_when_it_is_needed() {
+    let host = Host::new();
+    let file = |command: &str| {
+        format!(
+            "services:
+  vpn:
+    image: busybox:1.35
+    init: true
+    command: sh -c '{command}'
+    healthcheck: {{test: wget -qO- 127.0.0.1/hostname, interval: 1s, start_interval: 200ms, start_period: 12s}}
+  app: {{image: 'busybox:1.35', init: true, command: httpd -f -h /etc, network_mode: 'service:vpn'}}
+"
+        )
+    };
+    let pid = || host.inspect("app-app-1")["State"]["Pid"].to_string();
+    host.compose("app", &file("sleep 1000"), "up -d --wait")
+        .succeeds();
+    let before = pid();
+    host.compose("app", &file("sleep 1; exit 1"), "up -d --wait")
+        .fails_with(1);
+    assert_eq!(pid(), before);
+    host.compose("app", &file("sleep 2000"), "up -d --wait")
+        .succeeds();
+    eventually("the sidecar serves in the new namespace", || {
+        let ran = host.exec("app", "vpn", "wget -qO- 127.0.0.1/hostname");
+        (ran.code == 0).then_some(()).ok_or_else(|| ran.to_string())
+    });
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
 #[test]
 fn an_image_that_lost_its_name_does_not_bring_the_previous_one_back() {
     let host = Host::new();

@@ -12,10 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wharfie_model::dependency::shared_with;
-use wharfie_model::service::Service;
+use wharfie_model::service::{Service, UpdateOrder};
 
 use super::{Action, Plan, ServicePlan};
-use crate::reconcile::slot;
+use crate::reconcile::{owners, slot};
 use crate::state::State;
 
 /// Adds these restarts to a plan, given the states before the command, right after it, and at the end.
@@ -65,11 +65,33 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
             break;
         }
     }
+    let starts_first = |name: &str| {
+        let replacement = planned(name).and_then(|owner| owner.replacement.as_ref());
+        replacement.is_some_and(|how| how.order == UpdateOrder::StartFirst)
+    };
+    let early: BTreeMap<&str, &str> = (shares.into_iter())
+        .filter(|&(name, _, owner)| {
+            starts_first(owner) && may_move_early(commanded, stack, name, owner)
+        })
+        .map(|(name, _, owner)| (name, owner))
+        .collect();
     for service in &mut plan.services {
         if service.restart.is_none() && keeps_running(service) {
             service.restart = reasons.remove(service.name.as_str());
         }
+        if let Some(owner) = early.get(service.name.as_str()) {
+            service.restart = Some(format!(
+                "{owner} is replaced (early, if {owner} is slow to become healthy)"
+            ));
+        }
     }
+}
+
+/// Returns whether a service may join its owner's new container before that is accepted.
+fn may_move_early(state: &State, stack: &str, name: &str, owner: &str) -> bool {
+    let row = |name: &str| state.service_named(stack, name);
+    row(owner).is_some_and(|owner| owner.spec.container.healthcheck.is_some())
+        && row(name).is_some_and(|service| owners::is_sidecar(state, service, owner))
 }
 
 /// Returns whether one of a service's slots gets another container.

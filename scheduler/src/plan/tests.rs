@@ -237,6 +237,18 @@ fn says_which_services_restart_for_shared_volumes_and_namespaces() {
 }
 
 #[test]
+fn says_that_a_sidecar_may_restart_before_its_owner_is_healthy() {
+    let text = |version: &str| format!("db {version} checked\nside v1 inside db");
+    let mut world = World::new();
+    world.up(&text("v1")).unwrap();
+    world.finish_update();
+    assert_eq!(
+        plan(&world, &text("v2")).services[1].restart.as_deref(),
+        Some("db is replaced (early, if db is slow to become healthy)")
+    );
+}
+
+#[test]
 fn a_schedule_is_previewed_without_its_runs() {
     let mut world = World::new();
     let first = plan(&world, "backup v1 every 60");

@@ -38,7 +38,7 @@ pub(crate) use self::stalled::pause_if_stalled;
 use super::allocate::reuse;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
-use super::{data, nodes, slot, volume_copies};
+use super::{data, nodes, owners, slot, volume_copies};
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -239,7 +239,8 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     }
     let wake = start_slots(draft, service, &slots, mode);
     remember_proven_runs(draft, service, &slots);
-    wake
+    let sidecars_due_at = owners::move_sidecars(draft, service);
+    [wake, sidecars_due_at].into_iter().flatten().min()
 }
 
 /// Records the updated containers that are bound to their nodes. If such a node fails later, it must
@@ -373,7 +374,8 @@ fn advance(
     // Successive updates may have left several old containers: one is enough.
     if let Some(best) = longest_serving(&slot.old) {
         let others = slot.old.iter().filter(|task| task.id != best.id);
-        stop(draft, service, &others.cloned().collect::<Vec<_>>());
+        // The dependents still have the best one, so they do not restart yet.
+        stop_containers(draft, service, &others.cloned().collect::<Vec<_>>());
     }
     // A drained container is stopped even if its successor has no node yet, which amounts to
     // stop-first. This does not apply while the successor is waiting for a dependency.
@@ -497,6 +499,12 @@ fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
 fn stop(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
     if old.iter().any(|task| task.version != service.version) {
         dependents::mark(draft, service);
+    }
+    stop_containers(draft, service, old);
+}
+
+fn stop_containers(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
+    if old.iter().any(|task| task.version != service.version) {
         record_replacement(draft, service, old);
     }
     for task in old {

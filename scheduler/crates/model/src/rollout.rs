@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::id::TaskId;
+use super::id::{ContainerId, TaskId};
 use super::task::Task;
 use super::time::Timestamp;
 
@@ -78,6 +78,10 @@ pub struct Rollout {
     /// count as updated if their node stops responding.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub proven_runs: BTreeSet<TaskId>,
+    /// The new containers that sidecars join before they are accepted, because they are slow to
+    /// become healthy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub with_sidecars: BTreeSet<ContainerId>,
 }
 
 /// The point at which a rollout phase starts.
@@ -189,6 +193,7 @@ impl Rollout {
         self.is_promoted = false;
         self.skipped_slots.clear();
         self.lost_slots.clear();
+        self.with_sidecars.clear();
     }
 
     /// Resumes a finished rollout for the slots that it skipped.

@@ -538,6 +538,13 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                     ..Healthcheck::default()
                 });
             }
+            "start-period" => {
+                container.healthcheck = Some(Healthcheck {
+                    test: Some(HealthTest::Shell("true".into())),
+                    start_period: Some(seconds(words.next().unwrap())),
+                    ..Healthcheck::default()
+                });
+            }
             "on" => spec
                 .placement
                 .constraints

@@ -19,7 +19,7 @@ use wharfie_model::task::{Task, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use super::Gate;
-use crate::reconcile::slot;
+use crate::reconcile::{owners, slot};
 use crate::state::State;
 
 /// Returns the gate for the successors of running containers.
@@ -44,7 +44,15 @@ pub(super) fn of_task(state: &State, service: &Service, task: &Task) -> Gate {
     if !is_in_wave {
         return Gate::Open;
     }
-    after_earlier_waves(state, service)
+    let gate = after_earlier_waves(state, service);
+    // A service that the deployment has added replaces nothing, and its owner may need it to start.
+    let is_harmless = is_new && !slot::runs_once(state, service);
+    if gate != Gate::Open || is_harmless {
+        return gate;
+    }
+    owners::awaited(state, service, task).map_or(Gate::Open, |owner| {
+        Gate::Waiting(format!("waiting for the update of {owner}"))
+    })
 }
 
 fn after_earlier_waves(state: &State, service: &Service) -> Gate {
@@ -52,7 +60,7 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
         return Gate::Failed(reason);
     }
     // A container immediately loses the namespaces and volumes of a replaced owner, so its
-    // successor cannot wait.
+    // successor cannot wait for the owner's other slots.
     let owners: Vec<_> = dependency::shared_with(&service.spec).into_iter().collect();
     let awaited = earlier_waves(state, service)
         .into_iter()
