@@ -25,6 +25,7 @@ pub mod rollout;
 pub mod slot;
 
 pub mod ca_rotation;
+mod colocation;
 mod handover;
 mod nodes;
 pub(crate) mod reap;

@@ -93,7 +93,7 @@ pub(crate) fn observe(world: &mut World, before: &State, after: &State) {
 }
 
 fn is_in_use(state: &State, volume: &Volume) -> bool {
-    let users = volume_copies::users(state, &volume.spec.name);
+    let users = volume_copies::affected(state, &volume.spec.name);
     volume_copies::is_unreachable(state, volume)
         || (users.iter()).any(|task| volume_copies::delays_copy(state, task))
 }

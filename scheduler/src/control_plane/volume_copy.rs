@@ -11,7 +11,7 @@ use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
-use crate::reconcile::{place, volume_copies};
+use crate::reconcile::volume_copies;
 use crate::state::{Change, Draft, State};
 
 pub(super) fn execute(
@@ -42,6 +42,15 @@ pub(super) fn execute(
                     reason: Cow::Borrowed(reason),
                 });
             }
+            if let Some(to) = &to
+                && volume.node.as_ref().is_some_and(|home| home != to)
+                && let Some(reason) = volume_copies::move_obstacle(draft.state(), name, to)
+            {
+                return Err(CommandError::VolumeNotCopied {
+                    volume: name.to_owned(),
+                    reason: Cow::Owned(reason),
+                });
+            }
             let copy = VolumeCopy {
                 id: id.to_owned(),
                 to,
@@ -52,7 +61,7 @@ pub(super) fn execute(
         }
         (CopyStep::Begin { .. } | CopyStep::Renew, Some(copy)) => renew(draft, &volume, copy),
         (CopyStep::Finish, Some(_)) => {
-            let users = volume_copies::users(draft.state(), name);
+            let users = volume_copies::affected(draft.state(), name);
             let state = draft.state();
             let running = users.iter().filter(|task| {
                 volume_copies::delays_copy(state, task) || volume_copies::must_finish(state, task)
@@ -137,13 +146,5 @@ fn obstacle(state: &State, volume: &Volume, to: Option<&NodeId>) -> Option<&'sta
     if node.health.host.disk.is_some() {
         return Some("the node has disk pressure; free some space there first");
     }
-    let mut services = users.iter().filter_map(|task| state.service_of(task));
-    if (services.clone()).any(|service| place::violates_constraints(&service.spec, node)) {
-        return Some(
-            "the node is excluded by the placement constraints of a service that uses it; change them, and run `wharfie up` first",
-        );
-    }
-    services
-        .any(|service| service.is_on_each_node())
-        .then_some("a global service uses it")
+    None
 }

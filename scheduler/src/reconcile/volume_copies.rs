@@ -9,6 +9,8 @@
 //! The data in use never changes before it has a complete successor: a volume that moves keeps its
 //! old copy until its containers are placed on the new node. All other copies are obsolete, and
 //! their nodes delete them.
+//!
+//! A move also stops and moves the containers that must share a node with those of the volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 use wharfie_model::volume::{Volume, VolumeCopy};
 
+use super::colocation::Ties;
 use super::data::{self, MAX_SHARING_DEPTH};
 use super::slot::{self, RerunCause};
 use super::{allocate, own_volumes, place};
@@ -63,7 +66,7 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
 
 /// Stops the containers, and adds their next runs, which wait for the end of the copy.
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
-    for task in users(draft.state(), volume) {
+    for task in affected(draft.state(), volume) {
         if must_finish(draft.state(), &task) || is_only_created(draft.state(), &task) {
             continue;
         }
@@ -147,11 +150,68 @@ fn joins_namespace(
         })
 }
 
-/// Returns whether a task must not start during a copy of the volume, because it mounts the volume
-/// or joins a namespace of a container that stops for the copy.
+/// Returns whether a task must not start during a copy of the volume, because it mounts the volume,
+/// joins a namespace of a container that stops for the copy, or moves with the volume.
 pub(super) fn holds_back(state: &State, task: &Task, volume: &str) -> bool {
     let is_stopped = |owner: &Task| is_stopped_for(state, owner, volume);
-    mounts(state, task, volume) || joins_namespace(state, task, &is_stopped, MAX_SHARING_DEPTH)
+    let is_moving = |to: &NodeId| {
+        let followers = followers(state, volume, to);
+        followers.iter().any(|other| other.id == task.id)
+    };
+    mounts(state, task, volume)
+        || joins_namespace(state, task, &is_stopped, MAX_SHARING_DEPTH)
+        || destination(state, volume).is_some_and(is_moving)
+}
+
+/// Returns the node that a volume is being moved to.
+fn destination<'a>(state: &'a State, volume: &str) -> Option<&'a NodeId> {
+    let volume = state.volumes.get(volume)?;
+    let (from, to) = (volume.node.as_ref()?, volume.copy.as_ref()?.to.as_ref()?);
+    (from != to).then_some(to)
+}
+
+/// Returns the tasks that the copy of a volume stops: its [`users`] or, for a move, everything that
+/// is [`moving`].
+pub fn affected(state: &State, volume: &str) -> Vec<Arc<Task>> {
+    match destination(state, volume) {
+        Some(to) => moving(state, volume, to),
+        None => users(state, volume),
+    }
+}
+
+/// Returns the tasks that move with a volume: its [`users`], and those that must share their node.
+pub fn moving(state: &State, volume: &str, to: &NodeId) -> Vec<Arc<Task>> {
+    [users(state, volume), followers(state, volume, to)].concat()
+}
+
+/// Returns the tasks that do not mount a volume, but must follow its containers to this node.
+fn followers(state: &State, volume: &str, to: &NodeId) -> Vec<Arc<Task>> {
+    let users = users(state, volume);
+    let users: Vec<&Task> = users.iter().map(Arc::as_ref).collect();
+    let group = Ties::of(state).group(state, &users).into_iter();
+    group
+        .filter(|task| task.node.as_ref() != Some(to) && !mounts(state, task, volume))
+        .cloned()
+        .collect()
+}
+
+/// Returns the reason why a container that would have to move with a volume cannot run on this node.
+pub fn move_obstacle(state: &State, volume: &str, to: &NodeId) -> Option<String> {
+    let node = state.nodes.get(to)?;
+    moving(state, volume, to).iter().find_map(|task| {
+        let service = state.service_of(task)?;
+        let reason = if service.is_on_each_node() {
+            "it belongs to a global service"
+        } else if must_finish(state, task) {
+            "it is a job or a one-off container that is still running; wait for it to exit, or stop it"
+        } else if place::violates_constraints(&service.spec, node) {
+            "the node is excluded by its placement constraints; change them, and run `wharfie up` first"
+        } else {
+            return None;
+        };
+        let container = &task.name;
+        Some(format!("container {container} would have to move too, but {reason}"))
+    })
 }
 
 /// Returns the node for restored data that has no node: the caller's own, unless the volume's
@@ -174,9 +234,9 @@ pub fn restore_target(state: &State, volume: &str, own: &NodeId) -> NodeId {
     nodes.find(suits).map_or(own, |node| &node.id).clone()
 }
 
-/// Returns a standalone container that would be left without its volume by a move to this node.
+/// Returns a standalone container that would have to move with a volume to this node.
 pub fn stranded(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
-    users(state, volume).into_iter().find(|task| {
+    moving(state, volume, to).into_iter().find(|task| {
         let service = state.service_of(task);
         service.is_some_and(|service| service.is_standalone())
             && task.desired != DesiredState::Remove
@@ -232,6 +292,8 @@ pub(crate) fn abort(draft: &mut Draft<'_>, volume: &Volume) {
 
 /// Ends a copy that is complete. From now on the volume is on its new node, and its containers follow.
 pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
+    let (state, name) = (draft.state(), volume.spec.name.clone());
+    let following = destination(state, &name).map(|to| followers(state, &name, to));
     let mut volume = volume.clone();
     let target = volume.copy.take().and_then(|copy| copy.to);
     let Some(node) = target.filter(|node| volume.node.as_ref() != Some(node)) else {
@@ -243,7 +305,6 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     volume.moved_from = volume.node.take();
     volume.is_created = false;
     volume.add_node(&node);
-    let name = volume.spec.name.clone();
     // Moving a container records its addresses in the volume, so the volume is stored first.
     draft.push(Change::SetVolume(Arc::new(volume)));
     // A container that was only created is created again on the new node.
@@ -253,6 +314,43 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
         }
     }
     move_users(draft, &name, &node);
+    let containers: BTreeSet<ContainerId> = (following.iter().flatten())
+        .map(|task| task.container.clone())
+        .collect();
+    for container in containers {
+        move_follower(draft, &container, &node);
+    }
+}
+
+/// Moves a container that must share a node with those of a moved volume.
+fn move_follower(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
+    let state = draft.state();
+    let Some(task) = state.container(container).cloned() else {
+        return;
+    };
+    let Some((service, spec)) = state.service_of(&task).zip(spec_of(state, &task)) else {
+        return;
+    };
+    // Such a container prevents a move, but it may have appeared during the copy.
+    if service.is_standalone()
+        || service.is_on_each_node()
+        || data::keeps_anonymous_volumes(service, &task)
+    {
+        return;
+    }
+    let is_free = !spec.container.shares_with_others()
+        && data::remaining_requirements(state, service, spec, Some(&task)).is_empty();
+    if slot::is_live(&task) {
+        data::loss::unassign(draft, container, "it moves with a volume");
+    }
+    move_container(draft, container, to);
+    // It follows neither data nor another container, so it could be placed on any node.
+    if is_free && let Some(moved) = draft.state().container(container).cloned() {
+        draft.set_task(Task {
+            node: Some(to.clone()),
+            ..Task::clone(&moved)
+        });
+    }
 }
 
 /// Moves the containers of a volume to another node.
@@ -357,7 +455,7 @@ fn mounts_within(state: &State, task: &Task, volume: &str, depth: usize) -> bool
 pub fn cut_off_borrower(state: &State, volume: &str, to: &NodeId) -> Option<Arc<Task>> {
     let will_run =
         |task: &Task| task.desired == DesiredState::Running && !task.status.state.is_terminal();
-    users(state, volume).into_iter().find(|task| {
+    moving(state, volume, to).into_iter().find(|task| {
         let is_moved = task.desired != DesiredState::Remove
             && task.node.as_ref() != Some(to)
             && slot::is_latest_run(state, task);
@@ -368,7 +466,8 @@ pub fn cut_off_borrower(state: &State, volume: &str, to: &NodeId) -> Option<Arc<
             && (data::volume_sources(state, task)
                 .into_iter()
                 .any(is_missing)
-                || !mounts_within(state, task, volume, MAX_SHARING_DEPTH))
+                || borrows(state, task, volume)
+                    && !mounts_within(state, task, volume, MAX_SHARING_DEPTH))
     })
 }
 
@@ -379,11 +478,11 @@ pub fn is_unreachable(state: &State, volume: &Volume) -> bool {
     home.is_some_and(|home| home.state() != NodeState::Ready)
 }
 
-/// Returns a container that would be separated from its data if only these volumes moved, and the
-/// data that would stay behind.
-pub fn left_behind(state: &State, moving: &[String], to: &NodeId) -> Option<(String, Data)> {
-    let is_moving = |data: &Data| matches!(data, Data::Volume { name } if moving.contains(name));
-    let tasks = moving.iter().flat_map(|volume| users(state, volume));
+/// Returns a container that would have to move with these volumes but has other data, and the data
+/// that would stay behind.
+pub fn left_behind(state: &State, volumes: &[String], to: &NodeId) -> Option<(String, Data)> {
+    let is_moving = |data: &Data| matches!(data, Data::Volume { name } if volumes.contains(name));
+    let tasks = volumes.iter().flat_map(|volume| moving(state, volume, to));
     tasks
         .filter(|task| task.desired != DesiredState::Remove)
         .find_map(|task| {

@@ -67,7 +67,8 @@ pub(super) fn home(
 }
 
 /// Returns the name of a container that must get its node before this one, which would otherwise
-/// be placed anywhere. Only the namespace of a service implies a dependency that ensures this order.
+/// be placed anywhere. Only the namespace of a service implies a dependency that ensures this order,
+/// and only for a first run: a container that has moved does not wait for its dependencies.
 pub(super) fn awaited(
     state: &State,
     service: &Service,
@@ -84,9 +85,10 @@ pub(super) fn awaited(
         Some(Namespace::Ipc) => matches!(container.ipc, NamespaceMode::Service(_)),
         None => false,
     };
+    let has_moved = task.created_at != task.container_created_at;
     joined_containers(state, service, container, task)
         .into_iter()
-        .filter(|(join, id)| !is_ordered(join) && *id != task.container)
+        .filter(|(join, id)| (has_moved || !is_ordered(join)) && *id != task.container)
         .filter_map(|(_, id)| state.container(&id))
         .find(|other| other.node.is_none())
         .map(|other| other.name.clone())

@@ -221,7 +221,7 @@ pub(super) async fn relocate(
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
                 message: format!(
-                    "container {container} uses volume {name}, and cannot move: only containers created by `wharfie up` can move"
+                    "container {container} would have to move with volume {name}, but only containers created by `wharfie up` can move"
                 ),
                 hint: Some(format!(
                     "Remove the container, move the volume, and create the container again on {wanted}."
@@ -234,10 +234,16 @@ pub(super) async fn relocate(
             return Err(EngineError::Hinted {
                 status: StatusCode::CONFLICT,
                 message: format!(
-                    "container {container} uses volume {name}, and cannot move: a container in its `volumes_from` has exited, or was removed or replaced"
+                    "container {container} would have to move with volume {name}, but a container in its `volumes_from` has exited, or was removed or replaced"
                 ),
                 hint: Some("Run `wharfie down`, move the volume, and run `wharfie up`.".to_owned()),
             });
+        }
+        // The copy checks this too, but earlier volumes would have moved by then.
+        let obstacle = volume_copies::move_obstacle(&state, name, &node);
+        if let Some(reason) = obstacle.filter(|_| volume.node.as_ref() != Some(&node)) {
+            let text = format!("cannot move volume {name} to node {wanted}: {reason}");
+            return Err(EngineError::Conflict(text));
         }
         if volume.found_on.contains(&node) && !overwrite {
             return Err(EngineError::Hinted {
@@ -263,11 +269,13 @@ pub(super) async fn relocate(
         };
         return Err(EngineError::Hinted {
             status: StatusCode::CONFLICT,
-            message: format!("container {container} also uses {stays}, which would stay behind"),
+            message: format!(
+                "container {container} would have to move too, but it uses {stays}, which would stay behind"
+            ),
             hint: Some(hint),
         });
     }
-    let users = VolumeUsers::of(context, &volumes).await;
+    let users = VolumeUsers::of_move(context, &volumes, &node).await;
     for volume in &volumes {
         move_volume(context, volume, &node).await?;
     }

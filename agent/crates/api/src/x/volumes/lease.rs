@@ -101,7 +101,7 @@ impl CopyLease {
             .await
             .map_err(|error| EngineError::internal(&error))??;
         let has_stopped = wait_for_state(context, |state| {
-            let users = volume_copies::users(state, volume);
+            let users = volume_copies::affected(state, volume);
             let is_used = users
                 .iter()
                 .any(|task| volume_copies::delays_copy(state, task));

@@ -42,6 +42,21 @@ impl VolumeUsers {
             .iter()
             .flat_map(|name| volume_copies::users(&state, name))
             .collect();
+        Self::among(context, volumes, tasks).await
+    }
+
+    /// Like [`Self::of`], but includes the containers that move with the users to this node.
+    pub(super) async fn of_move(context: &Context, volumes: &[String], to: &NodeId) -> Self {
+        let state = context.state();
+        let tasks: Vec<Arc<Task>> = volumes
+            .iter()
+            .flat_map(|name| volume_copies::moving(&state, name, to))
+            .collect();
+        Self::among(context, volumes, tasks).await
+    }
+
+    async fn among(context: &Context, volumes: &[String], tasks: Vec<Arc<Task>>) -> Self {
+        let state = context.state();
         let mut users = BTreeMap::new();
         for task in tasks {
             if !slot::is_live(&task) || task.desired != DesiredState::Running {

@@ -1,0 +1,89 @@
+//! Containers that share a namespace or volumes stay on the same node, through moves and updates.
+
+use wharfie_model::id::NodeId;
+use wharfie_model::task::{Task, TaskStatus};
+
+use super::fleet::Fleet;
+use crate::control_plane::CommandError;
+use crate::control_plane::command::{Command, CopyStep};
+use crate::reconcile::slot;
+use crate::reconcile::volume_copies::left_behind;
+use crate::state::Change;
+
+/// Deploys services on the first of three nodes.
+fn on_first_node(services: &str) -> Fleet {
+    let mut fleet = Fleet::new("n1\nn2\nn3");
+    fleet.down("n2");
+    fleet.down("n3");
+    fleet.up(services);
+    fleet.back("n2");
+    fleet.back("n3");
+    fleet.run(30);
+    fleet
+}
+
+fn reports_anonymous_volumes(fleet: &mut Fleet, container: &str) {
+    let task = Task::clone(slot::named(&fleet.state, container).unwrap());
+    let status = TaskStatus {
+        anonymous_volumes: true,
+        ..task.status
+    };
+    fleet.change(|_| vec![Change::Observe(task.id, Box::new(status))]);
+}
+
+fn move_to_last_node(fleet: &mut Fleet, volume: &str) -> Result<(), CommandError> {
+    let to = Some(NodeId::new("n3"));
+    for step in [CopyStep::Begin { to }, CopyStep::Finish] {
+        fleet.command(Command::CopyVolume {
+            volume: volume.into(),
+            copy: "c1".into(),
+            step,
+        })?;
+        fleet.settle();
+    }
+    Ok(())
+}
+
+#[test]
+fn containers_that_must_share_a_node_move_together() {
+    let both = "a v1 volume one\nb v1 inside a volume two\nc v1 inside a";
+    for (services, volumes) in [
+        ("a v1\nb v1 inside a volume one\nc v1 inside a", "one"),
+        ("a v1\nb v1 borrows a\nc v1 inside b volume one", "one"),
+        (both, "one two"),
+        (both, "two one"),
+    ] {
+        let mut fleet = on_first_node(&format!("{services}\nz v1"));
+        let names = volumes.split(' ').map(|key| format!("shop_{key}"));
+        let names: Vec<String> = names.collect();
+        assert_eq!(left_behind(&fleet.state, &names, &NodeId::new("n3")), None);
+        for name in &names {
+            move_to_last_node(&mut fleet, name).unwrap();
+        }
+        fleet.run(30);
+        let expected = "n1: z.1 | n2: | n3: a.1 b.1 c.1";
+        assert_eq!(fleet.shown(), expected, "{services}: {volumes}");
+        for service in ["a", "b", "c"] {
+            assert_eq!(fleet.serving(service), "1:v1", "{services}: {volumes}");
+        }
+    }
+}
+
+#[test]
+fn a_move_is_refused_if_a_tied_container_cannot_follow() {
+    let staying = |fleet: &Fleet| {
+        let left = left_behind(&fleet.state, &["shop_data".to_owned()], &NodeId::new("n3"));
+        left.unwrap().1.name().to_owned()
+    };
+    let fleet = on_first_node("db v1 volume data\nside v1 inside db volume own");
+    assert_eq!(staying(&fleet), "shop_own");
+    let mut fleet = on_first_node("db v1 volume data\nside v1 inside db");
+    reports_anonymous_volumes(&mut fleet, "shop-side-1");
+    assert_eq!(staying(&fleet), "shop-side-1");
+    for words in ["on node.hostname==n1", "global"] {
+        let mut fleet = on_first_node(&format!("vpn v1 {words}\napp v1 inside vpn volume data"));
+        let refused = move_to_last_node(&mut fleet, "shop_data").unwrap_err();
+        assert!(refused.to_string().contains("shop-vpn-1"), "{refused}");
+        assert_eq!(fleet.serving("app"), "1:v1");
+    }
+}
