@@ -286,7 +286,7 @@ pub(super) fn bind(draft: &mut Draft<'_>, spec: &ServiceSpec, task: &Task) {
     host_paths::bind(draft, spec, task);
 }
 
-fn anonymous_volumes(task: &Task) -> Data {
+pub(super) fn anonymous_volumes(task: &Task) -> Data {
     Data::AnonymousVolumes {
         service: Some(task.service.clone()),
         container: task.name.clone(),

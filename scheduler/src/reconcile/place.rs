@@ -5,7 +5,7 @@
 //! service, breaking ties by the fewest containers in total. An existing container stays where its
 //! files are, and a container that shares a namespace or volumes with another follows it (see
 //! [`affinity`]). Containers of one service are placed together. Unhealthy nodes come last (see
-//! [`avoid`]). New data goes where the other services that mount it can follow (see [`sharers`]).
+//! [`avoid`]). New data, and a container that others join, go where those can follow (see [`sharers`]).
 //! An update leaves a container where clients know its ports (see [`host_ports`]).
 
 mod affinity;
@@ -35,6 +35,7 @@ use self::filter::Filter;
 use self::node_tree::{NodeTree, PlacementRequirements};
 use self::selection::{Demand, NodeSelection};
 pub use self::unschedulable::{IneligibleReason, Unschedulable};
+use super::colocation::Ties;
 use super::data::{self, Requirement};
 use super::{nodes, own_volumes, restart, slot, volume_copies};
 use crate::assignment::spec_of;
@@ -104,6 +105,7 @@ struct Placer {
     now: Timestamp,
     unhealthy: Option<AvoidedNodes>,
     capacities: Option<Capacities>,
+    ties: Option<Ties>,
     trees: BTreeMap<PlacementRequirements, NodeTree>,
 }
 
@@ -128,8 +130,16 @@ impl Placer {
         check_removed_volumes(state, &own_volumes::with_names(state, spec, task))?;
         let data = &data::requirements(state, service, spec, Some(task))?;
         if let Some(node) = &task.node {
+            // A successor that is tied to a node would stop its predecessor, and then never start.
+            let is_successor = !service.is_standalone()
+                && !service.is_on_each_node()
+                && task.created_at == task.container_created_at
+                && state.container_tasks(&task.container).count() == 1;
+            if is_successor && let Some(container) = affinity::awaited(state, service, spec, task) {
+                return Err(Unschedulable::ContainerAwaited { container });
+            }
             // Other containers follow the one that they share something with: see `Displaced`.
-            if service.is_standalone()
+            if (service.is_standalone() || is_successor)
                 && let Some(home) = affinity::home(state, service, spec, task)?
                 && home.node != *node
             {
@@ -149,7 +159,11 @@ impl Placer {
         {
             return Ok(node);
         }
-        let preferences = sharers::preferences(state, service, spec);
+        let mut preferences = sharers::preferences(state, service, spec);
+        if state.nodes.len() > 1 && affinity::home(state, service, spec, task)?.is_none() {
+            let ties = self.ties.get_or_insert_with(|| Ties::of(state));
+            preferences.extend(sharers::group_preference(state, ties, task));
+        }
         if !preferences.is_empty() {
             let preferred = [data.as_slice(), &preferences].concat();
             // A container that is only created would accept a preferred node on which it cannot

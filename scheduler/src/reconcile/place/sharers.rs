@@ -1,7 +1,8 @@
 //! Prefers a node for new data on which the other services that mount the data can run too.
 //!
 //! Data gets its node with its first container. If that container alone decided, a service that
-//! starts later and has placement constraints could be left without any node.
+//! starts later and has placement constraints could be left without any node. The same applies to
+//! a container whose namespaces or volumes others share.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +10,10 @@ use wharfie_model::content_template::is_template;
 use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::task::Task;
 
 use super::filter::Filter;
+use crate::reconcile::colocation::Ties;
 use crate::reconcile::data::{self, Access, Requirement, host_paths};
 use crate::state::State;
 
@@ -45,6 +48,37 @@ pub(super) fn preferences(
         .filter(|data| has_no_node(state, data))
         .filter_map(preference)
         .collect()
+}
+
+/// Returns the nodes to which data and constraints limit the containers that must share a node with
+/// this one. Returns `None` if they can run on every node, or together on none.
+pub(super) fn group_preference(state: &State, ties: &Ties, task: &Task) -> Option<Requirement> {
+    let mut others = ties.group(state, &[task]);
+    others.retain(|other| other.service != task.service || other.slot != task.slot);
+    if others.is_empty() {
+        return None;
+    }
+    let mut nodes: Vec<_> = state.nodes.values().collect();
+    for other in others {
+        let Some(service) = state.service_of(other) else {
+            continue;
+        };
+        if data::keeps_anonymous_volumes(service, other)
+            && let Some(home) = &other.node
+        {
+            nodes.retain(|node| node.id == *home);
+        }
+        let needed = data::remaining_requirements(state, service, &service.spec, Some(other));
+        // An invalid constraint is reported when its own service is placed.
+        if let Ok(filter) = Filter::new(&service.spec, &needed) {
+            nodes.retain(|node| filter.unsuitable(node).is_none());
+        }
+    }
+    (!nodes.is_empty() && nodes.len() < state.nodes.len()).then(|| Requirement {
+        // An unmet preference is never reported, so this is only a label.
+        data: data::anonymous_volumes(task),
+        nodes: nodes.iter().map(|node| node.id.clone()).collect(),
+    })
 }
 
 /// Returns whether the data will be bound to the node of the next container that uses it. A

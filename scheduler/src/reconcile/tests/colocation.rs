@@ -87,3 +87,33 @@ fn a_move_is_refused_if_a_tied_container_cannot_follow() {
         assert_eq!(fleet.serving("app"), "1:v1");
     }
 }
+
+#[test]
+fn a_new_container_goes_where_those_that_join_it_can_run() {
+    for words in ["", "volume data", "on node.hostname==n1"] {
+        for tie in ["inside", "borrows"] {
+            let mut fleet = on_first_node(&format!("app v1 {words}"));
+            if words.is_empty() {
+                reports_anonymous_volumes(&mut fleet, "shop-app-1");
+            }
+            fleet.up(&format!("vpn v1\napp v2 {tie} vpn {words}"));
+            fleet.run(30);
+            let expected = "n1: app.1 vpn.1 | n2: | n3:";
+            assert_eq!(fleet.shown(), expected, "{tie} {words}");
+            assert_eq!(fleet.serving("app"), "1:v2", "{tie} {words}");
+        }
+    }
+}
+
+#[test]
+fn a_container_with_anonymous_volumes_keeps_running_if_its_successor_cannot_join() {
+    for tie in ["inside", "borrows"] {
+        let mut fleet = on_first_node("app v1");
+        reports_anonymous_volumes(&mut fleet, "shop-app-1");
+        fleet.up(&format!("vpn v1 on node.hostname==n2\napp v2 {tie} vpn"));
+        assert_eq!(fleet.serving("app"), "1:v1", "{tie}");
+        let shown = fleet.shown();
+        let reason = "its node cannot run it: not running container shop-vpn-1";
+        assert!(shown.contains(reason), "{shown}");
+    }
+}
