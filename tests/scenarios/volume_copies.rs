@@ -139,6 +139,39 @@ fn commands_that_would_separate_a_container_from_its_volume_are_rejected_immedia
     first.wharfie("-p app down -v -t 0").succeeds();
 }
 
+#[test]
+fn a_move_takes_along_the_containers_that_share_a_network() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let file = format!(
+        "services:
+  vpn: {{image: busybox:1.35, {SLEEP}}}
+  db: {{image: busybox:1.35, {SLEEP}, network_mode: 'service:vpn', volumes: ['data:/data']}}
+  side: {{image: busybox:1.35, {SLEEP}, network_mode: 'service:vpn', volumes: ['own:/data']}}
+volumes: {{data: , own: }}"
+    );
+    first.compose("app", &file, "up -d").succeeds();
+    for service in ["db", "side"] {
+        first
+            .exec("app", service, "echo kept >/data/log")
+            .succeeds();
+    }
+    let nodes = || first.wharfie("-p app ps --format {{.Node}}").stdout;
+    let other = if nodes().contains("node0") {
+        "node1"
+    } else {
+        "node0"
+    };
+    let refused = first.wharfie(&format!("volume move app_data {other}"));
+    refused.fails_with(1).says("app_own");
+    (first.wharfie(&format!("volume move app_data app_own {other}"))).succeeds();
+    for service in ["db", "side"] {
+        super::data::has_data(&cluster, 0, service, "kept\n");
+    }
+    assert_eq!(nodes(), format!("{other}\n").repeat(3));
+    first.wharfie("-p app down -v -t 0").succeeds();
+}
+
 /// The lease of an abandoned copy lasts for a minute.
 #[test]
 fn a_backup_that_is_interrupted_at_its_beginning_releases_the_volume() {
