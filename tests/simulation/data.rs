@@ -115,9 +115,14 @@ impl Ledger {
         let deleted =
             (after.volumes.values()).filter(|volume| volume.removing && self.has_asked_to_delete);
         self.deleted = deleted.map(|volume| volume.spec.name.clone()).collect();
-        self.last_writes.retain(
-            |_, write| !matches!(&write.place, Place::Volume(name) if self.deleted.contains(name)),
-        );
+        self.last_writes.retain(|_, write| {
+            let Place::Volume(name) = &write.place else {
+                return true;
+            };
+            // No node has to delete a lost volume, so its record disappears at once.
+            let is_forgotten = write.is_destroyed && !after.volumes.contains_key(name);
+            !(self.deleted.contains(name) || self.has_asked_to_delete && is_forgotten)
+        });
     }
 
     /// Records that the user gives up lost data.
