@@ -342,7 +342,8 @@ fn in_place(service: &Service, containers: usize) -> Replacement {
     }
 }
 
-/// Returns the services whose containers are restarted without a new definition, with the reason.
+/// Returns the services that the deployment itself starts again, with the reason. [`followers`]
+/// finds the restarts that come later.
 fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, String> {
     let mut restarts = BTreeMap::new();
     for service in deployed.stack_services(stack) {
@@ -363,9 +364,6 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
         let was_stopped = (state.service(&service.id)).is_some_and(|old| is_stopped(old));
         if service.is_scheduled() && was_stopped && !is_stopped(service) {
             restarts.insert(name.clone(), "its schedule is stopped".to_owned());
-        }
-        for dependent in &service.rollout.dependents {
-            restarts.insert(dependent.clone(), format!("{name} is replaced"));
         }
     }
     restarts

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wharfie_model::dependency::shared_with;
 use wharfie_model::service::{Service, UpdateOrder};
 
-use super::{Action, Plan, ServicePlan};
+use super::{Action, Plan, ServicePlan, running};
 use crate::reconcile::{owners, slot};
 use crate::state::State;
 
@@ -24,10 +24,15 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
     let mut reasons: BTreeMap<&str, String> = BTreeMap::new();
     let mut replaced: BTreeSet<&str> = BTreeSet::new();
     for service in commanded.stack_services(stack) {
+        let name = service.spec.name.as_str();
         if is_replaced(before, after, service) {
-            let name = service.spec.name.as_str();
             replaced.insert(name);
-            for dependent in &service.rollout.dependents {
+        }
+        let rollout = &service.rollout;
+        for dependent in rollout.dependents.iter().chain(&rollout.due_dependents) {
+            let row = commanded.service_named(stack, dependent);
+            let is_cause = replaced.contains(name) || !reasons.contains_key(dependent.as_str());
+            if is_cause && row.is_some_and(|row| is_restarted(commanded, after, row)) {
                 reasons.insert(dependent.as_str(), format!("{name} is replaced"));
             }
         }
@@ -71,7 +76,9 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
     };
     let early: BTreeMap<&str, &str> = (shares.into_iter())
         .filter(|&(name, _, owner)| {
-            starts_first(owner) && may_move_early(commanded, stack, name, owner)
+            replaced.contains(owner)
+                && starts_first(owner)
+                && may_move_early(commanded, stack, name, owner)
         })
         .map(|(name, _, owner)| (name, owner))
         .collect();
@@ -94,11 +101,25 @@ fn may_move_early(state: &State, stack: &str, name: &str, owner: &str) -> bool {
         && row(name).is_some_and(|service| owners::is_sidecar(state, service, owner))
 }
 
-/// Returns whether one of a service's slots gets another container.
+/// Returns whether the passes restart one of a service's containers.
+fn is_restarted(commanded: &State, after: &State, service: &Service) -> bool {
+    let last_runs = running(after, service);
+    running(commanded, service)
+        .into_iter()
+        .any(|(container, run)| {
+            last_runs
+                .get(container)
+                .is_some_and(|last| last.id != run.id)
+        })
+}
+
+/// Returns whether the sharers of one of a service's slots get another container. A new container
+/// that has not been accepted yet does not count as the one that they have.
 fn is_replaced(before: &State, after: &State, service: &Service) -> bool {
     let container = |state: &State, number: u32| {
         let row = state.service(&service.id)?;
-        slot::current(state, row, number).map(|task| task.container.clone())
+        slot::last(state, row, number)?;
+        owners::container(state, row, number, None, None)
     };
     before.slots(&service.id).keys().any(|number| {
         let both = container(before, *number).zip(container(after, *number));

@@ -205,11 +205,40 @@ fn says_whether_a_change_of_a_port_range_interrupts() {
 
 #[test]
 fn says_which_dependents_restart() {
+    for replicas in [1, 2] {
+        let text = |version| format!("web v1 x{replicas} needs db:started+restart\ndb {version}");
+        let mut world = World::new();
+        world.up(&text("v1")).unwrap();
+        world.settle();
+        let next = plan(&world, &text("v2"));
+        assert_eq!(next.services[1].restart.as_deref(), Some("db is replaced"));
+    }
+}
+
+#[test]
+fn an_update_that_is_undone_in_time_restarts_nothing() {
+    let text = |version| format!("app v1 inside web needs web:started+restart\nweb {version}");
+    let roll_back = |stack: String, services: Vec<String>| Command::RollBack {
+        stack,
+        services,
+        to: None,
+        by: String::new(),
+    };
     let mut world = World::new();
-    world.up("web v1 needs db:started+restart\ndb v1").unwrap();
+    world.up(&text("v1")).unwrap();
+    world.finish_update();
+    world.up(&text("v2")).unwrap();
+    // The new container is running, but has not been accepted.
     world.settle();
-    let next = plan(&world, "web v1 needs db:started+restart\ndb v2");
-    assert_eq!(next.services[1].restart.as_deref(), Some("db is replaced"));
+    assert_eq!(plan_of(&world, roll_back).services[0].restart, None);
+
+    let back = roll_back("shop".to_owned(), vec!["web".to_owned()]);
+    world.command(back).unwrap();
+    world.finish_update();
+    let web = world.plane.state().service_named("shop", "web").unwrap();
+    assert!(web.rollout.dependents.is_empty(), "{:?}", web.rollout);
+    let next = plan(&world, &text("v1"));
+    assert!(!next.has_changes(), "{next:?}");
 }
 
 #[test]

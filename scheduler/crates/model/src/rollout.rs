@@ -41,7 +41,7 @@ pub struct Rollout {
     /// or otherwise an older version that has served. Its spec is among the service's versions.
     pub previous: Option<u64>,
     /// The services that depend on this one with `restart: true`. An update that replaces no
-    /// container leaves them alone.
+    /// container leaves them alone, and forgets them when it finishes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<String>,
     /// The dependents that are due for a restart, set once the first container is replaced. They

@@ -65,6 +65,10 @@ pub(super) fn restart_due(draft: &mut Draft<'_>, id: &ServiceId) {
         change(draft, id, |rollout| rollout.due_dependents.clear());
         restart(draft, &service, &rollout.due_dependents);
     }
+    // The rollout has replaced no container, and only a skipped slot can resume it.
+    if rollout.is_finished() && rollout.skipped_slots.is_empty() && !rollout.dependents.is_empty() {
+        change(draft, id, |rollout| rollout.dependents.clear());
+    }
 }
 
 /// Restarts dependents. A dependent with a rollout in progress waits for it to end, since the

@@ -19,6 +19,8 @@ impl Service {
     pub fn begin_version(&mut self, start: PhaseStart) {
         if self.rollout.is_finished() {
             self.rollout.previous = Some(self.version);
+            // A job keeps them if its last version had no container to replace.
+            self.rollout.dependents.clear();
         }
         let last = self.versions.keys().next_back().copied().unwrap_or(0);
         self.version = self.version.max(last) + 1;
