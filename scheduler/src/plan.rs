@@ -132,6 +132,9 @@ pub struct Replacement {
     /// Why the old container stops first, unless the file says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The services in its network namespace whose restart is the only cause of the interruption.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sidecars: Vec<String>,
 }
 
 /// The planned node of a container.
@@ -339,6 +342,7 @@ fn in_place(service: &Service, containers: usize) -> Replacement {
         interrupts: parallelism >= containers,
         canaries: None,
         reason: None,
+        sidecars: Vec::new(),
     }
 }
 
@@ -706,6 +710,7 @@ fn replacement(
         interrupts: order == UpdateOrder::StopFirst && parallelism >= containers,
         canaries: canaries.filter(|left| *left > 0),
         reason,
+        sidecars: Vec::new(),
     }
 }
 

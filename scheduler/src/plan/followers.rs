@@ -44,6 +44,12 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
         shares.extend(owners.map(|(kind, owner)| (name, kind, owner)));
     }
     let planned = |name: &str| plan.services.iter().find(|service| service.name == name);
+    let mut sidecars: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for &(name, kind, owner) in &shares {
+        if kind == "network" && replaced.contains(owner) && planned(name).is_some_and(serves) {
+            sidecars.entry(owner).or_default().push(name.to_owned());
+        }
+    }
     shares.retain(|(name, _, _)| planned(name).is_some_and(keeps_running));
     let mut remounted = replaced.clone();
     // Each round follows the chains of shared volumes and namespaces by at least one link.
@@ -83,6 +89,13 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
         .map(|(name, _, owner)| (name, owner))
         .collect();
     for service in &mut plan.services {
+        // The ports that they serve do not respond in the new container until they have moved.
+        if let Some(how) = service.replacement.as_mut().filter(|how| !how.interrupts)
+            && let Some(names) = sidecars.remove(service.name.as_str())
+        {
+            how.interrupts = true;
+            how.sidecars = names;
+        }
         if service.restart.is_none() && keeps_running(service) {
             service.restart = reasons.remove(service.name.as_str());
         }
@@ -132,7 +145,12 @@ fn keeps_running(service: &ServicePlan) -> bool {
     matches!(
         service.action,
         Action::Keep | Action::Update | Action::Orphan
-    ) && service.one_shot.is_none()
+    ) && serves(service)
+}
+
+/// Returns whether a service runs before and after the command, in the same or in new containers.
+fn serves(service: &ServicePlan) -> bool {
+    service.one_shot.is_none()
         && service.schedule.is_none()
         && service.containers_before.min(service.containers_after) > service.containers_started
 }

@@ -278,6 +278,25 @@ fn says_that_a_sidecar_may_restart_before_its_owner_is_healthy() {
 }
 
 #[test]
+fn says_that_a_network_sidecar_interrupts_its_owner() {
+    let cases = [
+        ("side v1 inside db", "side v1 inside db", true),
+        ("side v1 inside db", "side v2 inside db", true),
+        ("", "side v1 inside db", false),
+        ("side v1 borrows db", "side v1 borrows db", false),
+    ];
+    for (before, after, interrupts) in cases {
+        let mut world = World::new();
+        world.up(&format!("db v1\n{before}")).unwrap();
+        world.finish_update();
+        let next = plan(&world, &format!("db v2\n{after}"));
+        let how = next.services[0].replacement.as_ref().unwrap();
+        assert_eq!(how.interrupts, interrupts, "{before} to {after}");
+        assert_eq!(how.sidecars == ["side"], interrupts, "{before} to {after}");
+    }
+}
+
+#[test]
 fn a_schedule_is_previewed_without_its_runs() {
     let mut world = World::new();
     let first = plan(&world, "backup v1 every 60");

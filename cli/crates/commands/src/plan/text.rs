@@ -211,9 +211,14 @@ fn manner(how: &Replacement, containers: usize) -> String {
         let _ = write!(text, ", {} at a time", how.parallelism);
     }
     text += match (how.order, how.interrupts) {
-        (UpdateOrder::StartFirst, _) => ", without downtime",
+        (UpdateOrder::StartFirst, false) => ", without downtime",
         (UpdateOrder::StopFirst, false) => ", while the others keep serving",
-        (UpdateOrder::StopFirst, true) => ", with downtime",
+        (_, true) => ", with downtime",
+    };
+    text += &match how.sidecars.as_slice() {
+        [] => String::new(),
+        [name] => format!(" while its sidecar {name} restarts"),
+        names => format!(" while its sidecars {} restart", names.join(", ")),
     };
     if let Some(reason) = &how.reason {
         let _ = write!(text, ": the old container stops first, because {reason}");
@@ -333,6 +338,22 @@ mod tests {
         Services: 2 to create, 2 to replace, 1 unchanged.
         ");
         assert_eq!(render(&Plan::default()), "Nothing to do.\n");
+    }
+
+    #[test]
+    fn names_the_sidecars_that_cause_downtime() {
+        let how = Replacement {
+            order: UpdateOrder::StartFirst,
+            parallelism: 1,
+            interrupts: true,
+            canaries: None,
+            reason: None,
+            sidecars: vec!["app".to_owned()],
+        };
+        assert_eq!(
+            manner(&how, 1),
+            ", with downtime while its sidecar app restarts"
+        );
     }
 
     #[test]

@@ -139,6 +139,7 @@ function sentence(service) {
 function how(replacement, containers) {
   if (!replacement) return "";
   const some = replacement.parallelism < containers ? `, ${replacement.parallelism} at a time` : "";
+  if (replacement.sidecars) return `${some}, with downtime during the restart of ${replacement.sidecars.join(", ")}`;
   if (replacement.order === "start_first") return `${some}, without downtime`;
   return `${some}, ${replacement.interrupts ? "with downtime" : "while the others keep serving"}`;
 }
