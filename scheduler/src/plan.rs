@@ -116,6 +116,8 @@ pub enum OneShot {
     Runs,
     /// This version has been started before.
     HasRun,
+    /// The container is created, but not started.
+    Created,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -224,6 +226,9 @@ pub fn deployment(
         }
         let replaced = row.filter(|_| service.action == Action::Replace);
         service.replacement = replaced.map(|row| {
+            if is_only_created(draft.state(), row) {
+                return without_start(service.containers_after);
+            }
             replacement(
                 &deployed,
                 row,
@@ -330,6 +335,18 @@ fn restart_reason(waits_for: WaitsFor) -> &'static str {
         WaitsFor::Dependencies | WaitsFor::UnfailedDependencies => {
             "a service that it depends on is restarted"
         }
+    }
+}
+
+/// Describes how `--no-start` replaces containers.
+fn without_start(containers: usize) -> Replacement {
+    Replacement {
+        order: UpdateOrder::StopFirst,
+        parallelism: containers,
+        interrupts: true,
+        canaries: None,
+        reason: Some("the new one is not started".to_owned()),
+        sidecars: Vec::new(),
     }
 }
 
@@ -514,7 +531,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         containers_before: 0,
         containers_after: containers.len(),
         schedule: schedule(service),
-        one_shot: runs_once(after, service).then_some(OneShot::Runs),
+        one_shot: one_shot(after, service, true),
         containers_replaced: 0,
         containers_started: 0,
         differences: Vec::new(),
@@ -542,13 +559,8 @@ fn compare_service(
         let mut tasks = after.service_tasks(&new.id);
         tasks.any(|task| before.container(&task.container).is_none())
     });
-    let one_shot = new.filter(|new| runs_once(after, new)).map(|_| {
-        if has_new_container || containers_started > 0 {
-            OneShot::Runs
-        } else {
-            OneShot::HasRun
-        }
-    });
+    let has_new_run = has_new_container || containers_started > 0;
+    let one_shot = new.and_then(|new| one_shot(after, new, has_new_run));
     let new = new.filter(|service| service.removal.is_none());
     let new_containers = new.map_or_else(BTreeMap::new, |new| running(after, new));
     let changed: Vec<Placement> = new_containers
@@ -617,8 +629,7 @@ fn compare_service(
 
 /// Returns whether a container that was waiting for a user to start it has been started by the end.
 fn is_first_start(service: &Service, task: &Task, after: &State) -> bool {
-    task.desired == DesiredState::Ready
-        && service.stopped_slots.contains(&task.slot)
+    awaits_start(service, task)
         && after.container_tasks(&task.container).any(|run| {
             run.desired == DesiredState::Running || run.status.state == TaskState::Complete
         })
@@ -646,8 +657,28 @@ fn unapplied(before: &State, service: &Service, after: &State) -> Vec<Difference
     differences(&former, &service.spec)
 }
 
-fn runs_once(state: &State, service: &Service) -> bool {
-    !service.is_scheduled() && (service.is_job() || slot::is_one_shot(state, service))
+/// Returns what happens to a service if it runs once per version.
+fn one_shot(after: &State, service: &Service, has_new_run: bool) -> Option<OneShot> {
+    if service.is_scheduled() || !slot::runs_once(after, service) {
+        None
+    } else if is_only_created(after, service) {
+        Some(OneShot::Created)
+    } else if has_new_run {
+        Some(OneShot::Runs)
+    } else {
+        Some(OneShot::HasRun)
+    }
+}
+
+/// Returns whether a service has containers that have not exited, and they all wait for a user to
+/// start them.
+fn is_only_created(state: &State, service: &Service) -> bool {
+    let containers = running(state, service);
+    !containers.is_empty() && containers.values().all(|task| awaits_start(service, task))
+}
+
+fn awaits_start(service: &Service, task: &Task) -> bool {
+    task.desired == DesiredState::Ready && service.stopped_slots.contains(&task.slot)
 }
 
 fn schedule(service: &Service) -> Option<String> {

@@ -546,6 +546,28 @@ fn says_which_created_containers_start() {
 }
 
 #[test]
+fn says_that_no_start_runs_nothing() {
+    let text = |version| format!("migrate {version}\nweb {version} needs migrate:completed");
+    let preview = |world: &World, text: &str| {
+        let options = DeployOptions {
+            start: Start::Later,
+            ..DeployOptions::default()
+        };
+        let state = world.plane.state();
+        deployment(state, stack("shop", text), options, state.at).unwrap()
+    };
+    let mut world = World::new();
+    world.fate("migrate", Fate::Exit(0));
+    let first = preview(&world, &text("v1"));
+    assert_eq!(first.services[0].one_shot, Some(OneShot::Created));
+    world.up(&text("v1")).unwrap();
+    world.finish_update();
+    let next = preview(&world, &text("v2"));
+    assert_eq!(next.services[0].one_shot, Some(OneShot::Created));
+    assert_eq!(next.services[1].replacement, Some(without_start(1)));
+}
+
+#[test]
 fn says_that_a_stopped_schedule_starts() {
     let mut world = World::new();
     let text = "backup v1 every 60";

@@ -96,6 +96,12 @@ fn describe_change(service: &ServicePlan) -> (char, String) {
     match (service.one_shot, service.action) {
         (Some(OneShot::Runs), Action::Create) => return ('+', "create and run once".to_owned()),
         (Some(OneShot::Runs), _) => return ('~', "run once with the new version".to_owned()),
+        (Some(OneShot::Created), Action::Create) => {
+            return ('+', "create without running".to_owned());
+        }
+        (Some(OneShot::Created), Action::Update) => {
+            return ('~', "update without running".to_owned());
+        }
         (Some(OneShot::HasRun), Action::Update) => {
             return ('~', "update without running again".to_owned());
         }
