@@ -11,6 +11,7 @@ mod data_warnings;
 pub mod difference;
 mod followers;
 mod outlook;
+mod rollback_warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -315,14 +316,33 @@ pub fn warnings_about_data(state: &State, stack: &str, command: Command) -> Vec<
         return vec![format!("cannot tell whether data is left behind: {error}")];
     }
     let mut lines = Vec::new();
-    for (service, warnings) in data_warnings::by_service(state, draft.state(), stack, direction) {
+    for (service, warnings) in warnings_by_service(state, draft.state(), stack, direction) {
         lines.extend(warnings.iter().map(|text| format!("{service}: {text}")));
     }
     lines
 }
 
+/// Returns the warnings about data, and those about what a rollback runs or does not start.
+fn warnings_by_service(
+    before: &State,
+    after: &State,
+    stack: &str,
+    direction: Direction,
+) -> BTreeMap<String, Vec<String>> {
+    let mut warnings = data_warnings::by_service(before, after, stack, direction);
+    if direction == Direction::Back {
+        for service in after.stack_services(stack) {
+            if let Some(warning) = rollback_warnings::of(before, after, service) {
+                let name = service.spec.name.clone();
+                warnings.entry(name).or_default().push(warning);
+            }
+        }
+    }
+    warnings
+}
+
 fn add_data_warnings(plan: &mut Plan, before: &State, after: &State, direction: Direction) {
-    let mut warnings = data_warnings::by_service(before, after, &plan.stack, direction);
+    let mut warnings = warnings_by_service(before, after, &plan.stack, direction);
     for service in &mut plan.services {
         let own = warnings.remove(&service.name);
         service.warnings.extend(own.into_iter().flatten());

@@ -591,6 +591,33 @@ fn a_service_behind_a_failed_wave_keeps_its_version_through_stop_start_and_rollb
 }
 
 #[test]
+fn a_rollback_runs_no_tool_and_ignores_one_that_has_failed() {
+    let host = Host::new();
+    let file = |version: u32| {
+        format!(
+            "services:
+  web: {{image: 'busybox:1.35', init: true, command: sleep 100000{version}}}
+  reset: {{image: 'busybox:1.35', profiles: [tools], command: 'true'}}
+  check: {{image: 'busybox:1.35', profiles: [tools], command: 'false'}}
+"
+        )
+    };
+    let tools = ["app-reset-1", "app-check-1"];
+    host.compose("app", &file(1), "up -d web reset check")
+        .succeeds();
+    for version in [2, 3] {
+        host.compose("app", &file(version), "up -d --wait web")
+            .succeeds();
+    }
+    let started = || tools.map(|tool| host.state(tool).started_at);
+    let before = started();
+    host.wharfie("-p app rollback").succeeds();
+    assert_eq!(started(), before);
+    host.wharfie("-p app down -t0").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn an_update_that_is_rolled_back_or_stopped_halfway_is_not_a_success() {
     let host = Host::new();
     let text = |version: u32| {

@@ -4,6 +4,7 @@
 mod check;
 mod images;
 pub(super) mod migrations;
+pub(super) mod rollback;
 mod takeover;
 
 pub(super) use check::{Used, ports_are_free, rollback_is_possible};
@@ -89,7 +90,7 @@ pub(super) fn deploy_because(
         if known.is_some_and(|service| service.rollout.is_paused()) {
             resumed.insert(name.clone());
         }
-        match set_service(draft, &stack.name, spec, options)? {
+        match set_service(draft, &stack.name, spec, options, cause)? {
             ServiceChange::Kept => {}
             ServiceChange::New => {
                 changed.insert(name.clone());
@@ -102,9 +103,21 @@ pub(super) fn deploy_because(
         skip_dependencies(draft, &stack.name, name, &selected, options.dependencies);
     }
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
+    let started = match cause {
+        DeploymentCause::Up => selected.clone(),
+        DeploymentCause::RollBack(_) => {
+            let scope = rollback::Scope {
+                stack: &stack.name,
+                selected: &selected,
+                changed: &changed,
+                is_named: !options.services.is_empty(),
+            };
+            rollback::limit_starts(draft, &before, &scope)
+        }
+    };
     if options.start == Start::Now {
         // A changed service may revert to the version of containers that have exited.
-        for name in &selected {
+        for name in &started {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
                 let scope = if options.rerun.contains(name) {
                     services::RerunScope::Ended
@@ -115,14 +128,15 @@ pub(super) fn deploy_because(
             }
         }
         if options.recreate != Recreate::Never {
-            migrations::run_due(draft, &stack.name, &selected, cause);
+            migrations::run_due(draft, &stack.name, &started, cause);
         }
-        for name in &resumed {
+        for name in resumed.intersection(&started) {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
                 services::restart_unhealthy(draft, &service);
             }
         }
-        schedule_dependents(draft, &stack.name, &selected, &replaced, &changed);
+        let restarted = &replaced & &started;
+        schedule_dependents(draft, &stack.name, &selected, &restarted, &changed);
     } else {
         let unchanged = selected.difference(&changed);
         for service in dependents_to_stop(&before, draft.state(), &stack.name, unchanged, &replaced)
@@ -140,7 +154,8 @@ pub(super) fn deploy_because(
                     service.rollout.mark_as_return();
                     // The service is monitored until it serves, regardless of the state of the
                     // containers being replaced.
-                    service.rollout.has_replaced |= !service.is_job() && !still_serves;
+                    service.rollout.has_replaced |=
+                        started.contains(name) && !service.is_job() && !still_serves;
                 });
             }
         }
@@ -473,6 +488,7 @@ fn set_service(
     stack: &str,
     spec: &ServiceSpec,
     options: &DeployOptions,
+    cause: DeploymentCause,
 ) -> Result<ServiceChange, CommandError> {
     let mut spec = spec.clone();
     let Some(old) = draft.state().service_named(stack, &spec.name).cloned() else {
@@ -487,7 +503,7 @@ fn set_service(
             recreate: Recreate::IfChanged,
             ..options.clone()
         };
-        return set_service(draft, stack, &spec, &options);
+        return set_service(draft, stack, &spec, &options, cause);
     }
     let previous = returns_to(draft.state(), &old, &spec, options);
     let returns = previous.is_some();
@@ -544,7 +560,10 @@ fn set_service(
     if options.scale.contains_key(&service.spec.name) {
         service.keep_scale();
     }
-    if options.start == Start::Now {
+    // A rollback resumes neither an update that it does not revert, nor anything that is stopped.
+    let is_up = cause == DeploymentCause::Up;
+    let is_meant = is_up || replace || service.rollout.goes_back();
+    if options.start == Start::Now && is_meant {
         if options.recreate != Recreate::Never {
             service.resume(draft.phase_start());
             if has_slots_to_retry(draft.state(), &service) {
@@ -552,6 +571,8 @@ fn set_service(
             }
         }
         service.stop = stop_request(options);
+    }
+    if options.start == Start::Now && is_up {
         service.clear_stopped_slots();
         if let Some(job) = service.job_mut() {
             job.resume();

@@ -58,6 +58,10 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
                 let reason = format!("{}: {}", service.spec.name, rollout.reason);
                 return DeploymentOutcome::Failed(reason);
             }
+            // A rollback does not start a stopped service, so there is nothing to wait for.
+            RolloutPhase::Deploying | RolloutPhase::Updating | RolloutPhase::RollingBack
+                if deployment.cause != DeploymentCause::Up
+                    && slot::active(state, service).is_empty() => {}
             RolloutPhase::Deploying
             | RolloutPhase::Updating
             | RolloutPhase::Canary
@@ -104,6 +108,14 @@ pub fn has_rejected(state: &State, stack: &str, service: &str, image: &ImagePin)
         was_rolled_back = deployment.cause != DeploymentCause::Up;
     }
     false
+}
+
+/// Returns whether a service that the stack no longer has was running when a deployment removed it.
+pub(super) fn was_removed_running(state: &State, stack: &str, service: &str) -> bool {
+    let known: Vec<&Arc<Deployment>> = deployments(state, stack).collect();
+    (known.into_iter().rev())
+        .take_while(|deployment| !deployment.definition.services.contains_key(service))
+        .any(|deployment| deployment.removed_running.contains(service))
 }
 
 /// Adds a record if the stack's definition has changed, or containers are replaced. `before` is the
@@ -165,6 +177,11 @@ pub(super) fn record(
         })
         .map(|old| old.spec.name.clone())
         .collect();
+    let removed_running = (before.stack_services(name))
+        .filter(|old| old.removal.is_none() && !definition.services.contains_key(&old.spec.name))
+        .filter(|old| deploy::rollback::is_in_service(before, old))
+        .map(|old| old.spec.name.clone())
+        .collect();
     draft.push(Change::SetDeployment(Arc::new(Deployment {
         stack: name.to_owned(),
         number: last.map_or(1, |last| last.number + 1),
@@ -174,6 +191,7 @@ pub(super) fn record(
         cause: entry.cause,
         changed: entry.changed,
         adjusted,
+        removed_running,
         definition,
         outcome: None,
     })));
@@ -279,7 +297,8 @@ pub(super) struct HistoryEntry {
 }
 
 /// Deploys a stack, or some of its services, as it was after an earlier deployment. Without `to`,
-/// that is the last completed deployment. The number of containers is unchanged.
+/// that is the last completed deployment. The number of containers is unchanged, and
+/// [`deploy::rollback`] decides which of them start.
 pub(super) fn roll_back(
     draft: &mut Draft<'_>,
     stack: &str,
@@ -288,7 +307,8 @@ pub(super) fn roll_back(
     by: &str,
 ) -> Result<Reply, CommandError> {
     let state = draft.state();
-    if !state.stacks.contains_key(stack) {
+    // The history ends with the stack, even if its containers are still stopping.
+    if (state.stacks.get(stack)).is_none_or(|record| record.removal.is_some()) {
         let stack = stack.to_owned();
         return Err(CommandError::UnknownStack { stack });
     }

@@ -296,7 +296,7 @@ pub(super) enum RerunScope {
 }
 
 /// Reruns the exited containers of a service's current version. A container that is still stopping
-/// is rerun afterwards.
+/// is rerun afterwards. Stopped slots are skipped.
 pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: RerunScope) {
     if service.is_scheduled() {
         // Its former runs are over.
@@ -307,8 +307,11 @@ pub(super) fn rerun_ended(draft: &mut Draft<'_>, service: &Service, scope: Rerun
         service.spec.pre_start_of.is_none()
             && (scope == RerunScope::Ended || !slot::runs_once(draft.state(), service))
     };
+    // The caller may have changed the row.
+    let row = draft.state().service(&service.id);
     let ended: Vec<Arc<Task>> = current_containers(draft.state(), service)
         .iter()
+        .filter(|task| row.is_some_and(|row| !row.stopped_slots.contains(&task.slot)))
         .map(|task| unreplaced(draft.state(), service, task).unwrap_or(task))
         .filter(|task| slot::has_ended_or_is_stopping(task))
         .filter(|task| task.version == service.version || has_ended)

@@ -281,6 +281,28 @@ pub(crate) fn settled(stack: &StackStatus, services: &[String]) -> Convergence {
     }
 }
 
+/// Returns the status without the services that had failed `before`, and have not changed since. A
+/// rollback leaves them alone, so they say nothing about its result.
+pub(crate) fn without_old_failures(before: &StackStatus, stack: &StackStatus) -> StackStatus {
+    let is_same = |old: &ServiceStatus, new: &ServiceStatus| {
+        let began = |service: &ServiceStatus| service.rollout.as_ref().map(|it| it.started_at);
+        let is_known =
+            |container: &ContainerStatus| old.containers.iter().any(|it| it.task == container.task);
+        // A service that has only been waiting for a failed one is expected to start now.
+        let is_waiting = |container: &ContainerStatus| container.state < TaskState::Assigned;
+        old.name == new.name
+            && old.version == new.version
+            && old.phase == ServicePhase::Failed
+            && new.phase == ServicePhase::Failed
+            && (new.rollout.is_none() || began(old) == began(new))
+            && new.containers.iter().all(is_known)
+            && !old.containers.iter().any(is_waiting)
+    };
+    let mut rest = stack.clone();
+    (rest.services).retain(|new| !before.services.iter().any(|old| is_same(old, new)));
+    rest
+}
+
 /// Evaluates the goal of `stop` and `kill`: none of the services' containers is running. Fails if
 /// only containers on down nodes remain.
 pub(crate) fn stopped(stack: &StackStatus, services: &[String]) -> Convergence {

@@ -1,5 +1,7 @@
 //! A stack's history: its most recent deployments, each with the resulting definition.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::stack::Stack;
@@ -20,6 +22,9 @@ pub struct Deployment {
     /// Services that were removed, or changed without a new version: scale, domains, policies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adjusted: Vec<String>,
+    /// Services that were removed while they were running. A rollback starts only these again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_running: BTreeSet<String>,
     /// Services whose update began earlier and is still in progress. Its result also applies to
     /// this deployment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -4,7 +4,7 @@ use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 
 use super::world::{Fate, World};
-use crate::control_plane::command::{Command, DeployOptions};
+use crate::control_plane::command::{Command, DeployOptions, Orphans, RunningContainers, Volumes};
 use crate::control_plane::history::{deployments, has_rejected, outcome};
 use crate::control_plane::{CommandError, Reply};
 
@@ -344,4 +344,131 @@ fn a_paused_service_does_not_fail_the_deployment_of_another_one() {
     let shown = shown(&world);
     assert!(shown[1].starts_with("2 web: Failed"), "{shown:?}");
     assert_eq!(shown[2], "3 db: Completed");
+}
+
+/// Deploys the files, in which the images `t1` and `t2` complete.
+fn deployed(files: &[&str]) -> World {
+    let mut world = World::new();
+    world.fate("t1", Fate::Exit(0));
+    world.fate("t2", Fate::Exit(0));
+    for file in files {
+        let options = DeployOptions {
+            orphans: Orphans::Remove,
+            ..DeployOptions::default()
+        };
+        world.up_with(file, options).unwrap();
+        world.finish_update();
+    }
+    world
+}
+
+fn run(world: &mut World, command: Command) {
+    world.command(command).unwrap();
+    world.finish_update();
+}
+
+fn stop(services: &[&str]) -> Command {
+    Command::StopServices {
+        stack: "shop".into(),
+        services: services.iter().map(|name| (*name).to_owned()).collect(),
+        grace_seconds: None,
+    }
+}
+
+fn rm(service: &str) -> Command {
+    Command::RemoveStopped {
+        stack: "shop".into(),
+        services: vec![service.into()],
+        running: RunningContainers::Skip,
+        volumes: Volumes::Keep,
+    }
+}
+
+fn up_web(world: &mut World, file: &str) {
+    let options = DeployOptions {
+        services: vec!["web".into()],
+        ..DeployOptions::default()
+    };
+    world.up_with(file, options).unwrap();
+    world.finish_update();
+}
+
+/// Rolls the stack back, and returns the services that this starts.
+fn started_by_rollback(world: &mut World) -> String {
+    world.take_trace();
+    back(world, &[], None).unwrap();
+    let trace = world.take_trace();
+    let steps = trace.split([',', '|']).map(str::trim);
+    let names = steps.filter_map(|step| step.strip_prefix("start shop-")?.strip_suffix("-1"));
+    names.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_rollback_leaves_unchanged_services_as_they_are() {
+    let file = "web v1\nseed t1\nreset t1\nbroken bad\nworker w1\ncron c1 every 3600\nold o1";
+    let mut world = deployed(&[]);
+    world.fate("bad", Fate::Exit(1));
+    world.up(file).unwrap();
+    world.finish_update();
+    // The first deployment has a failed service, so it is not a rollback target.
+    up_web(&mut world, &file.replace("v1", "v2"));
+    up_web(&mut world, &file.replace("v1", "v3"));
+    run(&mut world, stop(&["worker", "cron"]));
+    run(&mut world, rm("reset"));
+    let down = Command::RemoveStack {
+        stack: "shop".into(),
+        services: vec!["old".into()],
+        volumes: Volumes::Keep,
+        grace_seconds: None,
+    };
+    run(&mut world, down);
+    let tasks = world.tasks();
+    assert_eq!(started_by_rollback(&mut world), "web");
+    assert_eq!(world.tasks(), tasks);
+    let cron = world.plane.state().service_named("shop", "cron").unwrap();
+    assert!(cron.job.as_ref().unwrap().is_stopped);
+}
+
+#[test]
+fn a_rollback_replaces_stopped_and_finished_containers_without_starting_them() {
+    let file = "web v1 needs seed:started\nseed t1\nreset t1\nworker w1";
+    let mut world = deployed(&[file, &file.replace('1', "2")]);
+    run(&mut world, stop(&["worker"]));
+    run(&mut world, rm("reset"));
+    let command = Command::RollBack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        to: None,
+        by: String::new(),
+    };
+    let warnings = crate::plan::warnings_about_data(world.plane.state(), "shop", command);
+    let is_named = |warning: &String| warning.starts_with("seed: it is not running");
+    assert!(warnings.iter().any(is_named), "{warnings:?}");
+    assert_eq!(started_by_rollback(&mut world), "web");
+    assert_eq!(images(&world), "reset=t1 seed=t1 web=v1 worker=w1");
+    assert_eq!(world.tasks(), "seed.1 ready, web.1 running, worker.1 ready");
+    assert_eq!(shown(&world)[2], "3 reset seed web worker: Completed");
+}
+
+#[test]
+fn a_rollback_starts_only_the_removed_services_that_were_running() {
+    let mut world = deployed(&["web v1\nreset t1\nworker w1", "web v1"]);
+    assert_eq!(started_by_rollback(&mut world), "worker");
+}
+
+#[test]
+fn a_rollback_starts_a_server_that_has_crashed_since_its_update() {
+    let mut world = deployed(&["web v1", "web v2"]);
+    world.crash("shop-web-1", 1);
+    assert_eq!(started_by_rollback(&mut world), "web");
+}
+
+#[test]
+fn a_rollback_reports_a_stopped_dependency_instead_of_starting_it() {
+    let file = "db d1\nweb v1 needs db:started";
+    let mut world = deployed(&[file, &file.replace("v1", "v2")]);
+    run(&mut world, stop(&["db"]));
+    assert_eq!(started_by_rollback(&mut world), "");
+    let status = crate::status::of(world.plane.state(), "shop");
+    assert_eq!(status.services[1].reason, "dependency db is stopped");
 }

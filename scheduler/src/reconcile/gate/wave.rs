@@ -66,7 +66,10 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
         .into_iter()
         .find(|(_, other)| {
             let phase = other.rollout.phase;
+            // The rollback of a stopped service goes on only when a user starts the service.
+            let is_idle = || other.rollout.goes_back() && slot::active(state, other).is_empty();
             matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
+                && !is_idle()
                 && !owners.iter().any(|(_, owner)| *owner == other.spec.name)
         });
     awaited.map_or(Gate::Open, |(_, other)| {

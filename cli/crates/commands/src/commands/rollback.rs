@@ -67,7 +67,11 @@ pub(super) async fn change_versions(
         &mut progress,
         |stack| {
             versions.observe(stack);
-            converge::settled(stack, &request.services)
+            if verb == "rollback" && request.services.is_empty() {
+                converge::settled(&converge::without_old_failures(&before, stack), &[])
+            } else {
+                converge::settled(stack, &request.services)
+            }
         },
     );
     let (convergence, status) = deploy::interruptible(converging).await?;

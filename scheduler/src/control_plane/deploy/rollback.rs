@@ -1,0 +1,232 @@
+//! Decides which services a rollback may start. Unlike `up`, it asks for earlier definitions, not
+//! for running containers.
+//!
+//! | the service | the rollback |
+//! |---|---|
+//! | is unchanged | leaves it alone, unless it is a needed migration behind a changed service, or failed to restart with one |
+//! | is changed, and runs or is a server that has failed | replaces its containers |
+//! | is changed, and is stopped or has finished | replaces its containers without starting them |
+//! | was removed | starts it only if a deployment removed it while it was running |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use wharfie_model::dependency::{DependencyGraph, shared_with};
+use wharfie_model::service::{RestartCondition, Service};
+use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
+
+use super::create_slots;
+use crate::control_plane::{history, services};
+use crate::reconcile::{restart, slot};
+use crate::state::{Draft, State};
+
+/// The services of a rollback.
+pub(super) struct Scope<'a> {
+    pub(super) stack: &'a str,
+    pub(super) selected: &'a BTreeSet<String>,
+    /// The services that are new or get other containers.
+    pub(super) changed: &'a BTreeSet<String>,
+    /// Whether the user has named the services, and thereby asks to run those that have finished.
+    pub(super) is_named: bool,
+}
+
+/// Keeps the changed services that must not run from starting, and returns the services whose
+/// exited containers may run again. The services have their earlier definitions already.
+pub(super) fn limit_starts(
+    draft: &mut Draft<'_>,
+    before: &State,
+    scope: &Scope<'_>,
+) -> BTreeSet<String> {
+    let state = draft.state();
+    let affected = rows(state, scope, |service| is_affected(before, scope, service));
+    let (migrations, others): (Vec<&Arc<Service>>, Vec<&Arc<Service>>) =
+        (affected.iter()).partition(|service| slot::is_one_shot(state, service));
+    let must_rest = |service: &Service| !scope.is_named && !was_running(before, scope, service);
+    for service in others.into_iter().filter(|service| must_rest(service)) {
+        hold(draft, service);
+    }
+    let needed = needed(draft.state(), scope.stack);
+    for service in migrations {
+        if must_rest(service) && !needed.contains(&service.spec.name) {
+            hold(draft, service);
+        }
+    }
+    for service in &affected {
+        replace_stopped(draft, service);
+    }
+    let state = draft.state();
+    let is_startable = |service: &Service| !slot::active(state, service).is_empty();
+    let running = rows(state, scope, |service| {
+        is_affected(before, scope, service) && is_startable(service)
+    });
+    let graph = DependencyGraph::new(state.stack_services(scope.stack).map(|row| &*row.spec));
+    let is_due_migration = |service: &Service| {
+        needed.contains(&service.spec.name) && slot::is_one_shot(state, service) && {
+            let inputs = graph.with_dependencies([service.spec.name.as_str()]);
+            running.iter().any(|row| inputs.contains(&row.spec.name))
+        }
+    };
+    let started = rows(state, scope, |service| {
+        let follows = |other: &Arc<Service>| {
+            other.id == service.id || has_failed_with(before, service, &other.spec.name)
+        };
+        is_startable(service) && (running.iter().any(follows) || is_due_migration(service))
+    });
+    for service in &started {
+        skip_finished_dependencies(draft, scope.stack, service);
+    }
+    started.iter().map(|row| row.spec.name.clone()).collect()
+}
+
+fn rows(state: &State, scope: &Scope<'_>, keep: impl Fn(&Service) -> bool) -> Vec<Arc<Service>> {
+    (scope.selected.iter())
+        .filter_map(|name| state.service_named(scope.stack, name))
+        .filter(|service| keep(service))
+        .cloned()
+        .collect()
+}
+
+/// Returns whether the rollback changes the service, brings it back, or retries its rollback.
+fn is_affected(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
+    scope.changed.contains(&service.spec.name)
+        || before.service(&service.id).is_none_or(|old| {
+            old.removal.is_some() || old.rollout.is_paused() && old.rollout.goes_back()
+        })
+}
+
+fn was_running(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
+    let old = before.service(&service.id);
+    match old.filter(|old| old.removal.is_none()) {
+        // Its stopped slots stay stopped anyway.
+        Some(old) => !has_finished(before, old),
+        None => history::was_removed_running(before, scope.stack, &service.spec.name),
+    }
+}
+
+/// Returns whether a service is meant to run: it is neither stopped nor finished.
+pub(in crate::control_plane) fn is_in_service(state: &State, service: &Service) -> bool {
+    if service.is_scheduled() {
+        return service.job.as_ref().is_none_or(|job| !job.is_stopped);
+    }
+    !is_stopped(state, service) && !has_finished(state, service)
+}
+
+fn is_stopped(state: &State, service: &Service) -> bool {
+    !service.stopped_slots.is_empty() && slot::active(state, service).is_empty()
+}
+
+/// Returns whether all containers have exited for good, and nothing shows that the service is a
+/// server that has failed. When in doubt, it is a tool: running one again may destroy data.
+fn has_finished(state: &State, service: &Service) -> bool {
+    let tasks = || state.service_tasks(&service.id);
+    let has_completed = |task: &Arc<Task>| task.status.state == TaskState::Complete;
+    let is_over = |task: &Arc<Task>| {
+        // An update has not got as far as starting it.
+        let is_unstarted_successor = || {
+            task.status.state < TaskState::Starting
+                && task.created_at == task.container_created_at
+                && tasks().any(has_completed)
+        };
+        task.desired == DesiredState::Remove
+            || !slot::is_latest_run(state, task)
+            || (has_completed(task) || has_failed(task)) && restart::is_final(state, task)
+            || is_unstarted_successor()
+    };
+    let (spec, rollout) = (&service.spec, &service.rollout);
+    let always_runs = matches!(
+        spec.restart.condition,
+        RestartCondition::Always | RestartCondition::UnlessStopped
+    );
+    let is_server = rollout.has_replaced
+        || !spec.container.ports.is_empty()
+        || spec.container.healthcheck.is_some()
+        || !spec.routes.is_empty();
+    let has_gone_wrong =
+        !rollout.is_finished() || slot::last_tasks(state, service).any(|task| has_failed(task));
+    let should_run = service.is_scheduled() || always_runs || is_server && has_gone_wrong;
+    !should_run && tasks().any(|task| task.desired != DesiredState::Remove) && tasks().all(is_over)
+}
+
+fn has_failed(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+}
+
+/// Returns whether the last update of `other` has restarted the service, which then failed.
+fn has_failed_with(before: &State, service: &Service, other: &str) -> bool {
+    let mut owners = shared_with(&service.spec).into_iter();
+    let follows = owners.any(|(_, owner)| owner == other)
+        || (service.spec.depends_on.get(other)).is_some_and(|dependency| dependency.restart);
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let other = before.service_named(stack, other).filter(|_| follows);
+    other.is_some_and(|other| {
+        slot::last_tasks(before, service).any(|task| {
+            has_failed(task)
+                && task.waits_for != WaitsFor::Dependencies
+                && task.id.number() > other.rollout.tasks_before
+        })
+    })
+}
+
+/// Returns the services that are in service, except migrations, along with their dependencies.
+fn needed(state: &State, stack: &str) -> BTreeSet<String> {
+    let graph = DependencyGraph::new(state.stack_services(stack).map(|row| &*row.spec));
+    let roots = (state.stack_services(stack))
+        .filter(|row| is_in_service(state, row) && !slot::is_one_shot(state, row));
+    graph.with_dependencies(roots.map(|row| row.spec.name.as_str()))
+}
+
+/// Leaves a service as `stop` does.
+fn hold(draft: &mut Draft<'_>, service: &Service) {
+    let slots = slot::layout(draft.state(), service).into_keys();
+    services::update(draft, service, |service| match service.job_mut() {
+        Some(job) => job.stop(),
+        None => service.stopped_slots.extend(slots),
+    });
+}
+
+/// Gives the stopped slots containers of the current version, as `--no-start` does. Removed
+/// containers stay removed. A migration gets its container when it is started, so that it waits for
+/// its dependencies.
+fn replace_stopped(draft: &mut Draft<'_>, service: &Service) {
+    let state = draft.state();
+    let Some(service) = state.service(&service.id).cloned() else {
+        return;
+    };
+    if service.is_scheduled() || slot::is_one_shot(state, &service) {
+        return;
+    }
+    let is_outdated = |slot: &u32| {
+        let mut tasks = (state.service_tasks(&service.id))
+            .filter(|task| task.slot == *slot && slot::is_latest_run(state, task))
+            .filter(|task| task.desired != DesiredState::Remove)
+            .peekable();
+        service.stopped_slots.contains(slot)
+            && tasks.peek().is_some()
+            && tasks.all(|task| task.version != service.version)
+    };
+    let slots = slot::layout(state, &service).into_keys();
+    let slots: BTreeSet<u32> = slots.filter(is_outdated).collect();
+    create_slots(draft, &service, &slots);
+}
+
+/// Lets a service start without the dependencies that have completed, were only created or were
+/// removed, and that the rollback does not run. It still needs a server that a user has stopped.
+fn skip_finished_dependencies(draft: &mut Draft<'_>, stack: &str, service: &Service) {
+    let state = draft.state();
+    let is_done = |name: &&String| {
+        state.service_named(stack, name).is_some_and(|other| {
+            let mut tasks = state.service_tasks(&other.id);
+            is_stopped(state, other)
+                && tasks.all(|task| {
+                    task.status.state == TaskState::Complete
+                        || task.desired == DesiredState::Ready
+                        || task.desired == DesiredState::Remove
+                })
+        })
+    };
+    let dependencies = service.spec.depends_on.keys();
+    let done: Vec<String> = dependencies.filter(is_done).cloned().collect();
+    services::update(draft, service, |service| {
+        service.rollout.skipped_dependencies.extend(done);
+    });
+}
