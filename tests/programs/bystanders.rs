@@ -133,6 +133,7 @@ impl Trial<'_> {
                 self.version += 1;
                 self.deploy()
             }
+            Step::Rollback => self.roll_back(),
             Step::FailedUpdate {
                 failure_action,
                 command,
@@ -142,6 +143,26 @@ impl Trial<'_> {
                 self.perform(Step::Update)
             }
         }
+    }
+
+    /// Rolls an update of `web` back, which must not rerun a tool that has exited.
+    fn roll_back(&self) -> Result<(), String> {
+        let up = |version: usize, words: &str| {
+            let file = self.case.front(version);
+            exits_with(0, self.host().compose("front", &file, words))
+        };
+        up(self.version, "up -d tool")?;
+        let exited = || {
+            let state = self.state("front-tool-1");
+            let fault = format!("the tool has not exited: {state}");
+            (state["Status"] == "exited").then_some(state).ok_or(fault)
+        };
+        let before = patiently(exited)?;
+        up(self.version + 1, "up -d --wait web")?;
+        self.command("-p front rollback")?;
+        sleep(AFTERMATH);
+        let is_untouched = exited()?["StartedAt"] == before["StartedAt"];
+        (is_untouched.then_some(())).ok_or("the tool has run again".to_owned())
     }
 
     /// Waits until a drain has moved `web`. Its port moves too, and may get another number.

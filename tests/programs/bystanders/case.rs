@@ -42,6 +42,8 @@ pub(super) enum Step {
     /// Drains the server's node, and activates it again.
     Drain,
     Update,
+    /// Deploys the next version, and rolls the whole project back.
+    Rollback,
     /// Deploys a version that exits at once, and then one that works.
     FailedUpdate {
         failure_action: &'static str,
@@ -151,6 +153,8 @@ impl Case {
             let position = random.index(steps.len() + 1);
             steps.insert(position, step);
         }
+        // A fixed position takes no random number, so each seed keeps its other steps.
+        steps.push(Step::Rollback);
         Self {
             bystanders,
             steps,
@@ -207,6 +211,7 @@ impl Case {
     }
 
     /// Returns the Compose file of the project `front`, whose service responds with its version.
+    /// The file also has a tool, which only runs if it is named.
     pub(super) fn front(&self, version: usize) -> String {
         let serve =
             format!("mkdir -p /www && echo {version} >/www/index.html && exec httpd -f -h /www");
@@ -230,6 +235,7 @@ impl Case {
     command: [sh, -c, '{script}']
     ports: ['8080-8082:80']
     deploy: {{replicas: {replicas}, update_config: {update_config}}}
+  tool: {{image: {IMAGE}, profiles: [tools], command: 'true'}}
 "
         )
     }
