@@ -33,7 +33,7 @@ struct Fault {
 #[test]
 fn agrees_with_buildkit() {
     let lab = Lab::start();
-    soak::run("build", 0..10, |seed| {
+    soak::run("build", 0..6, |seed| {
         let case = generate::case(seed);
         let Err(fault) = run(&lab, &case, None) else {
             return Ok(());

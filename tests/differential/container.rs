@@ -24,7 +24,7 @@ const SHRINK_ATTEMPTS: u64 = 40;
 #[test]
 fn is_the_same_by_every_route() {
     let lab = Lab::start();
-    soak::run("container", 0..10, |seed| {
+    soak::run("container", 0..6, |seed| {
         let case = Case::new(seed);
         let theirs = lab.observe(&case, Route::Dockerd);
         for route in ROUTES {

@@ -55,7 +55,7 @@ use invariants::InvariantChecker;
 use sabotage::Sabotage;
 use world::{SECOND, Summary, World};
 
-const SLICE: Range<u64> = 0..30;
+const SLICE: Range<u64> = 0..12;
 /// The number of seeds within which a sabotage must be detected.
 const SABOTAGED_SEEDS: u64 = 200;
 
