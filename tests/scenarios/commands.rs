@@ -170,6 +170,27 @@ fn two_files_of_one_project_leave_each_other_alone() {
 }
 
 #[test]
+fn a_rollback_leaves_the_services_of_another_file_alone() {
+    let host = Host::new();
+    let web = format!("services:\n  web:\n{SLEEP}");
+    let db = format!("services:\n  db:\n{SLEEP}");
+    host.compose("app", &web, "up -d").succeeds();
+    host.compose("app", &db, "up -d").succeeds();
+    let before = ids(&host, "-a");
+    for command in ["rollback", "rollback --to 1", "rollback --to 1 --dry-run"] {
+        let refused = host.compose("app", &web, command).fails_with(1);
+        refused.says("not in the Compose files: db");
+    }
+    assert_eq!(ids(&host, "-a"), before);
+    host.compose("app", &web, "rollback --to 2").succeeds();
+    assert_eq!(status(&host, "app-db-1"), "running");
+    host.wharfie("-p app rollback --to 1").succeeds();
+    assert_eq!(status(&host, "app-web-1"), "running");
+    host.wharfie("-p app down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn profiles_select_services() {
     let host = Host::new();
     let file = format!("{}  debug:\n{SLEEP}    profiles: [tools]\n", two());

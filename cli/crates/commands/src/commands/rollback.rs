@@ -4,13 +4,17 @@
 use std::process::ExitCode;
 
 use hyper::Method;
+use scheduler::plan::Action;
+use scheduler::status::{ServicePhase, StackStatus};
 use wharfie_api_types::x::stack::ServicesRequest;
+use wharfie_client::Client;
 
 use super::CommandResult;
 use crate::converge::{self, stack_path};
 use crate::deploy;
+use crate::error::CliError;
 use crate::progress::{Intent, StatusDiff};
-use crate::project::Context;
+use crate::project::{Context, ProjectNames};
 
 /// Revert services to their previous version; the Compose file is not changed
 #[derive(Debug, clap::Args)]
@@ -24,8 +28,8 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Runs the rollback. The node knows what an earlier deployment contained, so the services in
-    /// the file are irrelevant.
+    /// Runs the rollback. The node knows what an earlier deployment contained, so the Compose
+    /// files only limit which services may change.
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let request = ServicesRequest {
             services: self.services,
@@ -44,13 +48,17 @@ pub(super) async fn change_versions(
     title: &'static str,
     request: ServicesRequest,
 ) -> CommandResult {
-    let project = context.project_names()?.name;
+    let names = context.project_names()?;
+    let project = names.name.clone();
     let client = context.client().await?;
+    let before = converge::status(&client, &project).await?;
+    if verb == "rollback" && request.services.is_empty() {
+        check_orphans(&client, &names, &before, &request).await?;
+    }
     if context.global.dry_run {
         crate::plan::print(&deploy::plan_action(&client, &project, verb, &request).await?);
         return Ok(ExitCode::SUCCESS);
     }
-    let before = converge::status(&client, &project).await?;
     let path = stack_path(&project, &format!("/{verb}"));
     let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
     let mut status_diff = StatusDiff::new(&before, Intent::Up);
@@ -78,4 +86,41 @@ pub(super) async fn change_versions(
     deploy::print_new_warnings(&before, &status);
     versions.check(&convergence, &status)?;
     deploy::finish(&client, &convergence, &status).await
+}
+
+/// Refuses a rollback of the whole stack that would remove or change an orphan. The history covers
+/// the project, but an orphan may belong to another Compose file.
+async fn check_orphans(
+    client: &Client,
+    project: &ProjectNames,
+    stack: &StackStatus,
+    request: &ServicesRequest,
+) -> Result<(), CliError> {
+    let orphans: Vec<&str> = (stack.services.iter())
+        .filter(|service| service.phase != ServicePhase::Removing)
+        .map(|service| service.name.as_str())
+        .filter(|name| project.is_orphan(name))
+        .collect();
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    let plan = deploy::plan_action(client, &project.name, "rollback", request).await?;
+    let affected: Vec<&str> = (plan.services.iter())
+        .filter(|service| service.action == Action::Remove || !service.differences.is_empty())
+        .map(|service| service.name.as_str())
+        .filter(|name| orphans.contains(name))
+        .collect();
+    if affected.is_empty() {
+        return Ok(());
+    }
+    let to = (request.to).map_or_else(String::new, |number| format!(" --to {number}"));
+    let message = format!(
+        "the rollback would remove or change services that are not in the Compose files: {}",
+        affected.join(", ")
+    );
+    Err(CliError::new(message).hint(format!(
+        "Name the services to roll back, as in `wharfie rollback{to} SERVICE`. To roll back the \
+         whole project, run `wharfie -p {} rollback{to}` without `-f`.",
+        project.name
+    )))
 }
