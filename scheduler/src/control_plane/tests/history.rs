@@ -204,6 +204,9 @@ fn a_rollback_returns_to_the_release_before_the_current_one() {
         ("v1, v2, v3, v2, <, <", "v2"),
         ("v1, v2, v3, <, <", "v1"),
         ("v1, v2, v3, <web, <", "v1"),
+        // As in Swarm, a service switches between its last two completed versions.
+        ("v1, v2, v3, <web, <web", "v3"),
+        ("v1, v2, v3, <, <web", "v3"),
         ("v1, v2, v3, <, v2 x3, <", "v1"),
     ] {
         let mut world = World::new();
