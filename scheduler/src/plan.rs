@@ -206,22 +206,10 @@ pub fn deployment(
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), &name);
     plan.resources.extend(removed_one_offs(state, &deployed));
-    let restarts = restarts(state, &deployed, &name);
     add_data_warnings(&mut plan, state, &deployed, Direction::Forward);
+    add_own_restarts(&mut plan, state, &deployed, draft.state());
     for service in &mut plan.services {
         let row = deployed.service_named(&name, &service.name);
-        let is_known = |task: &Arc<Task>| state.container(&task.container).is_some();
-        let starts_again = service.action == Action::Update
-            && service.differences.is_empty()
-            && service.containers_after > service.containers_before
-            && row.is_some_and(|row| draft.state().service_tasks(&row.id).all(is_known));
-        if starts_again && restarts.contains_key(&service.name) {
-            service.action = Action::Keep;
-        }
-        service.restart = restarts
-            .get(&service.name)
-            .filter(|_| service.action == Action::Keep)
-            .cloned();
         if orphans.contains(&service.name) {
             service.action = Action::Orphan;
         }
@@ -278,6 +266,9 @@ pub fn command(
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), stack);
     add_data_warnings(&mut plan, state, &commanded, direction);
+    if direction == Direction::Back {
+        add_own_restarts(&mut plan, state, &commanded, draft.state());
+    }
     for service in &mut plan.services {
         let Some(row) = commanded.service_named(stack, &service.name) else {
             continue;
@@ -383,6 +374,35 @@ fn in_place(service: &Service, containers: usize) -> Replacement {
     }
 }
 
+/// Adds the [`restarts`] to the plan of a deployment or a rollback, given the states before it,
+/// right after it, and at the end.
+fn add_own_restarts(plan: &mut Plan, before: &State, deployed: &State, after: &State) {
+    let restarts = restarts(before, deployed, &plan.stack);
+    for service in &mut plan.services {
+        let row = deployed.service_named(&plan.stack, &service.name);
+        let is_known = |task: &Arc<Task>| before.container(&task.container).is_some();
+        let starts_again = service.action == Action::Update
+            && service.differences.is_empty()
+            && service.containers_after > service.containers_before
+            && row.is_some_and(|row| after.service_tasks(&row.id).all(is_known));
+        if starts_again && restarts.contains_key(&service.name) {
+            service.action = Action::Keep;
+        }
+        service.restart = restarts
+            .get(&service.name)
+            .filter(|_| service.action == Action::Keep)
+            .cloned();
+    }
+}
+
+/// Returns whether a container is on a network that the deployment replaces.
+fn loses_network(deployed: &State, task: &Task) -> bool {
+    slot::is_live(task)
+        && (task.attachments.iter())
+            .filter_map(|attachment| deployed.networks.get(&attachment.network))
+            .any(|network| network.successor.is_some())
+}
+
 /// Returns the services that the deployment itself starts again, with the reason. [`followers`]
 /// finds the restarts that come later.
 fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, String> {
@@ -394,6 +414,8 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
             let has_failed = |task: &Arc<Task>| rollout::failure(state, task).is_some();
             let reason = if slot::last_tasks(state, service).any(has_failed) {
                 "it failed"
+            } else if slot::last_tasks(state, service).any(|task| loses_network(deployed, task)) {
+                "its network is replaced"
             } else if slot::is_one_shot(deployed, service) {
                 "its dependencies or its mounted files may have changed"
             } else {

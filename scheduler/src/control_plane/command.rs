@@ -540,7 +540,7 @@ pub enum Reply {
     /// The stack returns to an earlier deployment.
     RolledBack {
         deployment: u64,
-        /// False if the stack's services already had these definitions, for example after an
+        /// False if the services and networks already had these definitions, for example after an
         /// automatic rollback.
         has_changed: bool,
     },

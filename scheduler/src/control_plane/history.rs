@@ -367,12 +367,17 @@ pub(super) fn roll_back(
     };
     let cause = DeploymentCause::RollBack(Some(target.number));
     let before = draft.state().clone();
-    deploy::deploy_because(draft, target.definition.clone(), &options, cause)?;
+    let reply = deploy::deploy_because(draft, target.definition.clone(), &options, cause)?;
+    let replaces_network = matches!(
+        reply,
+        Reply::Deployed { replaced_networks, .. } if !replaced_networks.is_empty()
+    );
     Ok(Reply::RolledBack {
         deployment: target.number,
         // A domain's certificate is in a secret, whose content is not part of any service
         // definition.
-        has_changed: !specs(&before, stack).eq(specs(draft.state(), stack))
+        has_changed: replaces_network
+            || !specs(&before, stack).eq(specs(draft.state(), stack))
             || !before.secrets.values().eq(draft.state().secrets.values()),
     })
 }

@@ -351,6 +351,34 @@ fn plan_of(world: &World, change: impl FnOnce(String, Vec<String>) -> Command) -
 }
 
 #[test]
+fn a_rollback_that_replaces_a_network_announces_the_restarts() {
+    let mut world = World::new();
+    for subnet in ["10.66.1.0/24", "10.66.2.0/24"] {
+        let mut stack = stack("shop", "web v1");
+        for network in stack.networks.values_mut() {
+            network.subnet = Some(subnet.parse().unwrap());
+        }
+        let options = DeployOptions::default();
+        world.command(Command::Deploy { stack, options }).unwrap();
+        world.finish_update();
+    }
+    let back = Command::RollBack {
+        stack: "shop".to_owned(),
+        services: Vec::new(),
+        to: Some(1),
+        by: String::new(),
+    };
+    let preview = plan_of(&world, |_, _| back.clone());
+    let restart = preview.services[0].restart.as_deref();
+    assert_eq!(restart, Some("its network is replaced"));
+    let expected = Reply::RolledBack {
+        deployment: 1,
+        has_changed: true,
+    };
+    assert_eq!(world.command(back).unwrap(), expected);
+}
+
+#[test]
 fn previews_scaling_without_a_file() {
     let mut world = World::new();
     world.up("web v1 x2\nproxy v1 global").unwrap();
