@@ -15,7 +15,9 @@ use wharfie_model::task::{DesiredState, HealthStatus, StopRequest, Task, TaskSta
 use wharfie_model::time::Timestamp;
 
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
-use super::deploy::{migrations, ports_are_free, rollback_is_possible, schedule_dependents};
+use super::deploy::{
+    migrations, ports_are_free, rollback, rollback_is_possible, schedule_dependents,
+};
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
@@ -673,6 +675,11 @@ pub(super) fn roll_back(
     {
         rollback_is_possible(state, service)
             .map_err(|conflict| CommandError::RollbackConflict(Box::new(conflict)))?;
+    }
+    for name in &changed {
+        if let Some(service) = before.service_named(stack, name) {
+            rollback::replace_created(draft, service);
+        }
     }
     let all = before.stack_services(stack);
     let all = all.map(|service| service.spec.name.clone()).collect();

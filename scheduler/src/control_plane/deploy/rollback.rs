@@ -52,6 +52,7 @@ pub(super) fn limit_starts(
         }
     }
     for service in &affected {
+        replace_created(draft, service);
         replace_stopped(draft, service);
     }
     let state = draft.state();
@@ -182,6 +183,36 @@ fn hold(draft: &mut Draft<'_>, service: &Service) {
         Some(job) => job.stop(),
         None => service.stopped_slots.extend(slots),
     });
+}
+
+/// Replaces the containers of other versions that were created in stopped slots but never started.
+/// No update reaches a stopped slot, so commands would wait for them forever.
+pub(in crate::control_plane) fn replace_created(draft: &mut Draft<'_>, service: &Service) {
+    let state = draft.state();
+    let Some(service) = state.service(&service.id).cloned() else {
+        return;
+    };
+    let has_container_to_keep = |task: &Arc<Task>| {
+        state.service_tasks(&service.id).any(|other| {
+            let was_retired = (other.stop.as_ref()).is_some_and(|stop| stop.drain.is_some());
+            other.slot == task.slot
+                && other.version == service.version
+                && other.desired != DesiredState::Remove
+                && slot::is_latest_run(state, other)
+                && !was_retired
+        })
+    };
+    let (surplus, outdated): (Vec<Arc<Task>>, Vec<Arc<Task>>) = (state.service_tasks(&service.id))
+        .filter(|task| task.desired == DesiredState::Ready && !task.status.state.is_terminal())
+        .filter(|task| task.version != service.version)
+        .filter(|task| service.stopped_slots.contains(&task.slot) && !service.is_scheduled())
+        .cloned()
+        .partition(has_container_to_keep);
+    for task in surplus {
+        slot::dismiss(draft, &service, &task, DesiredState::Remove);
+    }
+    let slots: BTreeSet<u32> = outdated.iter().map(|task| task.slot).collect();
+    create_slots(draft, &service, &slots);
 }
 
 /// Gives the stopped slots containers of the current version, as `--no-start` does. Removed

@@ -4,7 +4,9 @@ use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 
 use super::world::{Fate, World};
-use crate::control_plane::command::{Command, DeployOptions, Orphans, RunningContainers, Volumes};
+use crate::control_plane::command::{
+    Command, DeployOptions, Orphans, RunningContainers, Start, Volumes,
+};
 use crate::control_plane::history::{deployments, has_rejected, outcome};
 use crate::control_plane::{CommandError, Reply};
 
@@ -474,4 +476,21 @@ fn a_rollback_reports_a_stopped_dependency_instead_of_starting_it() {
     assert_eq!(started_by_rollback(&mut world), "");
     let status = crate::status::of(world.plane.state(), "shop");
     assert_eq!(status.services[1].reason, "dependency db is stopped");
+}
+
+#[test]
+fn a_rollback_of_a_service_replaces_a_container_that_was_never_started() {
+    let mut world = deployed(&["web v1", "web v2"]);
+    let options = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    world.up_with("web v3", options).unwrap();
+    world.finish_update();
+    let created = world.container("shop-web-1");
+    back(&mut world, &["web"], None).unwrap();
+    assert_eq!(world.tasks(), "web.1 ready");
+    assert_ne!(world.container("shop-web-1"), created);
+    let status = crate::status::of(world.plane.state(), "shop");
+    assert_eq!(status.services[0].reason, "");
 }
