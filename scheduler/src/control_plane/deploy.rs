@@ -105,11 +105,12 @@ pub(super) fn deploy_because(
     survey::record(draft, &stack, &selected, options.host_paths.as_ref())?;
     let started = match cause {
         DeploymentCause::Up => selected.clone(),
-        DeploymentCause::RollBack(_) => {
+        DeploymentCause::RollBack(target) => {
             let scope = rollback::Scope {
                 stack: &stack.name,
                 selected: &selected,
                 changed: &changed,
+                target,
                 is_named: !options.services.is_empty(),
             };
             rollback::limit_starts(draft, &before, &scope)

@@ -192,6 +192,8 @@ pub(super) fn record(
         changed: entry.changed,
         adjusted,
         removed_running,
+        found_running: deploy::rollback::running_services(before, name),
+        found_finished: deploy::rollback::finished_services(before, name),
         definition,
         outcome: None,
     })));

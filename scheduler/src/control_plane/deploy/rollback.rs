@@ -3,6 +3,8 @@
 //!
 //! | the service | the rollback |
 //! |---|---|
+//! | was running when an undone deployment was made, and has failed | starts it |
+//! | had finished, and an undone deployment left it waiting to run again | cancels that run, unless it is needed |
 //! | is unchanged | leaves it alone, unless it is a needed migration behind a changed service, or failed to restart with one |
 //! | is changed, and runs or is a server that has failed | replaces its containers |
 //! | is changed, and is stopped or has finished | replaces its containers without starting them |
@@ -12,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wharfie_model::dependency::{DependencyGraph, shared_with};
+use wharfie_model::deployment::Deployment;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
@@ -26,6 +29,8 @@ pub(super) struct Scope<'a> {
     pub(super) selected: &'a BTreeSet<String>,
     /// The services that are new or get other containers.
     pub(super) changed: &'a BTreeSet<String>,
+    /// The number of the deployment to return to. The later ones are undone.
+    pub(super) target: Option<u64>,
     /// Whether the user has named the services, and thereby asks to run those that have finished.
     pub(super) is_named: bool,
 }
@@ -45,7 +50,13 @@ pub(super) fn limit_starts(
     for service in others.into_iter().filter(|service| must_rest(service)) {
         hold(draft, service);
     }
-    let needed = needed(draft.state(), scope.stack);
+    let needed = needed(draft.state(), before, scope);
+    let canceled = rows(draft.state(), scope, |service| {
+        waits_to_repeat(before, scope, service) && !needed.contains(&service.spec.name)
+    });
+    for service in &canceled {
+        hold(draft, service);
+    }
     for service in migrations {
         if must_rest(service) && !needed.contains(&service.spec.name) {
             hold(draft, service);
@@ -71,7 +82,10 @@ pub(super) fn limit_starts(
         let follows = |other: &Arc<Service>| {
             other.id == service.id || has_failed_with(before, service, &other.spec.name)
         };
-        is_startable(service) && (running.iter().any(follows) || is_due_migration(service))
+        is_startable(service)
+            && (running.iter().any(follows)
+                || is_due_migration(service)
+                || has_failed_since(before, scope, service))
     });
     for service in &started {
         skip_finished_dependencies(draft, scope.stack, service);
@@ -99,9 +113,64 @@ fn was_running(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
     let old = before.service(&service.id);
     match old.filter(|old| old.removal.is_none()) {
         // Its stopped slots stay stopped anyway.
-        Some(old) => !has_finished(before, old),
+        Some(old) => !has_finished(before, old) || has_failed_since(before, scope, old),
         None => history::was_removed_running(before, scope.stack, &service.spec.name),
     }
+}
+
+/// Returns the services that have a running container.
+pub(in crate::control_plane) fn running_services(state: &State, stack: &str) -> BTreeSet<String> {
+    let runs = |task: &Arc<Task>| {
+        task.status.state == TaskState::Running && task.desired == DesiredState::Running
+    };
+    (state.stack_services(stack))
+        .filter(|service| state.service_tasks(&service.id).any(runs))
+        .map(|service| service.spec.name.clone())
+        .collect()
+}
+
+/// Returns the services that have [finished](has_finished).
+pub(in crate::control_plane) fn finished_services(state: &State, stack: &str) -> BTreeSet<String> {
+    (state.stack_services(stack))
+        .filter(|service| has_finished(state, service))
+        .map(|service| service.spec.name.clone())
+        .collect()
+}
+
+/// Returns whether one of the deployments that the rollback undoes passes the test.
+fn any_undone(before: &State, scope: &Scope<'_>, test: impl Fn(&Deployment) -> bool) -> bool {
+    let is_undone = |number: u64| scope.target.is_some_and(|target| number > target);
+    history::deployments(before, scope.stack).any(|record| is_undone(record.number) && test(record))
+}
+
+/// Returns whether the service was running when an undone deployment was made, and has failed. Jobs
+/// and migrations are known not to be servers, so they do not count.
+fn has_failed_since(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
+    let name = &service.spec.name;
+    let containers = || {
+        (before.service_tasks(&service.id))
+            .filter(|task| task.desired != DesiredState::Remove)
+            .filter(|task| slot::is_latest_run(before, task))
+    };
+    containers().any(|task| has_failed(task) && restart::is_final(before, task))
+        && containers().all(|task| task.status.state != TaskState::Complete)
+        && !slot::runs_once(before, service)
+        && any_undone(before, scope, |record| record.found_running.contains(name))
+}
+
+/// Returns whether an unchanged service had finished before the undone deployments, and is waiting
+/// to run again. `up` reruns it once its dependencies are ready, which the rollback brings about.
+fn waits_to_repeat(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
+    let name = &service.spec.name;
+    let is_waiting = |task: &Arc<Task>| {
+        task.status.state < TaskState::Starting && task.desired == DesiredState::Running
+    };
+    !scope.is_named
+        && !is_affected(before, scope, service)
+        && slot::last_tasks(before, service).any(is_waiting)
+        && slot::last_tasks(before, service).all(|task| task.status.state != TaskState::Running)
+        && any_undone(before, scope, |record| record.found_finished.contains(name))
+        && !any_undone(before, scope, |record| record.found_running.contains(name))
 }
 
 /// Returns whether a service is meant to run: it is neither stopped nor finished.
@@ -169,10 +238,15 @@ fn has_failed_with(before: &State, service: &Service, other: &str) -> bool {
 }
 
 /// Returns the services that are in service, except migrations, along with their dependencies.
-fn needed(state: &State, stack: &str) -> BTreeSet<String> {
+fn needed(state: &State, before: &State, scope: &Scope<'_>) -> BTreeSet<String> {
+    let stack = scope.stack;
+    let will_run = |row: &Service| {
+        is_in_service(state, row) && !waits_to_repeat(before, scope, row)
+            || !is_stopped(state, row) && has_failed_since(before, scope, row)
+    };
     let graph = DependencyGraph::new(state.stack_services(stack).map(|row| &*row.spec));
-    let roots = (state.stack_services(stack))
-        .filter(|row| is_in_service(state, row) && !slot::is_one_shot(state, row));
+    let roots =
+        (state.stack_services(stack)).filter(|row| will_run(row) && !slot::is_one_shot(state, row));
     graph.with_dependencies(roots.map(|row| row.spec.name.as_str()))
 }
 

@@ -2,6 +2,7 @@
 
 use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
+use wharfie_model::task::HealthStatus;
 
 use super::world::{Fate, World};
 use crate::control_plane::command::{
@@ -493,4 +494,36 @@ fn a_rollback_of_a_service_replaces_a_container_that_was_never_started() {
     assert_ne!(world.container("shop-web-1"), created);
     let status = crate::status::of(world.plane.state(), "shop");
     assert_eq!(status.services[0].reason, "");
+}
+
+#[test]
+fn a_rollback_starts_a_worker_that_has_failed_since_the_deployment() {
+    let mut world = deployed(&["db d1\nworker w1", "db d2\nworker w1"]);
+    world.crash("shop-worker-1", 1);
+    back(&mut world, &[], None).unwrap();
+    assert_eq!(world.tasks(), "db.1 running, worker.1 running");
+}
+
+#[test]
+fn a_rollback_starts_a_worker_whose_fix_has_failed_too() {
+    let mut world = deployed(&["worker w1", "worker w2"]);
+    world.crash("shop-worker-1", 1);
+    world.fate("w3", Fate::Exit(1));
+    world.up("worker w3").unwrap();
+    world.finish_update();
+    back(&mut world, &[], Some(1)).unwrap();
+    assert_eq!(world.tasks(), "worker.1 running");
+}
+
+#[test]
+fn a_rollback_cancels_the_run_that_a_failed_deployment_left_waiting() {
+    let file = "db d1 volume data checked\nseed t1 needs db:healthy";
+    let mut world = deployed(&[]);
+    world.fate("d1", Fate::Health(HealthStatus::Healthy));
+    world.fate("d2", Fate::Exit(1));
+    for file in [file, &file.replace("d1", "d2")] {
+        world.up(file).unwrap();
+        world.finish_update();
+    }
+    assert_eq!(started_by_rollback(&mut world), "db");
 }
