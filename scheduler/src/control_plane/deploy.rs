@@ -169,7 +169,7 @@ pub(super) fn deploy_because(
     };
     replaced.extend(selected.iter().filter(is_updating).cloned());
     let stop_first = stop_first(draft.state(), &stack.name, &replaced);
-    let orphans = orphans(draft, &stack, options);
+    let orphans = orphans(draft, &stack, options, cause);
     if options.orphans == Orphans::Remove && cause == DeploymentCause::Up {
         for one_off in services::exited_one_offs(draft.state(), &stack.name) {
             services::remove(draft, &one_off, StopRequest::default());
@@ -908,10 +908,20 @@ fn is_orphan(service: &Service, stack: &Stack, options: &DeployOptions) -> bool 
         && !is_disabled(&service.spec, options)
 }
 
-fn orphans(draft: &mut Draft<'_>, stack: &Stack, options: &DeployOptions) -> Vec<String> {
+fn orphans(
+    draft: &mut Draft<'_>,
+    stack: &Stack,
+    options: &DeployOptions,
+    cause: DeploymentCause,
+) -> Vec<String> {
     let state = draft.state();
+    // No deployment has created Docker Compose's containers, so a rollback has nothing to undo.
+    let foreign = match cause {
+        DeploymentCause::Up => services::of_docker_compose(state, &stack.name),
+        DeploymentCause::RollBack(_) => Vec::new(),
+    };
     let orphans: Vec<Arc<Service>> = (state.stack_services(&stack.name).cloned())
-        .chain(services::of_docker_compose(state, &stack.name))
+        .chain(foreign)
         .filter(|service| is_orphan(service, stack, options))
         .collect();
     // A step is useless without its service, so it is always removed.

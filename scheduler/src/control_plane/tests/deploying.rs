@@ -1261,6 +1261,25 @@ fn container_of_docker_compose(world: &mut World, name: &str, is_started: bool) 
 }
 
 #[test]
+fn a_rollback_leaves_the_containers_of_docker_compose_alone() {
+    let mut world = World::new();
+    for version in ["db v1", "db v2"] {
+        world.up(version).unwrap();
+        world.finish_update();
+    }
+    container_of_docker_compose(&mut world, "shop-web-1", true);
+    let back = Command::RollBack {
+        stack: "shop".into(),
+        services: Vec::new(),
+        to: None,
+        by: String::new(),
+    };
+    world.command(back).unwrap();
+    world.finish_update();
+    assert_eq!(world.assignment.tasks.len(), 2, "{}", world.tasks());
+}
+
+#[test]
 fn up_takes_over_a_docker_compose_project() {
     let mut world = World::new();
     let network = wharfie_model::network::NetworkSpec {
