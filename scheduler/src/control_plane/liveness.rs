@@ -18,6 +18,7 @@ use std::time::Duration;
 use wharfie_model::cluster::ClusterSettings;
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
+use wharfie_model::node_health::AfterRestore;
 
 use crate::raft::TICK;
 use crate::state::{State, Table};
@@ -30,6 +31,9 @@ const MAX_DISRUPTION: Duration = Duration::from_secs(30);
 /// The same limit if no node can reach this one, in which case this node is most likely the one cut
 /// off.
 const MAX_ISOLATION: Duration = Duration::from_secs(5 * 60);
+/// How long a worker gets to connect to a restored manager. It first has to learn the new address,
+/// which can take longer than the usual timeout.
+const RECONNECTION_AFTER_RESTORE: Duration = Duration::from_secs(30);
 
 /// The heartbeats of all nodes, and the current tick.
 #[derive(Debug, Default)]
@@ -165,9 +169,12 @@ impl Liveness {
         own: &NodeId,
     ) -> Option<NodeStatusChange> {
         let silence = self.since(heartbeat.at);
-        let timeout = node
+        let mut timeout = node
             .down_after_millis
             .map_or(default_timeout, Duration::from_millis);
+        if node.health.after_restore == Some(AfterRestore::Awaited) {
+            timeout = timeout.max(RECONNECTION_AFTER_RESTORE);
+        }
         let has_heartbeat = heartbeat.session.is_some();
         let is_spared = self.since_disruption() < timeout
             && node.availability != Availability::Drain

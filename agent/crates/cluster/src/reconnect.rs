@@ -14,7 +14,8 @@ use hyper::{Request, Response};
 use scheduler::state::State;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use wharfie_model::id::NodeId;
-use wharfie_model::node::NodeState;
+use wharfie_model::node::{Node, NodeState};
+use wharfie_model::node_health::AfterRestore;
 use wharfie_sys::body::Body;
 
 use super::Membership;
@@ -55,11 +56,16 @@ pub async fn contact_down_nodes(membership: Arc<Membership>, manager: ManagerHan
     }
 }
 
+/// Includes the workers that a restore is waiting for: once they are marked as down, their
+/// containers are replaced.
 fn down_nodes(state: &State, own: &NodeId) -> Vec<PeerAddress> {
+    let is_missing = |node: &Node| {
+        node.state() != NodeState::Ready || node.health.after_restore == Some(AfterRestore::Awaited)
+    };
     state
         .nodes
         .values()
-        .filter(|node| node.state() != NodeState::Ready && node.id != *own)
+        .filter(|node| is_missing(node) && node.id != *own)
         .filter_map(|node| Some(PeerAddress::member(node.id.clone(), node.address?)))
         .collect()
 }

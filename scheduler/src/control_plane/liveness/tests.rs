@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use wharfie_model::node::{Availability, NodeDescription, Role};
+use wharfie_model::node_health::NodeHealth;
 use wharfie_model::time::Timestamp;
 
 use super::*;
@@ -34,7 +35,10 @@ fn state(nodes: &str) -> State {
             conflict: None,
             down_after_millis: word.starts_with("slow").then_some(20_000),
             unreachable_peers: Default::default(),
-            health: Default::default(),
+            health: NodeHealth {
+                after_restore: word.starts_with("awaited").then_some(AfterRestore::Awaited),
+                ..NodeHealth::default()
+            },
         }))
     });
     let batch = Batch {
@@ -83,6 +87,17 @@ fn a_silent_node_becomes_suspect_and_then_down() {
     check("a b c", "b c|c|c", "b?");
     check("a b c", "b c|c|c|c|c", "b down no heartbeat for 5 s, b?");
     check("a b slow1", "b|b|b|b|b|b", "slow1?");
+}
+
+#[test]
+fn a_worker_gets_longer_to_find_a_restored_manager() {
+    let silence = |seconds| vec!["."; seconds].join("|");
+    check("a awaited", &silence(29), "awaited?");
+    check(
+        "a awaited",
+        &silence(30),
+        "awaited down no heartbeat for 30 s, awaited?",
+    );
 }
 
 #[test]
