@@ -113,6 +113,7 @@ pub fn restore(
     }
     let mut draft = Draft::new(&state, &mut ids, now);
     await_workers(&mut draft, node);
+    hold_dependents(&mut draft, node);
     let (_, mut state) = draft.into_parts();
     let Some(cluster) = &mut state.cluster else {
         return Ok(state);
@@ -188,6 +189,38 @@ fn await_workers(draft: &mut Draft<'_>, own: &NodeId) {
     }
     for task in (state.node_tasks(own)).filter(|task| awaited::holds(&state, task)) {
         loss::unassign(draft, &task.container, RESTORED);
+    }
+}
+
+/// Keeps the new host from starting containers before their dependencies that are held back.
+fn hold_dependents(draft: &mut Draft<'_>, own: &NodeId) {
+    let should_run =
+        |task: &Task| task.desired == DesiredState::Running && !task.status.state.is_terminal();
+    let is_held = |task: &Task| should_run(task) && task.status.state < TaskState::Assigned;
+    // Each round follows the chains of dependencies by one link.
+    let mut seen: BTreeSet<ContainerId> = BTreeSet::new();
+    loop {
+        let state = draft.state().clone();
+        let has_held_dependency = |task: &Task| {
+            let stack = state.service_of(task).and_then(|it| it.stack.as_deref());
+            stack
+                .zip(spec_of(&state, task))
+                .is_some_and(|(stack, spec)| {
+                    (spec.depends_on.keys())
+                        .filter_map(|name| state.service_named(stack, name))
+                        .any(|other| state.service_tasks(&other.id).any(|task| is_held(task)))
+                })
+        };
+        let known = seen.len();
+        for task in state.node_tasks(own) {
+            if should_run(task) && has_held_dependency(task) && seen.insert(task.container.clone())
+            {
+                loss::unassign(draft, &task.container, RESTORED);
+            }
+        }
+        if seen.len() == known {
+            return;
+        }
     }
 }
 

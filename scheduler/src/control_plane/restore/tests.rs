@@ -96,6 +96,24 @@ fn workers_keep_their_volumes_and_containers() {
 }
 
 #[test]
+fn the_dependents_of_a_container_that_waits_for_a_worker_wait_too() {
+    let mut world = World::new();
+    let stack = "db v1 volume data\napi v1 needs db:started\nweb v1 needs api:started\nother v1";
+    world.up(stack).unwrap();
+    world.settle();
+    let mut state = world.plane.state().clone();
+    let mut row = (*state.nodes[&node()]).clone();
+    row.id = NodeId::new("n2");
+    row.role = Role::Worker;
+    state.nodes.insert(row.id.clone(), Arc::new(row));
+    let volumes = ["shop_data".to_owned()].into();
+    let state = restore(state, &node(), new_host(), &volumes, world.now).unwrap();
+    let placed = state.tasks.values().filter(|task| task.node.is_some());
+    let names: Vec<&str> = placed.map(|task| task.name.as_str()).collect();
+    assert_eq!(names, ["shop-other-1"]);
+}
+
+#[test]
 fn a_restored_volume_waits_for_a_worker_until_it_is_removed() {
     let mut world = World::new();
     world.up("db v1 volume data").unwrap();
