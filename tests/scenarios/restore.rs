@@ -100,6 +100,37 @@ fn containers_get_the_anonymous_volumes_that_were_created_after_the_backup() {
 }
 
 #[test]
+fn the_containers_of_a_healthy_worker_keep_running() {
+    let mut cluster = cluster_with_spare_host();
+    // Two silent workers would count as a disruption, which hides that one is marked as down.
+    cluster.power_off(2);
+    let first = cluster.host(0);
+    first.wharfie("node rm --force node2").succeeds();
+    let file = format!("services:\n  web: {{image: busybox:1.35, {SLEEP}}}\n");
+    first.compose("app", &file, "up -d").succeeds();
+    let pid = first.inspect("app-web-1")["State"]["Pid"].clone();
+    assert!(pid.as_u64().is_some_and(|pid| pid > 0), "{pid}");
+    let backup = first.path("cluster.backup").display().to_string();
+    first
+        .wharfie(&format!("cluster backup {backup}"))
+        .succeeds();
+    cluster.power_off(0);
+
+    let (restored, address) = (cluster.host(3), cluster.address(3));
+    restored
+        .wharfie(&format!(
+            "cluster restore --advertise-addr {address} {backup}"
+        ))
+        .succeeds();
+    cluster.within(secs(60), "the worker has reported its data", || {
+        let up = restored.compose("app", &file, "up -d --no-recreate");
+        (up.code == 0).then_some(()).ok_or(up.stderr)
+    });
+    assert_eq!(restored.inspect("app-web-1")["State"]["Pid"], pid);
+    restored.wharfie("-p app down -t 0").succeeds();
+}
+
+#[test]
 fn a_container_waits_for_the_late_worker_with_its_anonymous_volume() {
     let mut cluster = restored_without_the_worker_with_the_data();
     cluster.power_on(2);
