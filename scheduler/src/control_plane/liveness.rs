@@ -10,7 +10,8 @@
 //! makes nodes look unresponsive. A new leader gives every node a full timeout. If half of the
 //! nodes, and at least two, are unresponsive at the same time, the fault may be on the leader's
 //! side. During such a disruption the nodes are only marked as unknown and keep their containers,
-//! until the disruption has lasted too long or a user drains them.
+//! until the disruption has lasted too long or a user drains them. After `cluster restore`, the
+//! workers get 30 seconds to connect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! them, as after a disk loss. Other managers are considered lost. Surviving workers follow the new
 //! epoch and keep their volumes ([`worker_with`]). Any data of the lost node that the new host
 //! lacks is marked as lost, and its containers wait for it. Other containers with data wait for the
-//! workers' reports: see [`awaited`].
+//! workers' reports: see [`awaited`]. The dependents of a waiting container wait as well.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

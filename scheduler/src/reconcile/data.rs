@@ -7,7 +7,7 @@
 //! | bind mount that the stack writes to | the node in its record: see [`host_paths`] | a user adopts it on another node |
 //! | bind mount of `docker run` | the container's node: see [`standalone`] | the container is removed |
 //! | anonymous volumes | the node of the container and of each successor | the slot has no container |
-//! | `volumes_from` | the other container's node, or that of the borrowed volumes if it is gone | |
+//! | `volumes_from` | the other container's node, or the borrowed volumes' node if that container is gone | |
 //!
 //! When a node is permanently gone, its data is *lost* ([`loss`]). Containers never start on an
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.

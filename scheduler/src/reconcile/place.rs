@@ -286,7 +286,7 @@ impl Placer {
         }
     }
 
-    /// Places a container on this node, for example that of a container whose namespace it shares.
+    /// Places a container on this node, for example next to a container whose namespace it shares.
     fn place_with(
         &mut self,
         state: &State,

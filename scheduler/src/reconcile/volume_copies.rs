@@ -10,7 +10,7 @@
 //! old copy until its containers are placed on the new node. All other copies are obsolete, and
 //! their nodes delete them.
 //!
-//! A move also stops and moves the containers that must share a node with those of the volume.
+//! A move also stops and moves the containers that must share a node with the volume's containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -322,7 +322,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, volume: &Volume) {
     }
 }
 
-/// Moves a container that must share a node with those of a moved volume.
+/// Moves a container that must share a node with a moved volume's containers.
 fn move_follower(draft: &mut Draft<'_>, container: &ContainerId, to: &NodeId) {
     let state = draft.state();
     let Some(task) = state.container(container).cloned() else {

@@ -75,7 +75,7 @@ fn is_zero(count: &u8) -> bool {
 
 impl Task {
     /// Returns the host ports that the slot's next run should keep. A task that never started passes
-    /// on those of the run before it.
+    /// on the ports of the run before it.
     pub fn ports_to_keep(&self) -> BTreeMap<String, u16> {
         if self.status.ports.is_empty() {
             self.former_ports.clone()
