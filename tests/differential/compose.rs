@@ -56,19 +56,36 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
     node.start_agent();
     let theirs = Side::new(&dockerd.host, &compose, dockerd.socket());
     let ours = Side::new(&node, binary(), node.socket());
-    let find_faults = |case: &[Step]| {
+    let play = |case: &[Step]| {
         let (expected, found) = thread::scope(|scope| {
             let expected = scope.spawn(|| theirs.play(case));
             let found = ours.play(case);
             (expected.join().unwrap(), found)
         });
-        judge::faults(case, &expected, &found)
+        (judge::faults(case, &expected, &found), found)
     };
+    let find_faults = |case: &[Step]| play(case).0;
+    let mut forgiven = 0;
     soak::run(name, slice, |seed| {
         let case = generate(&mut Random::new(seed));
-        let played = catch_unwind(AssertUnwindSafe(|| find_faults(&case)));
+        let played = catch_unwind(AssertUnwindSafe(|| play(&case)));
         let panicked = |_| format!("{}The test panicked.", case::recipe(&case));
-        let mut faults = played.map_err(panicked)?.into_iter();
+        let (faults, found) = played.map_err(panicked)?;
+        // Only Docker gets a second run. If that run panics, the faults stand.
+        let ask_again = || judge::is_oracle_unstable(&case, &faults, &theirs.play(&case), &found);
+        if !faults.is_empty() && catch_unwind(AssertUnwindSafe(ask_again)).unwrap_or(false) {
+            forgiven += 1;
+            soak::report(&format!(
+                "{name}: seed {seed} is forgiven ({forgiven} so far): Docker agreed with wharfie \
+                 in a second run. Its first run differed:"
+            ));
+            for fault in &faults {
+                let command = case::recipe(&case[fault.step..=fault.step]);
+                soak::report(&format!("{command}{fault}"));
+            }
+            return Ok(());
+        }
+        let mut faults = faults.into_iter();
         let Some(first) = faults.next() else {
             return Ok(());
         };
@@ -79,6 +96,9 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
         }
         Err(report)
     });
+    soak::report(&format!(
+        "{name}: {forgiven} forgiven because Docker was unstable"
+    ));
     node.leaves_nothing();
 }
 

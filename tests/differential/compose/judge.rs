@@ -19,12 +19,38 @@ pub(super) struct Fault {
 /// Returns the unintended differences, each at the first command after which it shows. It goes on
 /// after a fault, so that one that every container has does not hide the others.
 pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec<Fault> {
+    compare(case, theirs, ours).0
+}
+
+/// Returns whether the `faults` of a first run were Docker's own: run `again`, Docker has changed
+/// every fact in question, and now agrees with what wharfie did in the first run.
+pub(super) fn is_oracle_unstable(
+    case: &[Step],
+    faults: &[Fault],
+    again: &[Outcome],
+    ours: &[Outcome],
+) -> bool {
+    let (remaining, compared) = compare(case, again, ours);
+    let is_withdrawn = |fault: &Fault| {
+        let earlier = case[..fault.step].iter();
+        let command = earlier.filter(|it| matches!(it, Step::Run(_))).count();
+        let has_changed =
+            |it: &Difference| again[command].facts.0.get(&it.name) != it.theirs.as_ref();
+        // An intended difference may have ended the comparison before this command.
+        command < compared && fault.differences.iter().all(has_changed)
+    };
+    remaining.is_empty() && faults.iter().all(is_withdrawn)
+}
+
+/// Returns the [`faults`], and the number of commands that could be compared.
+fn compare(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> (Vec<Fault>, usize) {
     let commands = (case.iter().enumerate()).filter_map(|(position, step)| match step {
         Step::Run(invocation) => Some((position, invocation)),
         Step::Edit { .. } | Step::Tag(_) => None,
     });
     let (mut history, mut faults, mut reported) = (Vec::new(), Vec::new(), BTreeSet::new());
     let (mut earlier, mut our_earlier) = (None, None);
+    let mut compared = 0;
     for ((step, invocation), (theirs, ours)) in commands.zip(theirs.iter().zip(ours)) {
         history.push((Files::after(&case[..step]), invocation));
         let scene = Scene {
@@ -40,6 +66,7 @@ pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec
         if !differences.is_empty() && scene.has_diverged(&differences) {
             break;
         }
+        compared += 1;
         let mut differences = without_consequences(differences);
         let is_last = differences.iter().any(changes_later_commands);
         differences.retain(|it| reported.insert(it.name.clone()));
@@ -55,7 +82,7 @@ pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec
             break;
         }
     }
-    faults
+    (faults, compared)
 }
 
 fn changes_later_commands(difference: &Difference) -> bool {
@@ -100,5 +127,63 @@ impl std::fmt::Display for Fault {
             f,
             "--- Docker Compose said\n{theirs}--- wharfie said\n{ours}"
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::super::case::Invocation;
+    use super::*;
+    use crate::probe::Facts;
+    use crate::support::Ran;
+
+    /// Returns the outcome of a command after which these objects exist, separated by commas.
+    fn outcome(objects: &str) -> Outcome {
+        let mut facts = Facts::default();
+        for name in objects.split_terminator(',') {
+            facts.set(name, "exists");
+        }
+        Outcome {
+            ran: Ran {
+                command: String::new(),
+                code: 0,
+                stdout: String::new(),
+                stderr: String::new(),
+            },
+            facts,
+            definitions: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn forgives_only_what_docker_itself_withdraws() {
+        let run = |word: &str| {
+            Step::Run(Invocation {
+                words: vec![word.to_owned()],
+                ..Invocation::default()
+            })
+        };
+        let case = [Step::Tag(1), run("down"), run("create")];
+        let ours = ["", "volume a"].map(outcome);
+        let found = faults(&case, &["", "volume b"].map(outcome), &ours);
+        assert_eq!(found.len(), 1);
+        for (again, expected, why) in [
+            (["", "volume a"], true, "Docker now agrees"),
+            (["", "volume b"], false, "Docker is stable"),
+            (["", "volume c"], false, "Docker has a third result"),
+            (["", "volume a,volume b"], false, "a difference remains"),
+            (["volume c", "volume a"], false, "another command differs"),
+            (
+                ["network n", "volume c"],
+                false,
+                "the comparison ends early",
+            ),
+        ] {
+            let is_forgiven = is_oracle_unstable(&case, &found, &again.map(outcome), &ours);
+            assert_eq!(is_forgiven, expected, "{why}");
+        }
     }
 }
