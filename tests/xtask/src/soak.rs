@@ -100,7 +100,9 @@ impl Soak {
             "a seed does not reproduce a fuzzer's finding; use the command that the fuzzer printed"
         );
         if suites.iter().any(|suite| suite.needs_docker_compose()) {
-            check_docker_compose()?;
+            let named = std::env::var_os("DOCKER_COMPOSE").map(PathBuf::from);
+            let is_installed = Path::new("target/conda/bin/docker-compose").exists();
+            check_docker_compose(named.as_deref(), is_installed, prints_version)?;
         }
         let seed = self.seed.map_or_else(seed_from_clock, Ok)?;
         run(Command::new("tests/install.sh").arg("soak"))?;
@@ -137,19 +139,22 @@ impl Soak {
 }
 
 /// Fails unless Docker Compose is where `tests/support/docker.rs` looks for it, or
-/// `tests/install.sh` can install it.
-fn check_docker_compose() -> anyhow::Result<()> {
-    if let Some(program) = std::env::var_os("DOCKER_COMPOSE").map(PathBuf::from) {
+/// `tests/install.sh` can install it. `named` is the value of `DOCKER_COMPOSE`.
+fn check_docker_compose(
+    named: Option<&Path>,
+    is_installed: bool,
+    can_run: impl Fn(&Path) -> bool,
+) -> anyhow::Result<()> {
+    if let Some(program) = named {
         ensure!(
-            prints_version(&program),
+            can_run(program),
             "cannot run `{}`, which DOCKER_COMPOSE names. Correct or unset the variable.",
             program.display()
         );
         return Ok(());
     }
     ensure!(
-        Path::new("target/conda/bin/docker-compose").exists()
-            || prints_version(Path::new("micromamba")),
+        is_installed || can_run(Path::new("micromamba")),
         "the suites `compose` and `compose-files` need Docker Compose, which is not installed. \
          Install micromamba, set DOCKER_COMPOSE, or select other suites with --only."
     );
@@ -220,4 +225,23 @@ fn run_test(
         bounded.env_remove(name);
     }
     run(&mut bounded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn docker_compose_must_be_named_installed_or_installable() {
+        let passes = |named: Option<&str>, is_installed: bool, working: &str| {
+            let can_run = |program: &Path| program == Path::new(working);
+            check_docker_compose(named.map(Path::new), is_installed, can_run).is_ok()
+        };
+        assert!(passes(Some("mine"), false, "mine"));
+        assert!(passes(None, true, "nothing"));
+        assert!(passes(None, false, "micromamba"));
+        assert!(!passes(None, false, "nothing"));
+        // The suites use the named program, so nothing else makes up for it.
+        assert!(!passes(Some("mine"), true, "micromamba"));
+    }
 }
