@@ -9,6 +9,7 @@
 
 mod data_warnings;
 pub mod difference;
+mod failures;
 mod followers;
 mod outlook;
 mod rollback_warnings;
@@ -32,6 +33,7 @@ use self::difference::{Difference, differences};
 use crate::assignment::spec_of;
 use crate::control_plane::command::{Command, DeployOptions, Orphans, Reply};
 use crate::control_plane::{CommandError, execute, find_node, stop_first};
+use crate::reconcile::place::unschedulable::is_refusal;
 use crate::reconcile::{data, rollout, slot};
 use crate::state::draft::{Draft, IdGenerator};
 use crate::state::{Change, State};
@@ -85,6 +87,9 @@ pub struct ServicePlan {
     /// Why the service's containers are restarted even though its definition is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
+    /// How the update fails, if it cannot replace all containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// Containers that are new or have no node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<Placement>,
@@ -227,6 +232,7 @@ pub fn deployment(
         });
     }
     followers::add_restarts(&mut plan, state, &deployed, draft.state());
+    failures::add(&mut plan, state, &deployed, draft.state());
     Ok(plan)
 }
 
@@ -293,6 +299,7 @@ pub fn command(
         }
     }
     followers::add_restarts(&mut plan, state, &commanded, draft.state());
+    failures::add(&mut plan, state, &commanded, draft.state());
     Ok(plan)
 }
 
@@ -580,6 +587,7 @@ fn created(after: &State, service: &Service) -> ServicePlan {
         warnings: Vec::new(),
         replacement: None,
         restart: None,
+        failure: None,
         placements: containers
             .values()
             .map(|task| placement(after, task))
@@ -664,6 +672,7 @@ fn compare_service(
         differences,
         replacement: None,
         restart: None,
+        failure: None,
         placements: changed,
         warnings: Vec::new(),
     }
@@ -744,15 +753,22 @@ fn running<'a>(state: &'a State, service: &Service) -> BTreeMap<&'a ContainerId,
         .collect()
 }
 
+/// Returns whether placement has rejected a container, for a reason that time does not resolve.
+fn is_refused(task: &Task) -> bool {
+    task.status.state < TaskState::Assigned && is_refusal(&task.status.reason)
+}
+
 fn placement(state: &State, task: &Task) -> Placement {
     let name = |node: &NodeId| {
         let row = state.nodes.get(node);
         row.map_or_else(|| node.to_string(), |row| row.name().to_owned())
     };
+    // A container can be tied to a node that rejects it.
+    let node = task.node.as_ref().filter(|_| !is_refused(task));
     Placement {
         container: task.name.clone(),
-        node: task.node.as_ref().map(name),
-        reason: match task.node {
+        node: node.map(name),
+        reason: match node {
             Some(_) => String::new(),
             None => task.status.reason.clone(),
         },

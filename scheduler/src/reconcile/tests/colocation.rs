@@ -5,7 +5,9 @@ use wharfie_model::task::{Task, TaskStatus};
 
 use super::fleet::Fleet;
 use crate::control_plane::CommandError;
-use crate::control_plane::command::{Command, CopyStep};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions};
+use crate::control_plane::tests::world::stack;
+use crate::plan;
 use crate::reconcile::slot;
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
@@ -116,4 +118,44 @@ fn a_container_with_anonymous_volumes_keeps_running_if_its_successor_cannot_join
         let reason = "its node cannot run it: not running container shop-vpn-1";
         assert!(shown.contains(reason), "{shown}");
     }
+}
+
+#[test]
+fn a_plan_says_that_an_update_fails_if_its_container_cannot_join() {
+    for words in ["", "volume data", "on node.hostname==n1"] {
+        for tie in ["inside", "borrows"] {
+            let mut fleet = on_first_node(&format!("app v1 {words}"));
+            if words.is_empty() {
+                reports_anonymous_volumes(&mut fleet, "shop-app-1");
+            }
+            let next = format!("vpn v1 on node.hostname==n2\napp v2 {tie} vpn {words}");
+            let (new, options) = (stack("shop", &next), DeployOptions::default());
+            let plan = plan::deployment(&fleet.state, new, options, fleet.now).unwrap();
+            let app = &plan.services[0];
+            let failure =
+                "shop-app-1 keeps its current version, because no node can run its replacement";
+            assert_eq!(app.failure.as_deref(), Some(failure), "{next}");
+            assert_eq!(app.containers_replaced, 0, "{next}");
+            assert_eq!(app.replacement, None, "{next}");
+            assert_eq!(app.placements[0].node, None, "{next}");
+            assert_eq!(plan.services[1].failure, None, "{next}");
+
+            fleet.up(&next);
+            assert_eq!(fleet.serving("app"), "1:v1", "{next}");
+            assert!(fleet.shown().contains(&app.placements[0].reason), "{next}");
+        }
+    }
+}
+
+#[test]
+fn a_plan_says_that_an_update_without_a_node_is_rolled_back() {
+    let fleet = on_first_node("app v1 volume data");
+    let next = "vpn v1 on node.hostname==n2\napp v2 inside vpn volume data or-else rollback";
+    let (new, options) = (stack("shop", next), DeployOptions::default());
+    let plan = plan::deployment(&fleet.state, new, options, fleet.now).unwrap();
+    let app = &plan.services[0];
+    let failure = app.failure.as_deref().unwrap();
+    assert!(failure.starts_with("it is rolled back"), "{failure}");
+    assert!(failure.contains("its node cannot run it"), "{failure}");
+    assert!(app.differences.iter().any(|it| it.attribute == "image"));
 }

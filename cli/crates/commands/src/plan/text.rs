@@ -51,6 +51,16 @@ pub(super) fn render(plan: &Plan) -> String {
 }
 
 fn describe(service: &ServicePlan) -> (char, String) {
+    if let Some(failure) = &service.failure {
+        let mut text = format!("the update fails: {failure}");
+        let replaced = service.containers_replaced;
+        if replaced > 0 {
+            let how = service.replacement.as_ref();
+            let how = how.map(|how| manner(how, replaced)).unwrap_or_default();
+            let _ = write!(text, "; it still replaces {}{how}", containers(replaced));
+        }
+        return ('!', text);
+    }
     let (sign, change) = describe_change(service);
     if service.containers_started == 0 {
         return (sign, change);
@@ -276,9 +286,10 @@ fn summary(plan: &Plan) -> String {
         .filter(|service| service.restart.is_some());
     let restarts = restarts.count();
     let count = |action: Action| {
-        let services = plan.services.iter();
+        let services = plan.services.iter().filter(|it| it.failure.is_none());
         services.filter(|service| service.action == action).count()
     };
+    let failures = plan.services.iter().filter(|it| it.failure.is_some());
     let kept = || plan.services.iter().filter(|service| is_kept(service));
     let starts = kept()
         .filter(|service| service.containers_started > 0)
@@ -291,6 +302,7 @@ fn summary(plan: &Plan) -> String {
         (starts, "to start"),
         (restarts, "to restart"),
         (count(Action::Remove), "to remove"),
+        (failures.count(), "that cannot be updated"),
         (unchanged, "unchanged"),
     ];
     let parts = parts.iter().filter(|(count, _)| *count > 0);
@@ -344,6 +356,21 @@ mod tests {
         Services: 2 to create, 2 to replace, 1 unchanged.
         ");
         assert_eq!(render(&Plan::default()), "Nothing to do.\n");
+    }
+
+    #[test]
+    fn shows_that_an_update_fails() {
+        let plan: Plan = serde_json::from_value(serde_json::json!({
+            "services": [
+                {"name": "app", "action": "replace", "containers_before": 1, "containers_after": 1,
+                 "failure": "it has no node"},
+            ],
+        }))
+        .unwrap();
+        assert_eq!(
+            render(&plan),
+            "! app  the update fails: it has no node\nServices: 1 that cannot be updated.\n"
+        );
     }
 
     #[test]
