@@ -7,7 +7,7 @@ use wharfie_model::task::HealthStatus;
 use super::*;
 use crate::control_plane::command::{Dependents, Start};
 use crate::control_plane::history;
-use crate::control_plane::tests::world::{Fate, World, stack};
+use crate::control_plane::tests::world::{Fate, World, rollback_of, stack};
 
 fn plan(world: &World, text: &str) -> Plan {
     let state = world.plane.state();
@@ -362,12 +362,7 @@ fn a_rollback_that_replaces_a_network_announces_the_restarts() {
         world.command(Command::Deploy { stack, options }).unwrap();
         world.finish_update();
     }
-    let back = Command::RollBack {
-        stack: "shop".to_owned(),
-        services: Vec::new(),
-        to: Some(1),
-        by: String::new(),
-    };
+    let back = rollback_of(&[], Some(1));
     let preview = plan_of(&world, |_, _| back.clone());
     let restart = preview.services[0].restart.as_deref();
     assert_eq!(restart, Some("its network is replaced"));

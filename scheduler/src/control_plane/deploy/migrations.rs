@@ -131,7 +131,7 @@ fn mounts_host_files(service: &Service) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::control_plane::command::{Command, DeployOptions};
-    use crate::control_plane::tests::world::{Fate, World, stack};
+    use crate::control_plane::tests::world::{Fate, World, rollback_of, stack};
 
     const FILE: &str = "db d1 volume data
         migrate m1 needs db:started
@@ -147,15 +147,6 @@ mod tests {
         Command::Deploy {
             stack: stack("shop", file),
             options: DeployOptions::default(),
-        }
-    }
-
-    fn rollback(services: &[&str]) -> Command {
-        Command::RollBack {
-            stack: "shop".into(),
-            services: services.iter().map(|name| (*name).to_owned()).collect(),
-            to: None,
-            by: String::new(),
         }
     }
 
@@ -218,7 +209,8 @@ mod tests {
     #[test]
     fn a_rollback_runs_a_migration_again_for_a_database_that_may_be_empty() {
         let renamed = FILE.replace("volume data", "volume other");
-        let after = |file: &str, services| started_by(FILE, Some(up(file)), rollback(services));
+        let after =
+            |file: &str, services| started_by(FILE, Some(up(file)), rollback_of(services, None));
         assert_eq!(after(&renamed, &[]), "db migrate seed");
         // `seed` has been waiting for a migration of the new database.
         assert_eq!(
@@ -233,7 +225,10 @@ mod tests {
     fn a_rollback_does_not_run_a_migration_for_its_files() {
         let file = FILE.replace("m1", "m1 reads /sql");
         let update = up(&file.replace("w1", "w2"));
-        assert_eq!(started_by(&file, Some(update), rollback(&[])), "web");
+        assert_eq!(
+            started_by(&file, Some(update), rollback_of(&[], None)),
+            "web"
+        );
     }
 
     /// Matches Docker Compose 5.5.1.

@@ -6,7 +6,7 @@ use wharfie_model::container::{ContainerSpec, FileGrant};
 use wharfie_model::content::ContentSpec;
 use wharfie_model::stack::Stack;
 
-use super::world::{World, stack};
+use super::world::{World, rollback_of, stack};
 use crate::control_plane::command::{Command, DeployOptions};
 
 /// Builds `web` and `db` with the config `shop_c`. Their digests follow the content, as they do for
@@ -63,20 +63,14 @@ fn each_version_of_a_service_keeps_its_contents() {
         [content(&world, "web"), content(&world, "db")],
         ["two", "one"]
     );
-    let back = |services: &[&str], to: Option<u64>| Command::RollBack {
-        stack: "shop".into(),
-        services: services.iter().map(|&name| name.to_owned()).collect(),
-        to,
-        by: String::new(),
-    };
     let before = world.container("shop-db-1");
-    world.command(back(&["web"], None)).unwrap();
+    world.command(rollback_of(&["web"], None)).unwrap();
     world.finish_update();
     assert_eq!(
         [content(&world, "web"), content(&world, "db")],
         ["one", "one"]
     );
-    world.command(back(&[], Some(2))).unwrap();
+    world.command(rollback_of(&[], Some(2))).unwrap();
     world.finish_update();
     assert_eq!(
         [content(&world, "web"), content(&world, "db")],

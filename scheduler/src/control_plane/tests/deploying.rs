@@ -6,7 +6,7 @@ use wharfie_model::image::ImagePin;
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{HealthStatus, Task, TaskState};
 
-use super::world::stack;
+use super::world::{rollback_of, stack};
 use super::*;
 use crate::reconcile::slot;
 
@@ -855,12 +855,7 @@ fn a_stop_keeps_the_previous_version_while_its_update_waits_for_a_dependency() {
     };
     world.command(stop).unwrap();
     world.settle();
-    let back = Command::RollBack {
-        stack: stack.clone(),
-        services: vec!["db".into()],
-        to: None,
-        by: String::new(),
-    };
+    let back = rollback_of(&["db"], None);
     world.command(back).unwrap();
     world.finish_update();
     world
@@ -1039,12 +1034,7 @@ fn a_version_that_serves_is_a_rollback_target_before_its_monitoring_ends() {
     world.up("web v3").unwrap();
     world.settle();
     world.fate("web", Fate::Run);
-    let back = Command::RollBack {
-        stack: "shop".into(),
-        services: Vec::new(),
-        to: None,
-        by: String::new(),
-    };
+    let back = rollback_of(&[], None);
     world.command(back).unwrap();
     world.settle();
     assert_eq!(running(&world, "v2"), 1, "{}", world.tasks());
@@ -1268,12 +1258,7 @@ fn a_rollback_leaves_the_containers_of_docker_compose_alone() {
         world.finish_update();
     }
     container_of_docker_compose(&mut world, "shop-web-1", true);
-    let back = Command::RollBack {
-        stack: "shop".into(),
-        services: Vec::new(),
-        to: None,
-        by: String::new(),
-    };
+    let back = rollback_of(&[], None);
     world.command(back).unwrap();
     world.finish_update();
     assert_eq!(world.assignment.tasks.len(), 2, "{}", world.tasks());
@@ -1307,12 +1292,7 @@ fn up_takes_over_a_docker_compose_project() {
     assert!(!volumes.contains_key(&"1".repeat(64)), "it has no name");
     assert!(volumes.contains_key(&"2".repeat(64)), "no data is deleted");
     // A rollback restores the definition, as a service definition.
-    let back = Command::RollBack {
-        stack: "shop".into(),
-        services: vec!["web".to_owned()],
-        to: None,
-        by: String::new(),
-    };
+    let back = rollback_of(&["web"], None);
     world.command(back).unwrap();
     world.finish_update();
     assert_eq!(world.tasks(), "web.1 running");

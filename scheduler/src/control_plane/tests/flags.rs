@@ -4,7 +4,7 @@ use wharfie_model::container::NetworkMode;
 use wharfie_model::service::{AnonymousVolumes, Service};
 use wharfie_model::task::StopRequest;
 
-use super::world::stack;
+use super::world::{rollback_of, stack};
 use super::*;
 
 const DB: &str = "db v1 volume data";
@@ -74,12 +74,7 @@ fn a_rollback_of_one_service_keeps_its_dependencies() {
     let mut world = deployed();
     world.up(&file("v2")).unwrap();
     world.finish_update();
-    let command = Command::RollBack {
-        stack: "shop".into(),
-        services: vec!["web".into()],
-        to: Some(1),
-        by: String::new(),
-    };
+    let command = rollback_of(&["web"], Some(1));
     world.command(command).unwrap();
     assert!(web(&world).spec.depends_on.contains_key("db"));
 }
@@ -94,12 +89,7 @@ fn a_rollback_neither_renews_anonymous_volumes_nor_uses_the_timeout_of_the_updat
     };
     world.up_with(&file("v2"), options).unwrap();
     world.finish_update();
-    let command = Command::RollBack {
-        stack: "shop".into(),
-        services: vec!["web".into()],
-        to: None,
-        by: String::new(),
-    };
+    let command = rollback_of(&["web"], None);
     world.command(command).unwrap();
     assert_eq!(web(&world).anonymous_volumes, AnonymousVolumes::TakeOver);
     assert_eq!(web(&world).stop, StopRequest::default());

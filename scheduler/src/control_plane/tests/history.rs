@@ -4,7 +4,7 @@ use wharfie_model::deployment::{DeploymentCause, DeploymentOutcome};
 use wharfie_model::image::ImagePin;
 use wharfie_model::task::HealthStatus;
 
-use super::world::{Fate, World};
+use super::world::{Fate, World, rollback_of};
 use crate::control_plane::command::{
     Command, DeployOptions, Orphans, RunningContainers, Start, Volumes,
 };
@@ -12,12 +12,7 @@ use crate::control_plane::history::{deployments, has_rejected, outcome};
 use crate::control_plane::{CommandError, Reply};
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
-    let command = Command::RollBack {
-        stack: "shop".into(),
-        services: services.iter().map(|name| (*name).to_owned()).collect(),
-        to,
-        by: "ann@n1".into(),
-    };
+    let command = rollback_of(services, to);
     let reply = world.command(command)?;
     world.finish_update();
     Ok(reply)
@@ -441,12 +436,7 @@ fn a_rollback_replaces_stopped_and_finished_containers_without_starting_them() {
     let mut world = deployed(&[file, &file.replace('1', "2")]);
     run(&mut world, stop(&["worker"]));
     run(&mut world, rm("reset"));
-    let command = Command::RollBack {
-        stack: "shop".into(),
-        services: Vec::new(),
-        to: None,
-        by: String::new(),
-    };
+    let command = rollback_of(&[], None);
     let warnings = crate::plan::warnings_about_data(world.plane.state(), "shop", command);
     let is_named = |warning: &String| warning.starts_with("seed: it is not running");
     assert!(warnings.iter().any(is_named), "{warnings:?}");

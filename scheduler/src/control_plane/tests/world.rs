@@ -400,6 +400,16 @@ fn health_of(status: HealthStatus) -> Health {
     }
 }
 
+/// Rolls back these services of the stack `shop`, or the whole stack if there are none.
+pub(crate) fn rollback_of(services: &[&str], to: Option<u64>) -> Command {
+    Command::RollBack {
+        stack: "shop".into(),
+        services: services.iter().map(|name| (*name).to_owned()).collect(),
+        to,
+        by: "ann@n1".into(),
+    }
+}
+
 /// One service per line: `web v1 x2 needs db:healthy port 80 restart always volume data`.
 pub(crate) fn stack(name: &str, shorthand: &str) -> Stack {
     let mut stack = Stack {

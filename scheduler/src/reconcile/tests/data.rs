@@ -20,7 +20,7 @@ use crate::control_plane::command::{
     Command, CopyStep, Dependents, DeployOptions, Force, Orphans, Start, Volumes,
 };
 use crate::control_plane::restore::{NewHost, restore};
-use crate::control_plane::tests::world::stack;
+use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
 use crate::reconcile::data::{host_paths, loss, one_off_node, unmet_constraints};
 use crate::reconcile::volume_copies::left_behind;
@@ -388,12 +388,7 @@ fn the_data_of_a_global_service_is_not_abandoned_silently() {
 fn the_plan_of_a_rollback_knows_about_anonymous_volumes() {
     let mut fleet = with_db("anonymous");
     up(&mut fleet, "db v2", "");
-    let command = Command::RollBack {
-        stack: "shop".into(),
-        services: vec!["db".into()],
-        to: None,
-        by: String::new(),
-    };
+    let command = rollback_of(&["db"], None);
     let plan = plan::command(&fleet.state, "shop", command, fleet.now).unwrap();
     assert!(plan.services[0].replacement.as_ref().unwrap().interrupts);
 }
@@ -430,12 +425,7 @@ fn deployments_and_rollbacks_warn_about_the_same_data_as_their_plans() {
             ..DeployOptions::default()
         },
     };
-    let back_to = |number: u64| Command::RollBack {
-        stack: "shop".into(),
-        services: Vec::new(),
-        to: Some(number),
-        by: String::new(),
-    };
+    let back_to = |number: u64| rollback_of(&[], Some(number));
     let check = |fleet: &Fleet, command: Command, expected: &str| {
         let warnings = data_warnings(fleet, command);
         assert!(warnings.contains(expected), "{warnings}");

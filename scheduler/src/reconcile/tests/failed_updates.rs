@@ -18,7 +18,7 @@ use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{
     Command, CopyStep, Dependents, DeployOptions, RunningContainers, Volumes,
 };
-use crate::control_plane::tests::world::stack;
+use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::slot;
 use crate::state::Change;
 use crate::status;
@@ -777,12 +777,7 @@ impl Case {
     }
 
     fn roll_back(&mut self, services: &[&str]) {
-        self.command(Command::RollBack {
-            stack: "shop".into(),
-            services: services.iter().map(ToString::to_string).collect(),
-            to: None,
-            by: String::new(),
-        });
+        self.command(rollback_of(services, None));
     }
 
     fn stop(&mut self) {

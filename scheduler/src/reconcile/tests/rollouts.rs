@@ -10,7 +10,7 @@ use wharfie_model::time::Timestamp;
 
 use super::fleet::{Fate, Fleet, Leader};
 use crate::control_plane::command::{Command, DeployOptions, Recreate};
-use crate::control_plane::tests::world::stack;
+use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::control_plane::{CommandError, history};
 use crate::state::Change;
 
@@ -313,12 +313,7 @@ fn a_version_that_has_failed_everywhere_is_not_a_rollback_target() {
     fleet.run(60);
     fleet.up(&format!("web v3 {web}"));
     fleet.run(60);
-    let rollback = Command::RollBack {
-        stack: "shop".into(),
-        services: Vec::new(),
-        to: None,
-        by: String::new(),
-    };
+    let rollback = rollback_of(&[], None);
     fleet.command(rollback).unwrap();
     fleet.settle();
     fleet.run(60);
@@ -632,12 +627,7 @@ fn scaling_does_not_resume_a_paused_update() {
 fn the_user_rolls_back_and_forward() {
     let mut fleet = updated("x2 one-by-one", &[], Leader::Stays);
     fleet.run(60);
-    let back = || Command::RollBack {
-        stack: "shop".to_owned(),
-        services: vec!["web".to_owned()],
-        to: None,
-        by: String::new(),
-    };
+    let back = || rollback_of(&["web"], None);
     fleet.command(back()).unwrap();
     fleet.settle();
     fleet.run(60);
@@ -656,12 +646,7 @@ fn the_user_rolls_back_and_forward() {
 fn refuses_to_roll_back_the_first_version() {
     let mut fleet = Fleet::new("n1");
     fleet.up("web v1");
-    let refused = fleet.command(Command::RollBack {
-        stack: "shop".to_owned(),
-        services: vec!["web".to_owned()],
-        to: None,
-        by: String::new(),
-    });
+    let refused = fleet.command(rollback_of(&["web"], None));
     let service = "web".to_owned();
     assert_eq!(refused, Err(CommandError::NothingToRollBackTo { service }));
 }
@@ -988,12 +973,7 @@ fn a_rollback_does_not_repeat_the_migration_before_the_failed_one() {
             "{outcome:?}"
         );
         let created = fleet.state.tasks_created;
-        let rollback = Command::RollBack {
-            stack: "shop".into(),
-            services: names.iter().map(|name| (*name).to_owned()).collect(),
-            to: None,
-            by: String::new(),
-        };
+        let rollback = rollback_of(names, None);
         fleet.command(rollback).unwrap();
         fleet.run(60);
         assert_eq!(fleet.state.tasks_created, created, "{names:?}");

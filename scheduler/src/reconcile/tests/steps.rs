@@ -8,7 +8,7 @@ use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{DesiredState, TaskState};
 
 use super::fleet::{Fate, Fleet, Leader};
-use crate::control_plane::command::Command;
+use crate::control_plane::tests::world::rollback_of;
 
 #[derive(Clone, Debug)]
 enum Act {
@@ -62,15 +62,8 @@ fn execute(fleet: &mut Fleet, service: &str, act: &Act) {
         }),
         Act::Scale(replicas) => fleet.scale("web", *replicas),
         Act::RollBack => {
-            let services = vec!["web".to_owned()];
-            let stack = "shop".to_owned();
             // This fails if there is no previous version.
-            let _ = fleet.command(Command::RollBack {
-                stack,
-                services,
-                to: None,
-                by: String::new(),
-            });
+            let _ = fleet.command(rollback_of(&["web"], None));
             fleet.settle();
         }
         Act::Run(seconds) => fleet.run(*seconds),

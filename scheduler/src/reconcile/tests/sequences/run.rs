@@ -9,7 +9,7 @@ use wharfie_model::task::{TaskState, TaskStatus};
 use super::checks::History;
 use super::{Action, Pause, Settings};
 use crate::control_plane::command::{Command, CopyStep, Dependents, DeployOptions, Volumes};
-use crate::control_plane::tests::world::stack;
+use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::tests::failed_updates::unhealthy;
 use crate::reconcile::tests::fleet::{Fate, Fleet};
 use crate::state::Change;
@@ -129,14 +129,8 @@ impl Run {
                 let previous = self.files[self.files.len().saturating_sub(2)].clone();
                 self.deploy(previous);
             }
-            Action::RollBack | Action::RollBackWeb => self.command(Command::RollBack {
-                stack,
-                services: Vec::from_iter(
-                    matches!(action, Action::RollBackWeb).then(|| "web".into()),
-                ),
-                to: None,
-                by,
-            }),
+            Action::RollBack => self.command(rollback_of(&[], None)),
+            Action::RollBackWeb => self.command(rollback_of(&["web"], None)),
             Action::Promote => self.command(Command::PromoteRollout { stack, services }),
             Action::Abort => self.command(Command::AbortRollout {
                 stack,
