@@ -540,6 +540,7 @@ fn set_service(
             // This version is not a rollback target; the previous version remains the target.
             service.rollout.phase = RolloutPhase::Paused;
         }
+        service.rollout.exited_version = rollout::exited::version_to_record(draft.state(), &old);
         service.begin_version(draft.phase_start());
         service.anonymous_volumes = options.anonymous_volumes;
         service.stop = stop_request(options);

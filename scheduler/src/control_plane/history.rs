@@ -19,6 +19,7 @@ use super::command::{Dependencies, DeployOptions, Orphans, Reply};
 use super::error::CommandError;
 use super::{deploy, former_content, services};
 use crate::reconcile::gate::{self, Gate, wave};
+use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
@@ -326,7 +327,14 @@ pub(super) fn roll_back(
             .map(|row| row.spec.name.clone())
             .collect();
         if to.is_none() && !updating.is_empty() {
-            return services::roll_back(draft, stack, &updating, by.to_owned());
+            let reply = services::roll_back(draft, stack, &updating, by.to_owned())?;
+            // The user has not named them.
+            for name in &updating {
+                if let Some(back) = draft.state().service_named(stack, name).cloned() {
+                    exited::hold(draft, &back);
+                }
+            }
+            return Ok(reply);
         }
         return Err(CommandError::UnknownDeployment {
             stack: stack.to_owned(),

@@ -13,6 +13,7 @@
 
 mod cycles;
 mod dependents;
+pub mod exited;
 mod order;
 mod outcome;
 mod progress;
@@ -122,7 +123,13 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                                 changed.rollout.skipped_slots = slot::unreachable(state, &service);
                             }
                             restore_lost_slots(draft, &changed);
+                            let goes_back = changed.version != service.version;
                             store(draft, changed);
+                            if goes_back
+                                && let Some(back) = draft.state().service(&service.id).cloned()
+                            {
+                                exited::hold(draft, &back);
+                            }
                         }
                         None
                     }

@@ -40,6 +40,14 @@ pub struct Rollout {
     /// The version that a rollback returns to: the last completed version before the current one,
     /// or otherwise an older version that has served. Its spec is among the service's versions.
     pub previous: Option<u64>,
+    /// The last version whose containers had all exited with code 0 when an update replaced it. A
+    /// rollback to that version does not run it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exited_version: Option<u64>,
+    /// The slots that this rollback has stopped, because it returns to the `exited_version`. It
+    /// ends when their containers have been created.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_slots: BTreeSet<u32>,
     /// The services that depend on this one with `restart: true`. An update that replaces no
     /// container leaves them alone, and forgets them when it finishes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -193,6 +201,7 @@ impl Rollout {
         self.is_promoted = false;
         self.skipped_slots.clear();
         self.lost_slots.clear();
+        self.held_slots.clear();
         self.with_sidecars.clear();
     }
 

@@ -6,6 +6,7 @@
 //! | was running when an undone deployment was made, and has failed | starts it |
 //! | had finished, and an undone deployment left it waiting to run again | cancels that run, unless it is needed |
 //! | is unchanged | leaves it alone, unless it is a needed migration behind a changed service, or failed to restart with one |
+//! | returns to a version that had exited with code 0, and is not a server that runs | replaces its containers without starting them |
 //! | is changed, and runs or is a server that has failed | replaces its containers |
 //! | is changed, and is stopped or has finished | replaces its containers without starting them |
 //! | was removed | starts it only if a deployment removed it while it was running |
@@ -18,8 +19,9 @@ use wharfie_model::deployment::Deployment;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
-use super::create_slots;
+use super::{create_slots, serves};
 use crate::control_plane::{history, services};
+use crate::reconcile::rollout::exited;
 use crate::reconcile::{restart, slot};
 use crate::state::{Draft, State};
 
@@ -112,6 +114,7 @@ fn is_affected(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
 fn was_running(before: &State, scope: &Scope<'_>, service: &Service) -> bool {
     let old = before.service(&service.id);
     match old.filter(|old| old.removal.is_none()) {
+        Some(old) if exited::is_restored(old, service) => is_server(old) && serves(before, old),
         // Its stopped slots stay stopped anyway.
         Some(old) => !has_finished(before, old) || has_failed_since(before, scope, old),
         None => history::was_removed_running(before, scope.stack, &service.spec.name),
@@ -207,14 +210,20 @@ fn has_finished(state: &State, service: &Service) -> bool {
         spec.restart.condition,
         RestartCondition::Always | RestartCondition::UnlessStopped
     );
-    let is_server = rollout.has_replaced
-        || !spec.container.ports.is_empty()
-        || spec.container.healthcheck.is_some()
-        || !spec.routes.is_empty();
     let has_gone_wrong =
         !rollout.is_finished() || slot::last_tasks(state, service).any(|task| has_failed(task));
-    let should_run = service.is_scheduled() || always_runs || is_server && has_gone_wrong;
+    let should_run = service.is_scheduled() || always_runs || is_server(service) && has_gone_wrong;
     !should_run && tasks().any(|task| task.desired != DesiredState::Remove) && tasks().all(is_over)
+}
+
+/// Returns whether a service looks like a server. The history cannot tell for one that had already
+/// failed when a deployment was made.
+fn is_server(service: &Service) -> bool {
+    let spec = &service.spec;
+    service.rollout.has_replaced
+        || !spec.container.ports.is_empty()
+        || spec.container.healthcheck.is_some()
+        || !spec.routes.is_empty()
 }
 
 fn has_failed(task: &Task) -> bool {

@@ -517,3 +517,34 @@ fn a_rollback_cancels_the_run_that_a_failed_deployment_left_waiting() {
     }
     assert_eq!(started_by_rollback(&mut world), "db");
 }
+
+fn tool(image: &str) -> String {
+    format!("tool {image} monitor 1 or-else rollback")
+}
+
+#[test]
+fn an_automatic_rollback_does_not_rerun_a_version_that_had_finished() {
+    let mut world = deployed(&[&tool("t1")]);
+    // The second time, the container of `t1` has only been created.
+    for image in ["bad", "worse"] {
+        world.fate(image, Fate::Exit(1));
+        world.take_trace();
+        world.up(&tool(image)).unwrap();
+        world.finish_update();
+        let trace = world.take_trace();
+        assert_eq!(trace.matches("start shop-tool-1").count(), 1, "{trace}");
+        assert_eq!(images(&world), "tool=t1");
+        assert_eq!(world.tasks(), "tool.1 ready");
+        let last = shown(&world).pop().unwrap();
+        assert!(last.contains("Failed"), "{last}");
+    }
+}
+
+#[test]
+fn a_rollback_does_not_rerun_a_finished_version_whose_successor_still_runs() {
+    for mode in ["", "job 1/1"] {
+        let mut world = deployed(&[&format!("tool t1 {mode}"), &format!("tool slow {mode}")]);
+        assert_eq!(started_by_rollback(&mut world), "", "{mode}");
+        assert_eq!(world.tasks(), "tool.1 ready", "{mode}");
+    }
+}

@@ -66,8 +66,13 @@ fn after_earlier_waves(state: &State, service: &Service) -> Gate {
         .into_iter()
         .find(|(_, other)| {
             let phase = other.rollout.phase;
-            // The rollback of a stopped service goes on only when a user starts the service.
-            let is_idle = || other.rollout.goes_back() && slot::active(state, other).is_empty();
+            // The rollback of a stopped service goes on only when a user starts the service,
+            // unless the rollback itself has stopped it.
+            let is_idle = || {
+                other.rollout.goes_back()
+                    && other.rollout.held_slots.is_empty()
+                    && slot::active(state, other).is_empty()
+            };
             matches!(phase, RolloutPhase::Updating | RolloutPhase::RollingBack)
                 && !is_idle()
                 && !owners.iter().any(|(_, owner)| *owner == other.spec.name)

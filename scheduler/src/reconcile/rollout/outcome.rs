@@ -20,6 +20,7 @@ use wharfie_model::service::{FailureAction, Service};
 use wharfie_model::time::Timestamp;
 
 use super::cycles::break_cycles;
+use super::exited;
 use super::slots::{FailureCause, Recovery, Slot, SlotFailure, SlotState, slot_state};
 use crate::reconcile::slot;
 use crate::state::State;
@@ -61,6 +62,18 @@ pub(super) fn of(
     }
     if let Some(outcome) = of_canaries(service, &tally, now) {
         return outcome;
+    }
+    let is_held = service.rollout.phase == RolloutPhase::RollingBack
+        && !service.rollout.held_slots.is_empty();
+    if is_stopped && is_held {
+        if let Some(reason) = exited::rejection(state, service) {
+            let cause = FailureCause::Version;
+            return RolloutOutcome::Failed { reason, cause };
+        }
+        if exited::is_replaced(state, service) {
+            let reason = String::new();
+            return RolloutOutcome::Succeeded { reason };
+        }
     }
     if is_stopped || has_missing || tally.open > 0 {
         return RolloutOutcome::Pending {
