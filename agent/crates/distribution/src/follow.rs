@@ -6,7 +6,8 @@
 //! ```
 //!
 //! This is an ordinary update, with its policy and a history entry. An unresponsive registry is
-//! retried after the interval. An image that was rolled back is not deployed again.
+//! retried after the interval. An image that was rolled back is not deployed again, and a service
+//! that has done its work is not run again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use scheduler::control_plane::command::{Command, Dependencies, DeployOptions};
 use scheduler::control_plane::history;
+use scheduler::reconcile::rollout::exited;
 use scheduler::state::State;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
@@ -74,6 +76,7 @@ fn following(state: &State) -> impl Iterator<Item = (&Arc<Service>, Duration)> {
     services
         .filter(|service| service.removal.is_none() && !is_stopped(service))
         .filter_map(|service| Some((service, service.spec.policy.follow?)))
+        .filter(move |(service, _)| !exited::is_done(state, service))
 }
 
 /// Returns whether a user has stopped all or part of the service, in which case a deployment would

@@ -10,6 +10,7 @@ use crate::control_plane::command::{
 };
 use crate::control_plane::history::{deployments, has_rejected, outcome};
 use crate::control_plane::{CommandError, Reply};
+use crate::reconcile::rollout::exited;
 
 fn back(world: &mut World, services: &[&str], to: Option<u64>) -> Result<Reply, CommandError> {
     let command = rollback_of(services, to);
@@ -547,4 +548,17 @@ fn a_rollback_does_not_rerun_a_finished_version_whose_successor_still_runs() {
         assert_eq!(started_by_rollback(&mut world), "", "{mode}");
         assert_eq!(world.tasks(), "tool.1 ready", "{mode}");
     }
+}
+
+/// `follow` skips the services that are done.
+#[test]
+fn only_a_tool_that_has_succeeded_is_done() {
+    let mut world = deployed(&["web v1 needs migrate:completed\nmigrate t1\ntool t1\nworker w1"]);
+    world.crash("shop-worker-1", 1);
+    let state = world.plane.state();
+    let done: Vec<&str> = (state.stack_services("shop"))
+        .filter(|service| exited::is_done(state, service))
+        .map(|service| service.spec.name.as_str())
+        .collect();
+    assert_eq!(done, ["tool"]);
 }
