@@ -1,29 +1,36 @@
 //! Checks that maintenance and updates change nothing but what they are aimed at.
 //!
-//! A seed places *bystanders* next to a server: completed jobs, containers that were never started,
-//! and containers that borrow its volume. The server then goes through a backup, a restore, a drain
-//! and perhaps a move, while another service, with a port from a range, is updated. After each
-//! step, every fact in [`Trial::differences`] must hold.
+//! A seed places *bystanders* next to a server: completed jobs, tools behind a profile, stopped
+//! services, containers that were never started, and containers that borrow its volume or share its
+//! network namespace. The server then goes through a backup, a restore, a drain and perhaps a move,
+//! while another project, with bystanders of its own, is updated and rolled back. After a move, the
+//! cluster is restored on a spare host. After each step, every fact in [`Trial::differences`] must
+//! hold. IDs such as U15 refer to `docs/guarantees.md`.
 //!
-//! No faults are injected, so every command has exactly one correct outcome.
+//! No faults are injected during a command, so every command has exactly one correct outcome.
 
 mod case;
 
+use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, Role};
 use crate::support::{Host, PATIENCE, Ran, soak, try_until};
-use case::{Bystander, Case, Step};
+use case::{Bystander, Case, Project, Step};
 
 /// Together, these seeds have each kind of bystander and each kind of step.
-const SLICE: std::ops::Range<u64> = 10_059..10_061;
+const SLICE: std::ops::Range<u64> = 60_199..60_201;
 /// How long a job gets to start again by mistake. A later run is noticed after the next step.
 const AFTERMATH: Duration = Duration::from_secs(1);
 /// The file that the server writes, and that all readers see at the same path.
 const DATA: &str = "/data/sub/value";
+/// The command that deploys a working version of `front`.
+const UPDATE: &str = "up -d --wait web owner";
+/// The host that takes the manager's place in [`Step::ClusterRestore`].
+const SPARE: usize = 2;
 
 #[test]
 fn are_left_alone() {
@@ -31,7 +38,8 @@ fn are_left_alone() {
         let case = Case::generate(seed);
         let mut trial = Trial {
             case: &case,
-            cluster: Cluster::of(1, 1),
+            cluster: cluster_for(&case),
+            manager: 0,
             home: 0,
             data: 0,
             saved_data: 0,
@@ -43,17 +51,40 @@ fn are_left_alone() {
     });
 }
 
+/// Returns a manager and a worker, and an empty third host if the case needs one.
+fn cluster_for(case: &Case) -> Cluster {
+    if !case.needs_spare_host() {
+        return Cluster::of(1, 1);
+    }
+    let cluster = Cluster::nodes(SPARE + 1);
+    for index in 0..SPARE {
+        let host = cluster.host(index);
+        host.import("busybox", "busybox:1.35", &["--change", r#"CMD ["sh"]"#]);
+    }
+    cluster.init(0);
+    cluster.join(1, 0, Role::Worker);
+    cluster.within(PATIENCE, "both nodes are ready", || {
+        let shown = cluster.host(0).wharfie("node ls --format {{.Status}}");
+        (shown.stdout == "Ready\nReady\n")
+            .then_some(())
+            .ok_or(shown.stdout)
+    });
+    cluster
+}
+
 /// A case on two nodes, and what the steps so far should have led to.
 struct Trial<'a> {
     case: &'a Case,
     cluster: Cluster,
+    /// The host that commands run on.
+    manager: usize,
     /// The node that has the server's volumes.
     home: usize,
     /// The number in [`DATA`].
     data: usize,
     /// The number in the backup.
     saved_data: usize,
-    /// The version of `web`.
+    /// The version of `web` and `owner`.
     version: usize,
     /// The node that runs `web`, and therefore has its port.
     web_node: usize,
@@ -80,6 +111,7 @@ impl Trial<'_> {
         self.write()?;
         self.set_availability(1, "active")?;
         for (name, bystander) in &self.case.bystanders {
+            self.start_service(name, *bystander)?;
             for (words, code) in bystander.commands(name) {
                 let words: Vec<&str> = words.iter().map(String::as_str).collect();
                 exits_with(code, self.host().wharfie_with(&words))?;
@@ -87,6 +119,30 @@ impl Trial<'_> {
         }
         self.port = patiently(|| self.published_port())?;
         self.check()
+    }
+
+    /// Brings a bystander into its state, if it is a service that needs an `up` of its own.
+    fn start_service(&self, name: &str, bystander: Bystander) -> Result<(), String> {
+        let compose = |project: Project, verb: &str| {
+            let file = match project {
+                Project::App => self.case.app(),
+                Project::Front => self.case.front(self.version),
+            };
+            let words = format!("{verb} {name}");
+            exits_with(0, self.host().compose(project.name(), &file, &words)).map(drop)
+        };
+        match bystander {
+            Bystander::Tool(project) | Bystander::NetworkSidecar(project) => {
+                compose(project, "up -d")
+            }
+            Bystander::Stopped(project) => {
+                compose(project, "up -d")?;
+                let has_run = format!("grep -qx {name} /journal/runs");
+                patiently(|| self.exec("app-server-1", &has_run))?;
+                compose(project, "stop")
+            }
+            _ => Ok(()),
+        }
     }
 
     fn play(&mut self, number: usize, step: Step) -> Result<(), String> {
@@ -133,36 +189,111 @@ impl Trial<'_> {
                 self.version += 1;
                 self.deploy()
             }
-            Step::Rollback => self.roll_back(),
+            Step::Rollback => {
+                let next = self.case.front(self.version + 1);
+                exits_with(0, self.host().compose("front", &next, UPDATE))?;
+                self.command("-p front rollback")
+            }
             Step::FailedUpdate {
                 failure_action,
                 command,
             } => {
-                let broken = self.case.broken_front(failure_action);
-                exits_with(1, self.host().compose("front", &broken, command))?;
+                self.fail_to_update("web", failure_action, command)?;
+                if failure_action == "rollback" {
+                    // U5: the previous version is back without another command.
+                    self.check()?;
+                }
                 self.perform(Step::Update)
             }
+            Step::FailedOwnerUpdate(command) => {
+                // U4: the old container keeps running, and so do its sidecars.
+                let before = self.settled_start_times()?;
+                self.fail_to_update("owner", "rollback", command)?;
+                self.has_restarted_nothing(&before)
+            }
+            Step::ClusterRestore => self.restore_cluster(),
         }
     }
 
-    /// Rolls an update of `web` back, which must not rerun a tool that has exited.
-    fn roll_back(&self) -> Result<(), String> {
-        let up = |version: usize, words: &str| {
-            let file = self.case.front(version);
-            exits_with(0, self.host().compose("front", &file, words))
-        };
-        up(self.version, "up -d tool")?;
-        let exited = || {
-            let state = self.state("front-tool-1");
-            let fault = format!("the tool has not exited: {state}");
-            (state["Status"] == "exited").then_some(state).ok_or(fault)
-        };
-        let before = patiently(exited)?;
-        up(self.version + 1, "up -d --wait web")?;
-        self.command("-p front rollback")?;
+    /// Deploys a broken version of a service, for which `up` must fail (U4, U5).
+    fn fail_to_update(&self, service: &str, action: &str, command: &str) -> Result<(), String> {
+        let (broken, words) = (
+            self.case.broken_front(action),
+            format!("{command} {service}"),
+        );
+        exits_with(1, self.host().compose("front", &broken, &words)).map(drop)
+    }
+
+    /// Replaces the manager, which must not disturb the worker's containers (V12, V13, V16).
+    fn restore_cluster(&mut self) -> Result<(), String> {
+        self.set_availability(0, "drain")?;
+        if self.web_node == 0 {
+            self.follow_web()?;
+        }
+        patiently(|| {
+            let nodes = self.list("{{.Node}}")?;
+            let is_empty = !nodes.contains(&self.cluster.name(0));
+            (is_empty.then_some(())).ok_or("the drained manager still runs a container".to_owned())
+        })?;
+        exits_with(0, self.host().compose("batch", &case::batch(), "up -d"))?;
+        let before = self.settled_start_times()?;
+        let file = self.host().path("cluster.backup").display().to_string();
+        self.command(&format!("cluster backup {file}"))?;
+        // The hosts share their cgroups, so `power_off` could kill a container that has moved away.
+        self.cluster.kill(0);
+        self.cluster.unplug(0);
+        self.manager = SPARE;
+        let address = self.cluster.address(SPARE);
+        self.command(&format!(
+            "cluster restore --advertise-addr {address} {file}"
+        ))?;
+        // `up` is refused until the worker has connected.
+        let (front, up) = (self.case.front(self.version), "up -d --no-recreate web");
+        patiently(|| exits_with(0, self.host().compose("front", &front, up)))?;
+        self.has_restarted_nothing(&before)?;
+        self.command("-p batch down -t 0")
+    }
+
+    /// Formats each running container of the two projects.
+    fn list(&self, format: &str) -> Result<Vec<String>, String> {
+        let mut lines = Vec::new();
+        for project in [Project::App, Project::Front] {
+            let words = format!("-p {} ps --format {format}", project.name());
+            let output = exits_with(0, self.host().wharfie(&words))?;
+            lines.extend(output.lines().map(str::to_owned));
+        }
+        Ok(lines)
+    }
+
+    /// Like [`Self::start_times`], but first waits for the end of a drain, during which an old
+    /// container runs next to its replacement.
+    fn settled_start_times(&self) -> Result<Vec<(String, Value)>, String> {
+        patiently(|| {
+            let names = self.list("{{.Name}}")?;
+            let are_unique = BTreeSet::from_iter(&names).len() == names.len();
+            (are_unique.then_some(())).ok_or(format!("a container runs twice: {names:?}"))
+        })?;
+        self.check()?;
+        self.start_times()
+    }
+
+    /// Returns the running containers of all nodes, each with the time at which it started.
+    fn start_times(&self) -> Result<Vec<(String, Value)>, String> {
+        let names = exits_with(0, self.host().wharfie("container ls --format {{.Names}}"))?;
+        let with_time = |name: &str| (name.to_owned(), self.state(name)["StartedAt"].clone());
+        Ok(names.lines().map(with_time).collect())
+    }
+
+    /// Fails unless these containers are still running, and have not started again.
+    fn has_restarted_nothing(&self, before: &[(String, Value)]) -> Result<(), String> {
         sleep(AFTERMATH);
-        let is_untouched = exited()?["StartedAt"] == before["StartedAt"];
-        (is_untouched.then_some(())).ok_or("the tool has run again".to_owned())
+        patiently(|| {
+            let now = self.start_times()?;
+            match before.iter().find(|container| !now.contains(container)) {
+                Some((name, _)) => Err(format!("{name} was stopped, restarted or replaced")),
+                None => Ok(()),
+            }
+        })
     }
 
     /// Waits until a drain has moved `web`. Its port moves too, and may get another number.
@@ -170,7 +301,8 @@ impl Trial<'_> {
         self.web_node = 1 - self.web_node;
         let line = format!("{}\n", self.cluster.name(self.web_node));
         patiently(|| {
-            let nodes = exits_with(0, self.host().wharfie("-p front ps --format {{.Node}}"))?;
+            let ran = self.host().wharfie("-p front ps --format {{.Node}} web");
+            let nodes = exits_with(0, ran)?;
             let has_moved = nodes == line.repeat(self.case.replicas);
             (has_moved.then_some(())).ok_or(format!("`web` runs on:\n{nodes}"))
         })?;
@@ -214,21 +346,46 @@ impl Trial<'_> {
         };
         let mut runs = Vec::new();
         for (name, bystander) in &self.case.bystanders {
-            if matches!(bystander, Bystander::Migration(_) | Bystander::Job(..)) {
-                runs.push(name.as_str());
-            }
-            let expected = match bystander {
-                Bystander::Job(_, code) => format!("exited {code}"),
-                Bystander::Created(_) => "created 0".to_owned(),
-                Bystander::Migration(_) | Bystander::Sidecar | Bystander::Borrower { .. } => {
-                    continue;
+            match *bystander {
+                Bystander::Migration(_) => runs.push(name.as_str()),
+                Bystander::Job(_, code) => {
+                    runs.push(name.as_str());
+                    let expected = format!("exited {code}");
+                    compare(
+                        &format!("the state of {name}"),
+                        &expected,
+                        Ok(self.outcome(name)),
+                    );
                 }
-            };
-            let state = self.state(name);
-            let status = state["Status"].as_str().unwrap_or("missing");
-            let found = format!("{status} {}", state["ExitCode"]);
-            compare(&format!("the state of {name}"), &expected, Ok(found));
+                Bystander::Created(_) => {
+                    compare(
+                        &format!("the state of {name}"),
+                        "created 0",
+                        Ok(self.outcome(name)),
+                    );
+                }
+                // K10, U15: only the user starts these again.
+                Bystander::Tool(project) | Bystander::Stopped(project) => {
+                    runs.push(name.as_str());
+                    let found = status(&self.state(&project.container(name)));
+                    compare(&format!("the state of {name}"), "exited", Ok(found));
+                }
+                // L3, V8: a sidecar follows its owner. The hosts share a kernel, so the number of a
+                // namespace is unique across them.
+                Bystander::NetworkSidecar(project) => {
+                    let network = |service: &str| {
+                        self.exec(&project.container(service), "readlink /proc/self/ns/net")
+                    };
+                    let fact = format!("the network namespace of {name}");
+                    match network(project.owner()) {
+                        Ok(expected) => compare(&fact, expected.trim(), network(name.as_str())),
+                        Err(error) => compare(&fact, "that of a running owner", Err(error)),
+                    }
+                }
+                Bystander::Sidecar | Bystander::Borrower { .. } => {}
+            }
         }
+        // K12, U15, V9: nothing runs twice.
         runs.sort_unstable();
         let journal = self.exec("app-server-1", "touch /journal/runs && sort /journal/runs");
         compare("the runs of the jobs", &runs.join("\n"), journal);
@@ -261,7 +418,7 @@ impl Trial<'_> {
 
     fn deploy(&self) -> Result<(), String> {
         let file = self.case.front(self.version);
-        exits_with(0, self.host().compose("front", &file, "up -d --wait")).map(drop)
+        exits_with(0, self.host().compose("front", &file, UPDATE)).map(drop)
     }
 
     fn write(&self) -> Result<(), String> {
@@ -285,6 +442,12 @@ impl Trial<'_> {
         self.host().inspect(container)["State"].clone()
     }
 
+    /// Returns the status and the exit code of a container.
+    fn outcome(&self, container: &str) -> String {
+        let state = self.state(container);
+        format!("{} {}", status(&state), state["ExitCode"])
+    }
+
     fn exec(&self, container: &str, script: &str) -> Result<String, String> {
         let words = ["container", "exec", container, "sh", "-c", script];
         exits_with(0, self.host().wharfie_with(&words))
@@ -296,8 +459,12 @@ impl Trial<'_> {
 
     /// Returns the manager.
     fn host(&self) -> &Host {
-        self.cluster.host(0)
+        self.cluster.host(self.manager)
     }
+}
+
+fn status(state: &Value) -> String {
+    state["Status"].as_str().unwrap_or("missing").to_owned()
 }
 
 /// Returns the output of a command, if it has exited with this code.
