@@ -9,9 +9,12 @@ const SLEEPS: &str = "image: busybox:1.35, init: true, command: sleep 1000";
 fn run_warns_about_ports_that_it_cannot_publish() {
     let host = Host::new();
     let file = format!("services: {{web: {{{SLEEPS}, network_mode: host}}}}");
-    host.compose("app", &file, "run --rm -p 8080:80 web true")
-        .succeeds()
-        .says("--publish has no effect");
+    // The first container does not reserve the port either.
+    for command in ["run -d -p 8080:80 web", "run --rm -p 8080:80 web true"] {
+        host.compose("app", &file, command)
+            .succeeds()
+            .says("--publish has no effect");
+    }
 }
 
 #[test]

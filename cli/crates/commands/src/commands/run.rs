@@ -266,12 +266,8 @@ impl Args {
         if !self.service_ports {
             container.ports.clear();
         }
-        if !self.publish.is_empty() {
-            arguments::check_can_publish(&container.network)?;
-        }
-        for port in &self.publish {
-            container.ports.extend(arguments::ports(port)?);
-        }
+        let published = arguments::published_ports(&self.publish, &container.network)?;
+        container.ports.extend(published);
         container.ports = port::without_redundant(container.ports);
         for volume in &self.volume {
             let mount = arguments::mount(volume, project)?;

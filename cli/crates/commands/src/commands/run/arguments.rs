@@ -22,10 +22,18 @@ pub(super) fn split(text: &str) -> Result<Vec<String>, CliError> {
     Ok(line.words)
 }
 
-/// Refuses `--publish` for a container that uses another container's network, and warns if it has
-/// no effect.
-pub(super) fn check_can_publish(network: &NetworkMode) -> Result<(), CliError> {
+/// Returns the ports that the `--publish` options publish. Refuses them for a container that uses
+/// another container's network, and drops them with a warning if they can have no effect.
+pub(super) fn published_ports(
+    options: &[String],
+    network: &NetworkMode,
+) -> Result<Vec<PublishedPort>, CliError> {
+    let mut published = Vec::new();
+    for option in options {
+        published.extend(ports(option)?);
+    }
     match network {
+        _ if published.is_empty() => Ok(published),
         NetworkMode::Service(owner) | NetworkMode::Container(owner) => Err(CliError::new(
             "cannot publish ports, because the service has no network of its own",
         )
@@ -34,13 +42,13 @@ pub(super) fn check_can_publish(network: &NetworkMode) -> Result<(), CliError> {
         ))),
         NetworkMode::Host | NetworkMode::None => {
             output::note("warning: --publish has no effect with `network_mode: host` or `none`");
-            Ok(())
+            Ok(Vec::new())
         }
-        NetworkMode::Attached(_) => Ok(()),
+        NetworkMode::Attached(_) => Ok(published),
     }
 }
 
-pub(super) fn ports(text: &str) -> Result<Vec<PublishedPort>, CliError> {
+fn ports(text: &str) -> Result<Vec<PublishedPort>, CliError> {
     parse_mapping(text).map_err(|error| {
         CliError::new(format!("invalid port `{text}`: {error}"))
             .hint("Use [IP:][HOST:]CONTAINER[/tcp|udp].")
