@@ -5,7 +5,6 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, UnixAddr, connect, socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -55,11 +54,7 @@ impl ShimConnection {
     pub(super) async fn receive(&self) -> io::Result<Option<Packet>> {
         self.socket
             .async_io(Interest::READABLE, |socket| {
-                match protocol::receive(socket.as_fd(), MsgFlags::MSG_DONTWAIT) {
-                    // The shim was killed.
-                    Err(Errno::ECONNRESET) => Ok(None),
-                    received => received.map_err(io::Error::from),
-                }
+                protocol::receive(socket.as_fd(), MsgFlags::MSG_DONTWAIT).map_err(io::Error::from)
             })
             .await
     }

@@ -54,8 +54,18 @@ pub fn send(
     .map(drop)
 }
 
-/// Receives the next message. Returns `None` if the peer has closed the connection.
+/// Receives the next message. Returns `None` if the peer has closed the connection, and all of its
+/// messages have been received.
 pub fn receive(socket: impl AsFd, flags: MsgFlags) -> nix::Result<Option<Packet>> {
+    match receive_once(&socket, flags) {
+        // The peer has closed the connection without reading all input. Linux reports that once,
+        // ahead of the messages that are still queued.
+        Err(Errno::ECONNRESET) => receive_once(&socket, flags),
+        received => received,
+    }
+}
+
+fn receive_once(socket: impl AsFd, flags: MsgFlags) -> nix::Result<Option<Packet>> {
     let mut bytes = vec![0; MAX_PACKET_BYTES];
     let mut space = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
     let (length, descriptors, truncated) = {
@@ -92,4 +102,24 @@ pub fn receive(socket: impl AsFd, flags: MsgFlags) -> nix::Result<Option<Packet>
 fn into_owned(number: RawFd) -> OwnedFd {
     // SAFETY: SCM_RIGHTS has just created this descriptor, and no other code knows its number.
     unsafe { OwnedFd::from_raw_fd(number) }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
+
+    use super::*;
+
+    /// Linux 7.3 reports `ECONNRESET` first; see `findings/seqpacket-reset-overtakes-queued-messages.sh`.
+    #[test]
+    fn receives_the_last_messages_of_a_peer_that_left_input_unread() {
+        let (family, kind) = (AddressFamily::Unix, SockType::SeqPacket);
+        let (ours, peer) = socketpair(family, kind, None, SockFlag::SOCK_CLOEXEC).unwrap();
+        let flags = MsgFlags::MSG_DONTWAIT;
+        send(&ours, b"unread", &[], flags).unwrap();
+        send(&peer, b"last", &[], flags).unwrap();
+        drop(peer);
+        assert_eq!(receive(&ours, flags).unwrap().unwrap().bytes, b"last");
+        assert!(receive(&ours, flags).unwrap().is_none());
+    }
 }
