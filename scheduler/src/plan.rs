@@ -13,6 +13,7 @@ mod failures;
 mod followers;
 mod outlook;
 mod rollback_warnings;
+mod runs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +119,7 @@ pub enum Action {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum OneShot {
-    /// The service gets a new container, or starts one that was only created.
+    /// The service runs, in a new container or in one that it already has.
     Runs,
     /// This version has been started before.
     HasRun,
@@ -176,6 +177,7 @@ impl Plan {
         let is_change = |service: &ServicePlan| {
             service.restart.is_some()
                 || service.containers_started > 0
+                || service.one_shot == Some(OneShot::Runs)
                 || !matches!(service.action, Action::Keep | Action::Orphan)
         };
         !self.resources.is_empty() || self.services.iter().any(is_change)
@@ -211,7 +213,13 @@ pub fn deployment(
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), &name);
     plan.resources.extend(removed_one_offs(state, &deployed));
-    add_data_warnings(&mut plan, state, &deployed, Direction::Forward);
+    add_warnings(
+        &mut plan,
+        state,
+        &deployed,
+        draft.state(),
+        Direction::Forward,
+    );
     add_own_restarts(&mut plan, state, &deployed, draft.state());
     for service in &mut plan.services {
         let row = deployed.service_named(&name, &service.name);
@@ -271,7 +279,7 @@ pub fn command(
     let commanded = draft.state().clone();
     outlook::settle(&mut draft);
     let mut plan = compare(state, draft.state(), stack);
-    add_data_warnings(&mut plan, state, &commanded, direction);
+    add_warnings(&mut plan, state, &commanded, draft.state(), direction);
     if direction == Direction::Back {
         add_own_restarts(&mut plan, state, &commanded, draft.state());
     }
@@ -304,7 +312,7 @@ pub fn command(
 }
 
 /// Returns the warnings about data that the plan of a command has, each after its service's name.
-/// Unlike a plan, this does not simulate the rollout.
+/// Only a rollback is simulated, because its warnings also say what runs again.
 pub fn warnings_about_data(state: &State, stack: &str, command: Command) -> Vec<String> {
     let mut ids = IdGenerator::new(SEED);
     let mut draft = Draft::new(state, &mut ids, state.at);
@@ -313,24 +321,31 @@ pub fn warnings_about_data(state: &State, stack: &str, command: Command) -> Vec<
     if let Err(error) = execute(&mut draft, command) {
         return vec![format!("cannot tell whether data is left behind: {error}")];
     }
+    let commanded = draft.state().clone();
+    if direction == Direction::Back {
+        outlook::settle(&mut draft);
+    }
+    let all = warnings_by_service(state, &commanded, draft.state(), stack, direction);
     let mut lines = Vec::new();
-    for (service, warnings) in warnings_by_service(state, draft.state(), stack, direction) {
+    for (service, warnings) in all {
         lines.extend(warnings.iter().map(|text| format!("{service}: {text}")));
     }
     lines
 }
 
-/// Returns the warnings about data, and those about what a rollback runs or does not start.
+/// Returns the warnings about data, and those about what a rollback runs or does not start, given
+/// the states before the command, right after it, and at the end.
 fn warnings_by_service(
     before: &State,
+    commanded: &State,
     after: &State,
     stack: &str,
     direction: Direction,
 ) -> BTreeMap<String, Vec<String>> {
-    let mut warnings = data_warnings::by_service(before, after, stack, direction);
+    let mut warnings = data_warnings::by_service(before, commanded, stack, direction);
     if direction == Direction::Back {
-        for service in after.stack_services(stack) {
-            if let Some(warning) = rollback_warnings::of(before, after, service) {
+        for service in commanded.stack_services(stack) {
+            if let Some(warning) = rollback_warnings::of(before, commanded, after, service) {
                 let name = service.spec.name.clone();
                 warnings.entry(name).or_default().push(warning);
             }
@@ -339,8 +354,14 @@ fn warnings_by_service(
     warnings
 }
 
-fn add_data_warnings(plan: &mut Plan, before: &State, after: &State, direction: Direction) {
-    let mut warnings = warnings_by_service(before, after, &plan.stack, direction);
+fn add_warnings(
+    plan: &mut Plan,
+    before: &State,
+    commanded: &State,
+    after: &State,
+    direction: Direction,
+) {
+    let mut warnings = warnings_by_service(before, commanded, after, &plan.stack, direction);
     for service in &mut plan.services {
         let own = warnings.remove(&service.name);
         service.warnings.extend(own.into_iter().flatten());
@@ -397,7 +418,7 @@ fn add_own_restarts(plan: &mut Plan, before: &State, deployed: &State, after: &S
         }
         service.restart = restarts
             .get(&service.name)
-            .filter(|_| service.action == Action::Keep)
+            .filter(|_| service.action == Action::Keep && service.one_shot != Some(OneShot::HasRun))
             .cloned();
     }
 }
@@ -609,8 +630,7 @@ fn compare_service(
         let mut tasks = after.service_tasks(&new.id);
         tasks.any(|task| before.container(&task.container).is_none())
     });
-    let has_new_run = has_new_container || containers_started > 0;
-    let one_shot = new.and_then(|new| one_shot(after, new, has_new_run));
+    let one_shot = new.and_then(|new| one_shot(after, new, runs::has_new_run(before, after, new)));
     let new = new.filter(|service| service.removal.is_none());
     let new_containers = new.map_or_else(BTreeMap::new, |new| running(after, new));
     let changed: Vec<Placement> = new_containers

@@ -5,18 +5,26 @@ use std::sync::Arc;
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
+use super::runs::has_new_run;
+use crate::reconcile::rollout::exited;
 use crate::reconcile::slot;
 use crate::state::State;
 
-/// Returns the warning about a service, given the states before and right after the rollback.
-pub(super) fn of(before: &State, after: &State, service: &Service) -> Option<String> {
+/// Returns the warning about a service, given the states before the rollback, right after it, and
+/// at the end.
+pub(super) fn of(
+    before: &State,
+    commanded: &State,
+    after: &State,
+    service: &Service,
+) -> Option<String> {
     if service.removal.is_some() {
         return None;
     }
     let old = before.service(&service.id);
     let old = old.filter(|old| old.removal.is_none());
     let is_changed = old.is_none_or(|old| old.version != service.version);
-    let is_active = !slot::active(after, service).is_empty();
+    let is_active = !slot::active(commanded, service).is_empty();
     let is_stopped = if service.is_scheduled() {
         service.job.as_ref().is_some_and(|job| job.is_stopped)
     } else {
@@ -30,13 +38,22 @@ pub(super) fn of(before: &State, after: &State, service: &Service) -> Option<Str
             )
         });
     }
+    let last = after.service(&service.id)?;
+    if service.is_scheduled() || !has_new_run(before, after, last) {
+        return None;
+    }
+    let runs_once = slot::runs_once(after, last);
+    if old.is_some_and(|old| had_completed(before, old, service, runs_once)) {
+        return Some("it has completed, and the rollback runs it again".to_owned());
+    }
+    runs_once.then(|| "the rollback runs it".to_owned())
+}
+
+/// Returns whether a service had done its work, even if a later version has failed since.
+fn had_completed(before: &State, old: &Service, back: &Service, runs_once: bool) -> bool {
     let has_completed = |task: &Arc<Task>| task.status.state == TaskState::Complete;
-    let mut last_tasks = slot::last_tasks(before, old?).peekable();
-    let had_completed = last_tasks.peek().is_some() && last_tasks.all(has_completed);
-    let tasks = || after.service_tasks(&service.id);
-    let is_kept = slot::is_one_shot(after, service)
-        && tasks().any(|task| task.version == service.version && has_completed(task));
-    let runs = is_changed && !is_kept || tasks().any(|task| !before.tasks.contains_key(&task.id));
-    (had_completed && runs && is_active && !service.is_scheduled())
-        .then(|| "it has completed, and the rollback runs it again".to_owned())
+    let mut last_tasks = slot::last_tasks(before, old).peekable();
+    last_tasks.peek().is_some() && last_tasks.all(has_completed)
+        || runs_once && before.service_tasks(&old.id).any(has_completed)
+        || exited::is_restored(old, back)
 }

@@ -487,6 +487,90 @@ fn says_whether_a_migration_runs() {
     assert_eq!(next.services[0].one_shot, Some(OneShot::Runs));
 }
 
+/// Returns a stack with two chained migrations, given its images.
+fn chain([db, migrate, seed, web]: [&str; 4]) -> String {
+    format!(
+        "db {db}
+        migrate {migrate} needs db:started
+        seed {seed} needs migrate:completed
+        web {web} needs seed:completed"
+    )
+}
+
+/// Deploys two files, and checks that the plan of a command says which migrations it runs.
+fn check_runs(files: [&str; 2], last: &Command) {
+    let finish = |world: &mut World| (0..3).for_each(|_| world.finish_update());
+    let mut world = World::new();
+    for image in ["m1", "m2", "s1", "s2"] {
+        world.fate(image, Fate::Exit(0));
+    }
+    world.fate("broken", Fate::Exit(1));
+    for file in files {
+        world.up(file).unwrap();
+        finish(&mut world);
+    }
+    // A plan assumes that every container works.
+    world.fate("broken", Fate::Exit(0));
+    let state = world.plane.state();
+    let planned = match last.clone() {
+        Command::Deploy { stack, options } => deployment(state, stack, options, state.at),
+        other => command(state, "shop", other, state.at),
+    };
+    let warnings = warnings_about_data(state, "shop", last.clone());
+    world.take_trace();
+    assert_eq!(world.command(last.clone()).is_ok(), planned.is_ok());
+    let Ok(planned) = planned else {
+        return;
+    };
+    finish(&mut world);
+    let (trace, tasks) = (world.take_trace(), world.tasks());
+    for name in ["migrate", "seed"] {
+        let case = format!("{name} in {files:?}, then {last:?}: {trace}; {tasks}");
+        let line = planned.services.iter().find(|it| it.name == name).unwrap();
+        let is_announced = line.one_shot == Some(OneShot::Runs);
+        let has_run = trace.contains(&format!("start shop-{name}-1"));
+        // A run behind a failed migration starts when that one has been repaired.
+        let is_held_back = name == "seed"
+            && tasks.contains("migrate.1 failed")
+            && (tasks.contains("seed.1 new") || tasks.contains("seed.1 pending"));
+        assert!(
+            is_announced == has_run || is_announced && is_held_back,
+            "{case}"
+        );
+        let is_warned = is_announced && matches!(last, Command::RollBack { .. });
+        let says_so = |text: &String| text.contains("the rollback runs it");
+        assert_eq!(line.warnings.iter().any(says_so), is_warned, "{case}");
+        let mut printed = warnings.iter().filter(|text| text.starts_with(name));
+        assert_eq!(printed.any(says_so), is_warned, "{case}");
+    }
+}
+
+#[test]
+fn a_migration_runs_exactly_if_the_plan_says_so() {
+    let up = |file: &str| Command::Deploy {
+        stack: stack("shop", file),
+        options: DeployOptions::default(),
+    };
+    let first = chain(["d1", "m1", "s1", "w1"]);
+    for db in ["d1", "d2"] {
+        for migrate in ["m1", "m2", "broken"] {
+            for seed in ["s1", "s2", "broken"] {
+                let second = chain([db, migrate, seed, "w2"]);
+                for last in [
+                    up(&first),
+                    up(&second),
+                    rollback_of(&[], None),
+                    rollback_of(&["migrate"], None),
+                    rollback_of(&["seed", "web"], None),
+                    rollback_of(&["migrate", "seed", "web"], None),
+                ] {
+                    check_runs([first.as_str(), second.as_str()], &last);
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_failed_update_is_retried() {
     let (starting, unhealthy) = (HealthStatus::Starting, HealthStatus::Unhealthy);

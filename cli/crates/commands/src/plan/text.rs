@@ -105,6 +105,12 @@ fn describe_change(service: &ServicePlan) -> (char, String) {
     }
     match (service.one_shot, service.action) {
         (Some(OneShot::Runs), Action::Create) => return ('+', "create and run once".to_owned()),
+        (Some(OneShot::Runs), Action::Keep | Action::Orphan) => {
+            return match &service.restart {
+                Some(reason) => ('~', format!("run again, because {reason}")),
+                None => ('~', "run once".to_owned()),
+            };
+        }
         (Some(OneShot::Runs), _) => return ('~', "run once with the new version".to_owned()),
         (Some(OneShot::Created), Action::Create) => {
             return ('+', "create without running".to_owned());
@@ -292,7 +298,7 @@ fn summary(plan: &Plan) -> String {
     let failures = plan.services.iter().filter(|it| it.failure.is_some());
     let kept = || plan.services.iter().filter(|service| is_kept(service));
     let starts = kept()
-        .filter(|service| service.containers_started > 0)
+        .filter(|service| service.containers_started > 0 || service.one_shot == Some(OneShot::Runs))
         .count();
     let unchanged = kept().count() - starts;
     let parts = [
@@ -356,6 +362,23 @@ mod tests {
         Services: 2 to create, 2 to replace, 1 unchanged.
         ");
         assert_eq!(render(&Plan::default()), "Nothing to do.\n");
+    }
+
+    #[test]
+    fn shows_that_an_unchanged_migration_runs() {
+        let plan: Plan = serde_json::from_value(serde_json::json!({
+            "services": [
+                {"name": "m1", "action": "keep", "containers_before": 0, "containers_after": 0,
+                 "one_shot": "runs", "restart": "it failed"},
+                {"name": "m2", "action": "keep", "containers_before": 1, "containers_after": 0,
+                 "one_shot": "runs"},
+            ],
+        }))
+        .unwrap();
+        assert_eq!(
+            render(&plan),
+            "~ m1  run again, because it failed\n~ m2  run once\nServices: 1 to start, 1 to restart.\n"
+        );
     }
 
     #[test]
