@@ -345,10 +345,12 @@ fn warnings_by_service(
     let mut warnings = data_warnings::by_service(before, commanded, stack, direction);
     if direction == Direction::Back {
         for service in commanded.stack_services(stack) {
-            if let Some(warning) = rollback_warnings::of(before, commanded, after, service) {
-                let name = service.spec.name.clone();
-                warnings.entry(name).or_default().push(warning);
+            let own = warnings.entry(service.spec.name.clone()).or_default();
+            let old = before.service(&service.id);
+            if old.is_some_and(|old| old.spec != service.spec) {
+                own.extend(data::constraint_conflicts(before, stack, &service.spec));
             }
+            own.extend(rollback_warnings::of(before, commanded, after, service));
         }
     }
     warnings

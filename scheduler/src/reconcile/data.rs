@@ -238,6 +238,14 @@ pub(super) fn is_named_after_node(spec: &ServiceSpec) -> bool {
 /// Returns warnings about containers whose data prevents them from following a new definition's
 /// placement constraints.
 pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<String> {
+    let conflicts = constraint_conflicts(state, stack, spec).into_iter();
+    conflicts
+        .map(|text| format!("{}: {text}", spec.name))
+        .collect()
+}
+
+/// Returns the [`unmet_constraints`] without the service's name.
+pub(crate) fn constraint_conflicts(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<String> {
     let Some(service) = state.service_named(stack, &spec.name) else {
         return Vec::new();
     };
@@ -247,10 +255,10 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
             return None;
         }
         let data = held_by(state, task).pop_first()?;
-        let (name, node) = (&spec.name, node.name());
+        let node = node.name();
         if service.is_on_each_node() {
             return Some(format!(
-                "{name}: node {node} does not meet the placement constraints, so its container is removed. Containers on other nodes do not get the data of {data} from it."
+                "node {node} does not meet the placement constraints, so its container is removed. Containers on other nodes do not get the data of {data} from it."
             ));
         }
         let is_plain = |name| (state.volumes.get(name)).is_none_or(|volume| volume.spec.is_plain());
@@ -267,7 +275,7 @@ pub fn unmet_constraints(state: &State, stack: &str, spec: &ServiceSpec) -> Vec<
             }
         };
         Some(format!(
-            "{name}: node {node} does not meet the placement constraints, but has the data of {data}: the container stays there, and cannot be updated. {remedy}."
+            "node {node} does not meet the placement constraints, but has the data of {data}: the container stays there, and cannot be updated. {remedy}."
         ))
     };
     let tasks = state.slots(&service.id).values();

@@ -444,6 +444,20 @@ fn deployments_and_rollbacks_warn_about_the_same_data_as_their_plans() {
 }
 
 #[test]
+fn a_rollback_warns_about_constraints_that_the_node_of_the_data_does_not_meet() {
+    let mut fleet = Fleet::new("n1 zone=a\nn2");
+    up(&mut fleet, "db v1 volume data on node.labels.zone==a", "");
+    up(&mut fleet, "db v2 volume data", "");
+    assert_eq!(data_warnings(&fleet, rollback_of(&["db"], None)), "");
+    fleet.node("n1", |node| node.labels.clear());
+    let warnings = data_warnings(&fleet, rollback_of(&["db"], None));
+    assert!(
+        warnings.starts_with("db: node n1 does not meet"),
+        "{warnings}"
+    );
+}
+
+#[test]
 fn warnings_about_data_follow_volumes_from() {
     let check = |kind: &str, old: &str, new: &str, data: Option<&str>| {
         let file = |web: &str| format!("db v1 {kind}\nlink v1 borrows db\nweb v1 {web}");
