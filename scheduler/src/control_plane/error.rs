@@ -389,9 +389,9 @@ impl CommandError {
             Self::FixedScale { .. } => Some(
                 "The Compose file determines the number of containers of jobs and global services.".into(),
             ),
-            Self::NothingToRollBackTo { .. } => {
-                Some("Deploy the version you want with `wharfie up`.".into())
-            }
+            Self::NothingToRollBackTo { .. } => Some(
+                "Return to a deployment from `wharfie rollout history` with `wharfie rollback --to NUMBER`, or deploy the version you want with `wharfie up`.".into(),
+            ),
             Self::UnknownDeployment { .. } => {
                 Some("`wharfie rollout history` lists the deployments that you can roll back to.".into())
             }
