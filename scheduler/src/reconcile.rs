@@ -123,7 +123,7 @@ pub fn observe(draft: &mut Draft<'_>, node: &NodeId, report: &Report) {
     data::inventory::observe_paths(draft, node, &report.former_paths);
     data::abandoned::observe(draft, node, &report.abandoned_volumes);
     if let Some(epoch) = report.inventory_epoch {
-        data::awaited::observe(draft, node, epoch);
+        data::awaited::observe(draft, node, epoch, &report.data_in_use);
     }
     for (id, status) in &report.tasks {
         let Some(task) = draft.state().tasks.get(id) else {

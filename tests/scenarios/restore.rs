@@ -131,6 +131,34 @@ fn the_containers_of_a_healthy_worker_keep_running() {
 }
 
 #[test]
+fn a_service_that_was_updated_after_the_backup_does_not_wait_for_a_lost_worker() {
+    let mut cluster = cluster_with_spare_host();
+    set_availability(&cluster, "node2", "drain");
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data', /cache]}}}}\nvolumes: {{data: }}"
+    );
+    let first = cluster.host(0);
+    first.compose("app", &file, "up -d").succeeds();
+    let backup = first.path("cluster.backup").display().to_string();
+    let save = format!("cluster backup {backup}");
+    first.wharfie(&save).succeeds();
+    first
+        .compose("app", &file, "up -d --force-recreate")
+        .succeeds();
+    first.exec("app", "db", "echo new >/data/log").succeeds();
+    cluster.power_off(0);
+    cluster.power_off(2);
+
+    let address = cluster.address(3);
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    let restored = cluster.host(3);
+    restored.wharfie(&restore).succeeds();
+    has_data(&cluster, 3, "db", "new\n");
+    restored.wharfie("node rm --force node2").succeeds();
+    restored.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
 fn a_container_waits_for_the_late_worker_with_its_anonymous_volume() {
     let mut cluster = restored_without_the_worker_with_the_data();
     cluster.power_on(2);

@@ -74,11 +74,15 @@ impl<'a> Comparison<'a> {
             let platform = [&row.description.architecture, &row.description.os];
             Some((row.name().to_owned(), platform.map(String::clone)))
         };
+        let data_in_use = |inputs: &'a AssignmentInputs, id: &NodeId| {
+            Some(&inputs.state.nodes.get(id)?.health.data_in_use)
+        };
         let (before, after) = (self.before, self.after);
         self.mark_changed(ids, |id| {
             role(before, id) != role(after, id)
                 || template_data(before, id) != template_data(after, id)
                 || is_ingress_node(&before.state, id) != is_ingress_node(&after.state, id)
+                || data_in_use(before, id) != data_in_use(after, id)
                 || is_handed_over(&before.state, id) != is_handed_over(&after.state, id)
                 || before.shared.volumes.get(id) != after.shared.volumes.get(id)
         });

@@ -148,6 +148,9 @@ pub fn bound_report(report: &mut Report) {
     if json_len(&report.former_paths) > MAX_VOLUMES_BYTES {
         report.former_paths.clear();
     }
+    if json_len(&report.data_in_use) > MAX_VOLUMES_BYTES {
+        report.data_in_use.clear();
+    }
     for (_, status) in &mut report.tasks {
         if json_len(&*status) > MAX_STATUS_BYTES {
             let reason = "the node reported a status that is too large";

@@ -182,6 +182,7 @@ fn await_workers(draft: &mut Draft<'_>, own: &NodeId) {
     for node in state.nodes.values() {
         let mut node = Node::clone(node);
         node.health.after_restore = (node.role == Role::Worker).then_some(AfterRestore::Awaited);
+        node.health.data_in_use.clear();
         draft.push(Change::SetNode(Arc::new(node)));
     }
     if awaited::node(draft.state()).is_none() {

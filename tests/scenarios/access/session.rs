@@ -67,6 +67,9 @@ pub(super) fn table() -> Table<(), Probe> {
             row("Claim the bind mounts of a stack", "no", Report("former_paths", |_| {
                 json!([{ "stack": "app", "path": "/data", "used_since": 1 }])
             })),
+            row("Claim to be using another node's volume", "no", Report("data_in_use", |_| {
+                json!([{ "volume": { "name": "app_data" } }])
+            })),
             row("Affect another node by reporting its inventory", "no", Report("inventory_epoch", |_| json!(1))),
             row("Mark another node as down", "no", Report("unreachable_peers", |_| json!(["10.77.0.1"]))),
             row("Affect another node by reporting its health", "no", Report("health", |_| {

@@ -56,6 +56,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use wharfie_model::assignment::Assignment;
+use wharfie_model::data::Data;
 use wharfie_model::id::TaskId;
 use wharfie_model::run::Exit;
 use wharfie_model::task::TaskStatus;
@@ -146,6 +147,7 @@ pub async fn run<H: Host>(
         reported_volumes: None,
         reported_epoch: None,
         former_paths: Vec::new(),
+        data_in_use: BTreeSet::new(),
         backoffs: BTreeMap::new(),
         reported: BTreeMap::new(),
         own_balancers: OwnBalancers::default(),
@@ -234,6 +236,8 @@ struct NodeLoop<H> {
     reported_epoch: Option<u64>,
     /// Former paths, which are reported along with the volumes.
     former_paths: Vec<FormerPath>,
+    /// The data that containers were running on when the current epoch began.
+    data_in_use: BTreeSet<Data>,
     backoffs: BTreeMap<ObjectRef, OperationBackoff>,
     /// The last reported status of each task.
     reported: BTreeMap<TaskId, TaskStatus>,
@@ -304,6 +308,7 @@ impl<H: Host> NodeLoop<H> {
             && former.epoch != wanted.assignment.epoch
         {
             self.former_paths = reporter::paths_with_data(former);
+            self.data_in_use = reporter::data_in_use(former, &self.observed);
             self.reported_volumes = None;
         }
         self.wanted = Some(wanted);

@@ -1,16 +1,17 @@
 //! Reports task statuses to the leader during a session, and to this node's API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedTask, Assignment};
+use wharfie_model::data::Data;
 use wharfie_model::id::TaskId;
 use wharfie_model::task::{DesiredState, TaskStatus};
 use wharfie_model::task_report::{FormerPath, Report};
 use wharfie_model::volume::{VolumeSpec, is_generated_name};
 
 use super::{ManagerLink, NodeLoop, OwnBalancers, ReportScope, SessionReport};
-use crate::host::{ContainerPhase, Host, ObjectRef};
+use crate::host::{ContainerPhase, Host, ObjectRef, Observed};
 use crate::plan::AssignmentSource;
 use crate::task_status;
 use crate::task_status::Activity;
@@ -27,6 +28,33 @@ pub(super) fn paths_with_data(assignment: &Assignment) -> Vec<FormerPath> {
         })
     });
     former.collect()
+}
+
+/// Returns the data of the containers that are running as an assignment demands.
+pub(super) fn data_in_use(assignment: &Assignment, observed: &Observed) -> BTreeSet<Data> {
+    let mut data = BTreeSet::new();
+    for task in &assignment.tasks {
+        let running = (observed.containers.get(&task.container))
+            .filter(|current| current.phase.is_alive() && task.desired == DesiredState::Running);
+        let Some(running) = running else {
+            continue;
+        };
+        let volumes = task.spec.named_volumes();
+        data.extend(volumes.map(|name| Data::Volume { name: name.into() }));
+        if let Some(stack) = &task.stack {
+            data.extend(task.existing_paths.iter().map(|path| Data::HostPath {
+                stack: stack.clone(),
+                path: path.clone(),
+            }));
+        }
+        if running.anonymous_volumes {
+            data.insert(Data::AnonymousVolumes {
+                service: None,
+                container: task.name.clone(),
+            });
+        }
+    }
+    data
 }
 
 impl<H: Host> NodeLoop<H> {
@@ -99,6 +127,9 @@ impl<H: Host> NodeLoop<H> {
                 report.former_paths.clone_from(&self.former_paths);
             }
             report.inventory_epoch = self.new_inventory_epoch();
+            if report.inventory_epoch.is_some() {
+                report.data_in_use.clone_from(&self.data_in_use);
+            }
             report.offline_restarts = self.offline_restarter.take_unreported();
             self.report_scope = ReportScope::Changes;
         }

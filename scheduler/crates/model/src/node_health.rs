@@ -3,11 +3,13 @@
 //! Nodes report thresholds that they have crossed, not current readings, so that the replicated state changes only when a
 //! problem begins or ends.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::container::Protocol;
+use super::data::Data;
 use super::quantity::{Bytes, plural};
 use super::time::Timestamp;
 
@@ -28,6 +30,9 @@ pub struct NodeHealth {
     pub handover: Option<Handover>,
     /// Set for the workers in the backup from which the cluster was restored.
     pub after_restore: Option<AfterRestore>,
+    /// The data that the worker's containers were running on when it connected to the restored cluster.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub data_in_use: BTreeSet<Data>,
 }
 
 /// What a restored cluster knows about the data on a worker.

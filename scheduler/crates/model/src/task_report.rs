@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::data::Data;
 use crate::id::{ContainerId, TaskId};
 use crate::node_health::HostProblems;
 use crate::task::{Task, TaskStatus};
@@ -35,6 +36,10 @@ pub struct Report {
     /// With this report, the leader of this epoch knows all data on the node: it has no unassigned containers left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inventory_epoch: Option<u64>,
+    /// The data that containers were running on when the node entered `inventory_epoch`. Anonymous
+    /// volumes are identified only by the container's name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub data_in_use: BTreeSet<Data>,
     /// Containers that the node restarted itself while no manager was reachable.
     #[serde(default)]
     pub offline_restarts: Vec<OfflineRestart>,
@@ -96,6 +101,7 @@ impl Report {
             && self.abandoned_volumes.is_empty()
             && self.former_paths.is_empty()
             && self.inventory_epoch.is_none()
+            && self.data_in_use.is_empty()
             && self.offline_restarts.is_empty()
             && self.unreachable_peers.is_none()
             && self.health.is_none()

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::data::Contents;
-use wharfie_model::data::Location;
+use wharfie_model::data::{Data, Location};
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, Node, NodeStatus, Role};
 use wharfie_model::node_health::{AfterRestore, DiskPressure, DiskProblem, Handover};
 use wharfie_model::service::AnonymousVolumes;
-use wharfie_model::task::{Task, TaskStatus};
+use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::{FormerPath, Report};
 use wharfie_model::volume::VolumeSpec;
 
@@ -22,7 +22,7 @@ use crate::control_plane::command::{
 use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
-use crate::reconcile::data::{host_paths, loss, one_off_node, unmet_constraints};
+use crate::reconcile::data::{awaited, host_paths, loss, one_off_node, unmet_constraints};
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
@@ -170,6 +170,44 @@ fn restore_on(fleet: &mut Fleet, manager: &str, volumes: &[&str]) {
 fn shows(fleet: &Fleet, expected: &str) {
     let shown = fleet.shown();
     assert!(shown.contains(expected), "{shown}");
+}
+
+#[test]
+fn after_a_restore_a_container_continues_on_the_only_worker_that_was_using_its_data() {
+    let volume = Data::Volume {
+        name: "shop_data".into(),
+    };
+    let path = Data::HostPath {
+        stack: "shop".into(),
+        path: "/shop/data".into(),
+    };
+    let anonymous = Data::AnonymousVolumes {
+        service: None,
+        container: "shop-db-1".into(),
+    };
+    for (kind, data) in KINDS.into_iter().zip([volume, path, anonymous]) {
+        let mut restored = with_db(kind);
+        restore_on(&mut restored, "n3", &[]);
+        let missing = TaskStatus::new(TaskState::Pending, restored.now, "missing");
+        let report = Report {
+            tasks: vec![(db(&restored).id.clone(), missing)],
+            ..Report::default()
+        };
+        restored.report("n1", &report);
+        for users in ["", "n2", "n1 n2", "n1"] {
+            let mut fleet = restored.clone();
+            for user in users.split_whitespace() {
+                fleet.node(user, |node| node.health.data_in_use = [data.clone()].into());
+            }
+            fleet.settle();
+            if users == "n1" {
+                assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:", "{kind}");
+                assert!(!awaited::is_held(&fleet.state, &db(&fleet)), "{kind}");
+            } else {
+                shows(&fleet, "may have newer data");
+            }
+        }
+    }
 }
 
 #[test]

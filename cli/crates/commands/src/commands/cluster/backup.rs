@@ -104,7 +104,7 @@ impl RestoreArgs {
         note_credentials(&restored);
         if !restored.workers.is_empty() {
             output::note(
-                "Workers may have newer data: until all of them have connected, `up` is refused, and no container with data is created. Remove a lost worker with `wharfie node rm --force NODE`.",
+                "Workers may have newer data: until all of them have connected, `up` is refused, and containers with data wait unless a worker was still running them. Remove a lost worker with `wharfie node rm --force NODE`.",
             );
             output::note(
                 "Workers remove the containers of stacks that were deployed after the backup. The next `up` finds their data.\nHosts that joined after the backup are unknown, and keep running their containers: run `wharfie leave --force` there, and join them again.",
