@@ -19,6 +19,7 @@ mod build_sources;
 mod ca_rotation;
 mod clients;
 mod commands;
+mod complete_output;
 mod container;
 mod crash;
 mod cycles;

@@ -9,6 +9,7 @@
 //! the head from the socket themselves and lose any output that arrives with it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -28,6 +29,9 @@ use crate::response::set_content_type;
 /// Size of the output buffer for a slow client. When it is full, the process blocks.
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 
+/// How long a client has to close the connection after the output has ended.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The streams between a client and a process.
 pub(super) struct HijackedStream {
     pub(super) input: Box<dyn AsyncRead + Send + Unpin>,
@@ -39,18 +43,31 @@ pub(super) struct HijackedStream {
 }
 
 /// Closes a connection after the last byte of output.
-pub(super) struct Closer(Option<Arc<Socket>>);
+pub(super) struct Closer {
+    /// Without an upgrade, the HTTP server closes the connection.
+    is_upgraded: bool,
+}
 
 impl Closer {
     /// Ends the output, and waits for the client to receive it.
-    pub(super) async fn close(self, mut output: Box<dyn AsyncWrite + Send + Unpin>) {
+    pub(super) async fn close(
+        self,
+        input: Box<dyn AsyncRead + Send + Unpin>,
+        mut output: Box<dyn AsyncWrite + Send + Unpin>,
+    ) {
         // Fails when the client has disconnected.
-        if output.shutdown().await.is_ok()
-            && let Some(socket) = self.0
-        {
-            socket.drain().await;
+        if output.shutdown().await.is_ok() && self.is_upgraded {
+            linger(input).await;
         }
     }
+}
+
+/// Discards input until it ends, or until a timeout. Closing a connection with unread input resets
+/// it, and TCP then discards the output that it has not delivered yet.
+pub(super) async fn linger(mut input: impl AsyncRead + Unpin) {
+    let mut sink = tokio::io::sink();
+    let discarded = tokio::io::copy(&mut input, &mut sink);
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, discarded).await;
 }
 
 /// A connection whose response has not been sent yet.
@@ -93,8 +110,8 @@ fn with_upgrade(request: &ApiRequest, upgrade: OnUpgrade) -> (PendingStream, Res
         Some(HijackedStream {
             input: Box::new(input),
             output: Box::new(output),
-            closed: closed(socket.clone()),
-            closer: Closer(socket),
+            closed: closed(socket),
+            closer: Closer { is_upgraded: true },
         })
     };
     (PendingStream(Box::pin(pending)), response)
@@ -112,8 +129,7 @@ fn without_upgrade(request: &mut ApiRequest) -> (PendingStream, Response<Body>) 
         input,
         output: Box::new(output),
         closed: closed(request.socket()),
-        // The HTTP server closes the connection.
-        closer: Closer(None),
+        closer: Closer { is_upgraded: false },
     };
     let pending = std::future::ready(Some(stream));
     (PendingStream(Box::pin(pending)), response)

@@ -25,8 +25,7 @@ use tokio::net::UnixStream;
 
 use super::request_line::RequestLine;
 
-/// How long a client has to read the response head before output follows, and to close the
-/// connection after the output ends.
+/// How long a client has to read the response head before output follows.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks of whether the client has read everything. A waiting client takes
 /// microseconds.
@@ -68,22 +67,6 @@ impl Socket {
             }
         };
         let _ = tokio::time::timeout(CLIENT_TIMEOUT, is_read).await;
-    }
-
-    /// Discards input until the client closes the connection, or until a timeout. If this side closed
-    /// the connection with unread input, the kernel would reset it, and the client would report an error.
-    pub(super) async fn drain(&self) {
-        let mut buffer = [0; 4096];
-        let closed = async {
-            while self.stream.readable().await.is_ok() {
-                match self.stream.try_read(&mut buffer) {
-                    Ok(1..) => {}
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    Ok(_) | Err(_) => return,
-                }
-            }
-        };
-        let _ = tokio::time::timeout(CLIENT_TIMEOUT, closed).await;
     }
 
     /// Returns once the client has closed the connection. A half-close does not count.

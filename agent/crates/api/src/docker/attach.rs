@@ -113,7 +113,7 @@ async fn run_session(
     ended_run: Option<TaskId>,
 ) {
     let HijackedStream {
-        input: client_input,
+        mut input,
         mut output,
         closed,
         closer,
@@ -137,7 +137,7 @@ async fn run_session(
         let detached = async {
             if options.stdin {
                 let keys = options.detach_keys.clone();
-                let end = forward_input(context, id, client_input, container_input, keys).await;
+                let end = forward_input(context, id, &mut input, container_input, keys).await;
                 if end == InputEnd::Detached {
                     context
                         .events
@@ -156,7 +156,7 @@ async fn run_session(
         () = session => {}
         () = closed => return,
     }
-    closer.close(output).await;
+    closer.close(input, output).await;
 }
 
 /// Attaches to the streams of a container that is running or will run after `ended_run`. Returns
@@ -197,7 +197,7 @@ enum InputEnd {
 async fn forward_input(
     context: &Context,
     id: &ContainerId,
-    client_input: Box<dyn AsyncRead + Send + Unpin>,
+    client_input: &mut (impl AsyncRead + Unpin),
     container_input: AttachInput,
     keys: DetachKeys,
 ) -> InputEnd {
@@ -214,7 +214,7 @@ async fn forward_input(
 }
 
 async fn copy_input(
-    mut client_input: Box<dyn AsyncRead + Send + Unpin>,
+    client_input: &mut (impl AsyncRead + Unpin),
     mut container_input: AttachInput,
     keys: DetachKeys,
 ) -> InputEnd {

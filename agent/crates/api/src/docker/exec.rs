@@ -187,7 +187,7 @@ async fn refuse(encoding: Encoding, mut client: HijackedStream, text: &str) {
     let frame = encoding.encode(StreamType::Stdout, text.as_bytes());
     // Fails if the client has disconnected; it can still inspect the exit code.
     let _ = client.output.write_all(&frame).await;
-    client.closer.close(client.output).await;
+    client.closer.close(client.input, client.output).await;
 }
 
 /// Waits for a process without a client to exit, and discards its output.
@@ -223,7 +223,7 @@ async fn run_attached(
         ..
     } = session;
     let HijackedStream {
-        input,
+        mut input,
         mut output,
         closed,
         closer,
@@ -235,7 +235,7 @@ async fn run_attached(
     let read_stderr = read_frames(stderr, StreamType::Stderr, encoding, frame_tx);
     let client_left = async {
         if let Some(stdin) = stdin.filter(|_| exec.attach.stdin)
-            && let Some(departure) = forward_input(input, stdin, exec).await
+            && let Some(departure) = forward_input(&mut input, stdin, exec).await
         {
             return departure;
         }
@@ -282,7 +282,7 @@ async fn run_attached(
     let (_, _, output, code) = tokio::join!(read_stdout, read_stderr, write_output, control.wait());
     finish(context, exec, code.unwrap_or(255));
     if let Some(output) = output {
-        closer.close(output).await;
+        closer.close(input, output).await;
     }
 }
 
@@ -296,7 +296,7 @@ enum Departure {
 /// Forwards the client's input to the process. Returns `None` if the client or the process closed
 /// the input.
 async fn forward_input(
-    mut input: Box<dyn AsyncRead + Send + Unpin>,
+    input: &mut (impl AsyncRead + Unpin),
     mut stdin: Box<dyn AsyncWrite + Send + Unpin>,
     exec: &Exec,
 ) -> Option<Departure> {

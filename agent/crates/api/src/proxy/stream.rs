@@ -15,6 +15,7 @@ use wharfie_sys::body::Body;
 
 use super::error::ProxyError;
 use crate::Context;
+use crate::hijack::linger;
 use crate::proxy::target::{Target, node_down};
 use crate::socket::Socket;
 
@@ -99,17 +100,18 @@ pub(super) async fn splice(
     let input = async {
         if copy(&mut from_client, &mut to_node).await.is_ok() {
             let _ = to_node.shutdown().await;
-            std::future::pending::<()>().await;
         }
-    };
-    let output = async {
-        let _ = copy(&mut from_node, &mut to_client).await;
-        let _ = to_client.shutdown().await;
+        // Output may still be on its way when the node no longer accepts input.
+        std::future::pending::<()>().await;
     };
     tokio::select! {
-        () = output => {}
+        _ = copy(&mut from_node, &mut to_client) => {}
         () = input => {}
         () = client_closed => {}
         _ = node_lost(&context, &target) => {}
+    }
+    drop((from_node, to_node));
+    if to_client.shutdown().await.is_ok() {
+        linger(from_client).await;
     }
 }
