@@ -39,6 +39,19 @@ async fn input_that_is_open_once_ends_with_its_client() {
 }
 
 #[tokio::test]
+async fn a_client_with_a_reservation_gets_the_output_however_late_it_attaches() {
+    let host = Host::new().await;
+    let running = host.create(host.config("echo first")).await;
+    let reservation = host.containers.reserve_attach(&running.id);
+    host.containers.start(&running.id).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    let (mut output, _input) = host.containers.attach_reserved(&reservation).await.unwrap();
+    assert_eq!(read_all(&mut output).await, "first\n");
+    drop(running);
+    host.leave_nothing().await;
+}
+
+#[tokio::test]
 async fn a_slow_client_gets_all_output() {
     let host = Host::new().await;
     let running = host.create(host.config("seq 1 200000")).await;

@@ -41,9 +41,11 @@ use super::{
 };
 use crate::memfd_exe;
 
+mod attach;
 mod create;
 mod watch;
 
+pub use attach::AttachReservation;
 use watch::{stop_shim, unknown_exit};
 
 /// The layer below each container's writable layer; all containers share it.
@@ -63,6 +65,8 @@ pub struct Containers {
     freezer_tx: tokio::sync::watch::Sender<()>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
+    /// The clients that wait for a container to start.
+    reserved: Mutex<Vec<attach::Reserved>>,
     /// Durability of exit codes and writable layers.
     pub(super) durability: Durability,
     purpose: Purpose,
@@ -125,6 +129,7 @@ impl Containers {
                 exit_tx,
                 freezer_tx: tokio::sync::watch::Sender::new(()),
                 creating: Mutex::default(),
+                reserved: Mutex::default(),
                 durability: match purpose {
                     Purpose::Run => Durability::Synced,
                     Purpose::Build => Durability::Atomic,
@@ -215,7 +220,8 @@ impl Containers {
     /// [`ContainerError::Start`] with Docker's exit code and message if the program cannot be run.
     /// The run has then ended, and an [`ExitEvent`] follows.
     pub async fn start(&self, id: &ContainerId) -> Result<Timestamp, ContainerError> {
-        let reply = match self.connect(id) {
+        let attached = self.attach_waiting(id).await;
+        let reply = match attached.and_then(|()| self.connect(id)) {
             Ok(connection) => connection.call(&Request::Start).await,
             Err(error) => Err(error),
         };

@@ -75,7 +75,7 @@ pub use cgroup::{Usage, UsageBuffer, UsageReader, cgroup_controllers, ignored_li
 pub use cgroup_probe::unsupported_limits;
 pub use confine::confine_self;
 pub use cpus::{too_many_cpus, unavailable_cpuset};
-pub use driver::Containers;
+pub use driver::{AttachReservation, Containers};
 pub use session::{AttachInput, AttachOutput, ExecControl, ExecSession};
 pub use sysctl::every_group;
 

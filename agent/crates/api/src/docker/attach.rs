@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The docker CLI attaches before it starts or restarts the container. The response is therefore
-//! sent first, and the streams are connected as soon as the shim has created the process.
+//! sent first, and the start connects the streams before it lets the program run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use wharfie_api_types::detach::{DetachKeys, DetachScanner, ScannedInput};
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::task::{DesiredState, Task};
 use wharfie_runtime::log::Stream;
-use wharfie_runtime::{AttachInput, AttachOutput};
+use wharfie_runtime::{AttachInput, AttachOutput, AttachReservation};
 use wharfie_sys::tasks;
 
 use super::lifecycle::wait_for_state;
@@ -32,9 +32,7 @@ use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
 
-/// Interval between attempts to attach to a container that is about to start. Its network and root
-/// file system are set up after its process is created and before its first output, which takes
-/// several intervals.
+/// Interval between attempts to attach to a container that is about to start.
 const JOIN_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug)]
@@ -75,13 +73,25 @@ pub(crate) fn attach(context: Arc<Context>, request: &mut ApiRequest, id: &str) 
     let ended_run = Some(&container.task)
         .filter(|task| task.status.state.is_terminal())
         .map(|task| task.id.clone());
+    // Reserved before the response, after which the client may start the container. A client that
+    // gets the log first would get the same output twice.
+    let reservation =
+        (stream && !options.logs).then(|| context.containers.reserve_attach(&container.id));
     let (pending, response) = hijack::hijack(request, options.encoding);
     tasks::spawn(async move {
         if let Some(client) = pending.open().await {
             context
                 .events
                 .container(&context.state(), &container, "attach");
-            run_session(&context, &container, client, options, ended_run).await;
+            run_session(
+                &context,
+                &container,
+                client,
+                options,
+                ended_run,
+                reservation,
+            )
+            .await;
         }
     });
     Ok(response)
@@ -111,6 +121,7 @@ async fn run_session(
     client: HijackedStream,
     options: AttachOptions,
     ended_run: Option<TaskId>,
+    reservation: Option<AttachReservation>,
 ) {
     let HijackedStream {
         mut input,
@@ -131,7 +142,9 @@ async fn run_session(
         if !options.stream {
             return;
         }
-        let Some((container_output, container_input)) = join(context, id, ended_run).await else {
+        let reservation = reservation.unwrap_or_else(|| context.containers.reserve_attach(id));
+        let joined = join(context, id, ended_run, reservation).await;
+        let Some((container_output, container_input)) = joined else {
             return;
         };
         let detached = async {
@@ -165,6 +178,7 @@ async fn join(
     context: &Context,
     id: &ContainerId,
     ended_run: Option<TaskId>,
+    reservation: AttachReservation,
 ) -> Option<(AttachOutput, AttachInput)> {
     let is_starting = |state: &State| {
         let Some(task) = state.container(id) else {
@@ -175,11 +189,12 @@ async fn join(
     };
     loop {
         wait_for_state(context, is_starting).await.ok()?;
-        if let Ok(streams) = context.containers.attach(id).await {
+        // Read before the attempt, because an entire run may pass after it.
+        let task = context.state().container(id).cloned();
+        if let Ok(streams) = context.containers.attach_reserved(&reservation).await {
             return Some(streams);
         }
-        let task = context.state().container(id).cloned()?;
-        if task.status.state.is_terminal() {
+        if task.is_none_or(|task| task.status.state.is_terminal()) {
             return None;
         }
         tokio::time::sleep(JOIN_INTERVAL).await;
