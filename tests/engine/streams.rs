@@ -16,7 +16,7 @@ async fn a_client_that_attaches_before_the_start_gets_all_output() {
     let (mut output, mut input) = host.containers.attach(&running.id).await.unwrap();
     host.containers.start(&running.id).await.unwrap();
     let first = tokio::time::timeout(TIMEOUT, output.next()).await.unwrap();
-    assert_eq!(first, Some((Stream::Stdout, b"one\n".to_vec())));
+    assert_eq!(first.unwrap(), Some((Stream::Stdout, b"one\n".to_vec())));
     input.write(b"two\n").await.unwrap();
     assert_eq!(read_all(&mut output).await, "err:two\n");
     drop(running);

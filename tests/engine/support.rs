@@ -333,7 +333,11 @@ pub(crate) fn mount(target: &str, kind: &str, source: &str, options: &[&str]) ->
 /// Reads the output of an attached container until it exits.
 pub(crate) async fn read_all(output: &mut wharfie_runtime::AttachOutput) -> String {
     let mut text = Vec::new();
-    while let Some((stream, bytes)) = tokio::time::timeout(TIMEOUT, output.next()).await.unwrap() {
+    while let Some((stream, bytes)) = tokio::time::timeout(TIMEOUT, output.next())
+        .await
+        .unwrap()
+        .unwrap()
+    {
         if stream == Stream::Stderr {
             text.extend_from_slice(b"err:");
         }

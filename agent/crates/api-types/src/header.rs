@@ -9,3 +9,7 @@ pub const STALE_HEADER: &str = "wharfie-stale";
 
 /// The trailer with the reason why an archive has ended early.
 pub const ERROR_TRAILER: &str = "x-wharfie-error";
+
+/// In a request for the streams of a process, asks the node to end complete output with an empty
+/// frame of stream 3. The response repeats the header if the node will do so.
+pub const CONFIRM_END_HEADER: &str = "wharfie-confirm-end";

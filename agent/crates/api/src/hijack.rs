@@ -19,9 +19,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::{ReaderStream, StreamReader};
+use wharfie_api_types::header::CONFIRM_END_HEADER;
 use wharfie_sys::body::Body;
 
-use super::frame::Encoding;
+use super::frame::{Encoding, StreamType};
 use super::socket::Socket;
 use crate::request::ApiRequest;
 use crate::response::set_content_type;
@@ -46,16 +47,45 @@ pub(super) struct HijackedStream {
 pub(super) struct Closer {
     /// Without an upgrade, the HTTP server closes the connection.
     is_upgraded: bool,
+    encoding: Encoding,
+    /// See [`CONFIRM_END_HEADER`].
+    confirms_end: bool,
 }
 
 impl Closer {
-    /// Ends the output, and waits for the client to receive it.
+    /// Ends complete output, and waits for the client to receive it.
     pub(super) async fn close(
         self,
         input: Box<dyn AsyncRead + Send + Unpin>,
-        mut output: Box<dyn AsyncWrite + Send + Unpin>,
+        output: Box<dyn AsyncWrite + Send + Unpin>,
     ) {
-        // Fails when the client has disconnected.
+        let message = self.confirms_end.then_some("");
+        self.close_with(input, output, message).await;
+    }
+
+    /// Ends incomplete output with the reason. The stream of a terminal has no place for it.
+    pub(super) async fn fail(
+        self,
+        input: Box<dyn AsyncRead + Send + Unpin>,
+        output: Box<dyn AsyncWrite + Send + Unpin>,
+        reason: &str,
+    ) {
+        let line = format!("{reason}\n");
+        let message = (self.encoding == Encoding::Framed).then_some(line.as_str());
+        self.close_with(input, output, message).await;
+    }
+
+    async fn close_with(
+        self,
+        input: Box<dyn AsyncRead + Send + Unpin>,
+        mut output: Box<dyn AsyncWrite + Send + Unpin>,
+        message: Option<&str>,
+    ) {
+        // Both writes fail when the client has disconnected.
+        if let Some(message) = message {
+            let frame = self.encoding.encode(StreamType::System, message.as_bytes());
+            let _ = output.write_all(&frame).await;
+        }
         if output.shutdown().await.is_ok() && self.is_upgraded {
             linger(input).await;
         }
@@ -86,15 +116,30 @@ pub(super) fn hijack(
     request: &mut ApiRequest,
     encoding: Encoding,
 ) -> (PendingStream, Response<Body>) {
-    let (pending, mut response) = match request.take_upgrade() {
-        Some(upgrade) => with_upgrade(request, upgrade),
-        None => without_upgrade(request),
+    let upgrade = request.take_upgrade();
+    let confirms_end = encoding == Encoding::Framed && request.header(CONFIRM_END_HEADER).is_some();
+    let closer = Closer {
+        is_upgraded: upgrade.is_some(),
+        encoding,
+        confirms_end,
     };
+    let (pending, mut response) = match upgrade {
+        Some(upgrade) => with_upgrade(request, upgrade, closer),
+        None => without_upgrade(request, closer),
+    };
+    if confirms_end {
+        let headers = response.headers_mut();
+        headers.insert(CONFIRM_END_HEADER, HeaderValue::from_static("1"));
+    }
     set_content_type(&mut response, encoding.content_type());
     (pending, response)
 }
 
-fn with_upgrade(request: &ApiRequest, upgrade: OnUpgrade) -> (PendingStream, Response<Body>) {
+fn with_upgrade(
+    request: &ApiRequest,
+    upgrade: OnUpgrade,
+    closer: Closer,
+) -> (PendingStream, Response<Body>) {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
@@ -111,13 +156,13 @@ fn with_upgrade(request: &ApiRequest, upgrade: OnUpgrade) -> (PendingStream, Res
             input: Box::new(input),
             output: Box::new(output),
             closed: closed(socket),
-            closer: Closer { is_upgraded: true },
+            closer,
         })
     };
     (PendingStream(Box::pin(pending)), response)
 }
 
-fn without_upgrade(request: &mut ApiRequest) -> (PendingStream, Response<Body>) {
+fn without_upgrade(request: &mut ApiRequest, closer: Closer) -> (PendingStream, Response<Body>) {
     let input = request.take_input();
     let (output, body) = tokio::io::duplex(OUTPUT_BUFFER_BYTES);
     let mut response = Response::new(Body::from_stream(ReaderStream::new(body)));
@@ -129,7 +174,7 @@ fn without_upgrade(request: &mut ApiRequest) -> (PendingStream, Response<Body>) 
         input,
         output: Box::new(output),
         closed: closed(request.socket()),
-        closer: Closer { is_upgraded: false },
+        closer,
     };
     let pending = std::future::ready(Some(stream));
     (PendingStream(Box::pin(pending)), response)

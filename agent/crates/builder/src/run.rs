@@ -136,7 +136,7 @@ pub(super) async fn run(
         Err(error) => return Err(error),
     };
     let (mut stdout, mut stderr) = (WholeCharacters::default(), WholeCharacters::default());
-    while let Some((stream, bytes)) = attached.next().await {
+    while let Some((stream, bytes)) = attached.next().await? {
         output(&match stream {
             Stream::Stdout => stdout.push(&bytes),
             Stream::Stderr => stderr.push(&bytes),

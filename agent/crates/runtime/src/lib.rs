@@ -272,6 +272,10 @@ pub enum ContainerError {
         path: PathBuf,
         source: io::Error,
     },
+    #[error(
+        "lost the output of container {id}: its shim was killed, or the output was not read for a minute after the exit"
+    )]
+    OutputLost { id: ContainerId },
     #[error("the shim of container {id} is not responding: {cause}")]
     Shim { id: ContainerId, cause: io::Error },
 }

@@ -117,6 +117,10 @@ pub(super) enum StreamTag {
     Stderr,
     /// The client sends no more input.
     StdinEnd,
+    /// Announces [`Self::OutputEnd`]. The shims of earlier releases send neither.
+    OutputStart,
+    /// The container has exited, and all of its output has been sent.
+    OutputEnd,
 }
 
 impl StreamTag {
@@ -126,13 +130,22 @@ impl StreamTag {
             Self::Stdout => 1,
             Self::Stderr => 2,
             Self::StdinEnd => 3,
+            Self::OutputStart => 4,
+            Self::OutputEnd => 5,
         }
     }
 
     pub(super) fn of(byte: u8) -> Option<Self> {
-        [Self::Stdin, Self::Stdout, Self::Stderr, Self::StdinEnd]
-            .into_iter()
-            .find(|tag| tag.byte() == byte)
+        [
+            Self::Stdin,
+            Self::Stdout,
+            Self::Stderr,
+            Self::StdinEnd,
+            Self::OutputStart,
+            Self::OutputEnd,
+        ]
+        .into_iter()
+        .find(|tag| tag.byte() == byte)
     }
 }
 

@@ -268,7 +268,10 @@ impl AsyncWrite for Terminal {
 
 /// The output of a container, for an attached client.
 pub struct AttachOutput {
+    container: ContainerId,
     connection: Arc<ShimConnection>,
+    /// Whether the shim has announced [`StreamTag::OutputEnd`], and has not sent it yet.
+    awaits_end: bool,
 }
 
 /// The standard input of a container, for an attached client.
@@ -287,21 +290,46 @@ pub(super) fn split_attached(
         container: container.clone(),
         connection: connection.clone(),
     };
-    (AttachOutput { connection }, input)
+    let output = AttachOutput {
+        container: container.clone(),
+        connection,
+        awaits_end: false,
+    };
+    (output, input)
 }
 
 impl AttachOutput {
-    /// Receives the next piece of output. Returns `None` if the container has exited.
-    pub async fn next(&mut self) -> Option<(Stream, Vec<u8>)> {
+    /// Receives the next piece of output. Returns `None` if the container has exited, and all of its
+    /// output has been received.
+    ///
+    /// # Errors
+    ///
+    /// [`ContainerError::OutputLost`] if the shim closes the connection before that.
+    pub async fn next(&mut self) -> Result<Option<(Stream, Vec<u8>)>, ContainerError> {
         loop {
-            let mut bytes = self.connection.receive().await.ok()??.bytes;
+            let mut bytes = match self.connection.receive().await {
+                Ok(Some(packet)) => packet.bytes,
+                Ok(None) if self.awaits_end => {
+                    let id = self.container.clone();
+                    return Err(ContainerError::OutputLost { id });
+                }
+                Ok(None) => return Ok(None),
+                Err(cause) => {
+                    let id = self.container.clone();
+                    return Err(ContainerError::Shim { id, cause });
+                }
+            };
             let stream = match bytes.first().copied().and_then(StreamTag::of) {
                 Some(StreamTag::Stdout) => Stream::Stdout,
                 Some(StreamTag::Stderr) => Stream::Stderr,
+                Some(tag @ (StreamTag::OutputStart | StreamTag::OutputEnd)) => {
+                    self.awaits_end = tag == StreamTag::OutputStart;
+                    continue;
+                }
                 Some(StreamTag::Stdin | StreamTag::StdinEnd) | None => continue,
             };
             bytes.remove(0);
-            return Some((stream, bytes));
+            return Ok(Some((stream, bytes)));
         }
     }
 }

@@ -28,6 +28,7 @@ pub struct Demultiplexer {
     header: Vec<u8>,
     /// The current frame's stream and number of remaining bytes.
     current: Option<(StdStream, usize)>,
+    is_confirmed: bool,
 }
 
 const HEADER_LEN: usize = 8;
@@ -65,6 +66,11 @@ impl Demultiplexer {
         self.current.is_some() || !self.header.is_empty()
     }
 
+    /// Returns whether the last frame was the node's confirmation that the output is complete.
+    pub fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
     fn parse_header(&mut self) {
         let &[stream, _, _, _, a, b, c, d] = self.header.as_slice() else {
             return;
@@ -76,6 +82,7 @@ impl Demultiplexer {
             2 => StdStream::Stderr,
             _ => StdStream::System,
         };
+        self.is_confirmed = stream == StdStream::System && length == 0;
         self.current = (length > 0).then_some((stream, length));
     }
 }

@@ -46,6 +46,7 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use wharfie_api_types::docker::ErrorResponse;
+use wharfie_api_types::header::CONFIRM_END_HEADER;
 use wharfie_api_types::header::OWN_USER_AGENT;
 use wharfie_api_types::header::STALE_HEADER;
 use wharfie_output as output;
@@ -69,6 +70,14 @@ pub use ssh::SshAddress;
 
 /// A connection upgraded from HTTP to a raw bidirectional stream.
 pub type Hijacked = TokioIo<hyper::upgrade::Upgraded>;
+
+/// The streams of a process.
+pub struct Attached {
+    pub connection: Hijacked,
+    /// Whether the node confirms complete output: see [`Demultiplexer::is_confirmed`]. It does not
+    /// for a process with a TTY, and neither do earlier releases.
+    pub confirms_end: bool,
+}
 
 pub type Body = BoxBody<Bytes, io::Error>;
 
@@ -421,7 +430,19 @@ impl Client {
 
     /// Upgrades the connection to a raw stream to and from a process (Docker calls this hijacking).
     pub async fn hijack(&self, path: &str, body: &impl Serialize) -> Result<Hijacked, ApiError> {
+        let request = build_request(Method::POST, path, Some(encode(path, body)?))?;
+        Ok(self.upgrade(path, request).await?.connection)
+    }
+
+    /// Like [`Self::hijack`], and asks the node to confirm the end of the output.
+    pub async fn attach(&self, path: &str, body: &impl Serialize) -> Result<Attached, ApiError> {
         let mut request = build_request(Method::POST, path, Some(encode(path, body)?))?;
+        let headers = request.headers_mut();
+        headers.insert(CONFIRM_END_HEADER, HeaderValue::from_static("1"));
+        self.upgrade(path, request).await
+    }
+
+    async fn upgrade(&self, path: &str, mut request: Request<Body>) -> Result<Attached, ApiError> {
         let headers = request.headers_mut();
         headers.insert(
             CONNECTION,
@@ -436,7 +457,11 @@ impl Client {
                 status,
             });
         }
-        Ok(TokioIo::new(hyper::upgrade::on(response).await?))
+        let confirms_end = response.headers().contains_key(CONFIRM_END_HEADER);
+        Ok(Attached {
+            connection: TokioIo::new(hyper::upgrade::on(response).await?),
+            confirms_end,
+        })
     }
 
     pub async fn open(&self) -> Result<Box<dyn Connection>, ApiError> {

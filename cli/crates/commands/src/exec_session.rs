@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use wharfie_api_types::detach::{DetachScanner, ScannedInput};
-use wharfie_client::{ApiError, Client, Demultiplexer, Hijacked, escape, url};
+use wharfie_client::{ApiError, Attached, Client, Demultiplexer, Hijacked, escape, url};
 use wharfie_output as output;
 use wharfie_output::terminal::{self, RawMode, Size};
 
@@ -74,7 +74,7 @@ pub(crate) fn tty_mode(no_tty: bool) -> TtyMode {
 /// `resize_path` is the API path that receives the size of the terminal (`…/resize`).
 pub(crate) async fn run(
     client: &Client,
-    connection: Hijacked,
+    attached: Attached,
     tty: TtyMode,
     stdin: StdinMode,
     resize_path: &str,
@@ -85,7 +85,8 @@ pub(crate) async fn run(
     } else {
         None
     };
-    let (mut reader, writer) = tokio::io::split(connection);
+    let confirms_end = attached.confirms_end;
+    let (mut reader, writer) = tokio::io::split(attached.connection);
     let (end_tx, end_rx) = oneshot::channel();
     match stdin {
         StdinMode::Forwarded(keys) => {
@@ -121,8 +122,8 @@ pub(crate) async fn run(
         tokio::select! {
             end = &mut ended_by_input => break end.context("cannot read standard input")?,
             count = reader.read(&mut buffer) => match count {
-                Ok(0) | Err(_) if demultiplexer.is_within_frame() => {
-                    return Err(CliError::new("the connection to the node was lost: the output is incomplete"));
+                Ok(0) | Err(_) if demultiplexer.is_within_frame() || (confirms_end && !demultiplexer.is_confirmed()) => {
+                    return Err(CliError::new("the connection to the container was lost: the output is incomplete"));
                 }
                 // The node may reset the connection after the exit; all output has arrived by then.
                 Ok(0) | Err(_) => break SessionEnd::Closed,

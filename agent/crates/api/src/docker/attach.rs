@@ -8,6 +8,7 @@
 //! The docker CLI attaches before it starts or restarts the container. The response is therefore
 //! sent first, and the start connects the streams before it lets the program run.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,18 +135,15 @@ async fn run_session(
         if options.logs {
             let log = context.containers.log_path(id);
             let streams = (options.stdout, options.stderr);
-            let replayed = logs::replay(&log, options.encoding, streams, &mut output).await;
-            if replayed.is_err() {
-                return;
-            }
+            logs::replay(&log, options.encoding, streams, &mut output).await?;
         }
         if !options.stream {
-            return;
+            return Ok(());
         }
         let reservation = reservation.unwrap_or_else(|| context.containers.reserve_attach(id));
-        let joined = join(context, id, ended_run, reservation).await;
+        let joined = join(context, id, ended_run, reservation).await?;
         let Some((container_output, container_input)) = joined else {
-            return;
+            return Ok(());
         };
         let detached = async {
             if options.stdin {
@@ -161,15 +159,18 @@ async fn run_session(
             std::future::pending().await
         };
         tokio::select! {
-            () = detached => {}
-            () = forward_output(container_output, &mut output, &options) => {}
+            () = detached => Ok(()),
+            forwarded = forward_output(container_output, &mut output, &options) => forwarded,
         }
     };
-    tokio::select! {
-        () = session => {}
+    let ended: io::Result<()> = tokio::select! {
+        ended = session => ended,
         () = closed => return,
+    };
+    match ended {
+        Ok(()) => closer.close(input, output).await,
+        Err(error) => closer.fail(input, output, &error.to_string()).await,
     }
-    closer.close(input, output).await;
 }
 
 /// Attaches to the streams of a container that is running or will run after `ended_run`. Returns
@@ -179,7 +180,7 @@ async fn join(
     id: &ContainerId,
     ended_run: Option<TaskId>,
     reservation: AttachReservation,
-) -> Option<(AttachOutput, AttachInput)> {
+) -> io::Result<Option<(AttachOutput, AttachInput)>> {
     let is_starting = |state: &State| {
         let Some(task) = state.container(id) else {
             return Some(());
@@ -188,14 +189,16 @@ async fn join(
         (is_next_run && task.desired != DesiredState::Ready).then_some(())
     };
     loop {
-        wait_for_state(context, is_starting).await.ok()?;
+        wait_for_state(context, is_starting)
+            .await
+            .map_err(|error| io::Error::other(error.to_string()))?;
         // Read before the attempt, because an entire run may pass after it.
         let task = context.state().container(id).cloned();
         if let Ok(streams) = context.containers.attach_reserved(&reservation).await {
-            return Some(streams);
+            return Ok(Some(streams));
         }
         if task.is_none_or(|task| task.status.state.is_terminal()) {
-            return None;
+            return Ok(None);
         }
         tokio::time::sleep(JOIN_INTERVAL).await;
     }
@@ -253,19 +256,17 @@ async fn forward_output(
     mut container_output: AttachOutput,
     client_output: &mut (impl AsyncWrite + Unpin),
     options: &AttachOptions,
-) {
-    while let Some((stream, bytes)) = container_output.next().await {
+) -> io::Result<()> {
+    while let Some((stream, bytes)) = container_output.next().await.map_err(io::Error::other)? {
         let (is_attached, stream_type) = match stream {
             Stream::Stdout => (options.stdout, StreamType::Stdout),
             Stream::Stderr => (options.stderr, StreamType::Stderr),
         };
         if is_attached {
             let frame = options.encoding.encode(stream_type, &bytes);
-            if client_output.write_all(&frame).await.is_err()
-                || client_output.flush().await.is_err()
-            {
-                return;
-            }
+            client_output.write_all(&frame).await?;
+            client_output.flush().await?;
         }
     }
+    Ok(())
 }

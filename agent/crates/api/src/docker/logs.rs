@@ -212,12 +212,13 @@ pub(super) async fn replay(
         until: None,
         follow: Follow::No,
     };
-    // Without a file, the container has not written anything.
-    let Ok(mut reader) = LogReader::open(path, query, LogEnd::new()).await else {
-        return Ok(());
+    let mut reader = match LogReader::open(path, query, LogEnd::new()).await {
+        // The container has not written anything.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
     };
     let mut open_lines = OpenLines::default();
-    while let Ok(Some(entries)) = reader.next().await {
+    while let Some(entries) = reader.next().await? {
         let chunk = encode(entries, &format, &mut open_lines);
         output.write_all(&chunk).await?;
     }

@@ -36,7 +36,7 @@ use crate::runtime::Streams;
 use crate::runtime_error::RuntimeError;
 
 // After the container has exited, the shim waits this long for an attached client that is not
-// reading, then exits. A slow client loses no output, and only delays the container's removal.
+// reading, then exits. That client misses `OutputEnd`, and so knows that its output is incomplete.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Idle time after which the shim frees the memory it allocated for heavy output.
@@ -340,7 +340,13 @@ impl Server {
         match StreamTag::of(*tag) {
             Some(StreamTag::Stdin) => self.container.streams.write_input(bytes),
             Some(StreamTag::StdinEnd) => self.container.streams.input_client_done(),
-            Some(StreamTag::Stdout | StreamTag::Stderr) | None => {}
+            Some(
+                StreamTag::Stdout
+                | StreamTag::Stderr
+                | StreamTag::OutputStart
+                | StreamTag::OutputEnd,
+            )
+            | None => {}
         }
     }
 
@@ -354,7 +360,7 @@ impl Server {
                 self.write_state();
                 self.set_role(id, ClientRole::Watching)
             }
-            Request::Attach => self.set_role(id, ClientRole::Attached),
+            Request::Attach => return self.attach(id),
             Request::Resize { rows, columns } => {
                 match self.container.streams.resize(rows, columns) {
                     Ok(()) => Reply::Done,
@@ -376,6 +382,14 @@ impl Server {
             client.role = role;
         }
         Reply::Done
+    }
+
+    fn attach(&mut self, id: u64) {
+        if let Some(client) = self.clients.get_mut(&id) {
+            client.role = ClientRole::Attached;
+            client.reply(&Reply::Done);
+            client.send(vec![StreamTag::OutputStart.byte()]);
+        }
     }
 
     fn start(&mut self, id: u64) {
@@ -549,8 +563,10 @@ impl Server {
             let _ = record::delete(exec_directory, record::STATE);
         }
         for client in self.clients.values_mut() {
-            if client.role == ClientRole::Watching {
-                client.reply(&Reply::Ended(record.exit.clone()));
+            match client.role {
+                ClientRole::Watching => client.reply(&Reply::Ended(record.exit.clone())),
+                ClientRole::Attached => client.send(vec![StreamTag::OutputEnd.byte()]),
+                ClientRole::Requests | ClientRole::Exec(_) => {}
             }
         }
         self.drain_clients();

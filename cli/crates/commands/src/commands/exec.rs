@@ -151,7 +151,7 @@ pub(super) async fn start(
         console_size: None,
     };
     let connection = client
-        .hijack(&format!("{path}/start"), &start)
+        .attach(&format!("{path}/start"), &start)
         .await
         .map_err(exec_error)?;
     let resize = format!("{path}/resize");

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use hyper::Method;
 use wharfie_api_types::docker::container::WaitResponse;
-use wharfie_client::{Client, Hijacked, JsonLines, escape, url};
+use wharfie_client::{Attached, Client, JsonLines, escape, url};
 use wharfie_output as output;
 
 use super::{DetachKeys, SessionEnd, StdinMode, TtyMode, exec_error, exit_code};
@@ -139,7 +139,7 @@ impl ContainerSession<'_> {
         format!("/containers/{}{below}", escape(self.container))
     }
 
-    async fn attach(&self) -> Result<Hijacked, CliError> {
+    async fn attach(&self) -> Result<Attached, CliError> {
         let flag = |is_set: bool| if is_set { "1" } else { "0" };
         // The node also scans for the detach keys. If none were sent, it would detach on its
         // default keys.
@@ -155,7 +155,7 @@ impl ContainerSession<'_> {
             ("detachKeys", &keys.to_string()),
         ];
         let path = url(&self.path("/attach"), &query);
-        Ok(self.client.hijack(&path, &serde_json::Value::Null).await?)
+        Ok(self.client.attach(&path, &serde_json::Value::Null).await?)
     }
 
     async fn wait(&self, query: &[(&str, &str)]) -> Result<JsonLines<WaitResponse>, CliError> {
@@ -166,7 +166,7 @@ impl ContainerSession<'_> {
     /// Returns the exit code, or `None` if the user detaches.
     async fn run(
         self,
-        connection: Hijacked,
+        connection: Attached,
         mut exit: JsonLines<WaitResponse>,
     ) -> Result<Option<ExitCode>, CliError> {
         let resize = self.path("/resize");
