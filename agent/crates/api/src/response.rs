@@ -9,11 +9,12 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use wharfie_api_types::header::ERROR_TRAILER;
 use wharfie_sys::body::Body;
+use wharfie_sys::tasks;
 
 use super::error::EngineError;
 use super::request::ApiRequest;
@@ -57,6 +58,24 @@ pub(super) fn stream(content_type: &'static str) -> (mpsc::Sender<Bytes>, Respon
     let mut response = Response::new(Body::from_stream(chunks));
     set_content_type(&mut response, content_type);
     (body_tx, response)
+}
+
+/// Starts the task that writes the body of a response. If the task fails, the connection is aborted,
+/// so that the client never mistakes a partial body for a complete one.
+pub(super) fn written_by(
+    response: Response<Body>,
+    writer: impl Future<Output = io::Result<()>> + Send + 'static,
+) -> Response<Body> {
+    let (result_tx, result_rx) = oneshot::channel::<io::Result<()>>();
+    tasks::spawn(async move {
+        // Fails when the client has disconnected.
+        let _ = result_tx.send(writer.await);
+    });
+    let failure = stream::once(result_rx).filter_map(|received| {
+        let result = received.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
+        result.err().map(Err::<Bytes, io::Error>)
+    });
+    response.map(|body| Body::from_stream(body.into_data_stream().chain(failure)))
 }
 
 /// Returns a 200 response with a tar archive that may still fail. A client that accepts trailers
@@ -112,4 +131,23 @@ pub(super) fn set_content_type(response: &mut Response<Body>, content_type: &'st
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_fails_if_its_writer_fails() {
+        for succeeds in [true, false] {
+            let (body_tx, response) = super::stream("text/plain");
+            let response = written_by(response, async move {
+                body_tx.send(Bytes::from("part")).await.unwrap();
+                let result = succeeds.then_some(());
+                result.ok_or_else(|| io::Error::other("broken"))
+            });
+            let body = wharfie_sys::body::collect(response.into_body(), 100).await;
+            assert_eq!(body.is_ok(), succeeds);
+        }
+    }
 }

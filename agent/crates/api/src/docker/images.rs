@@ -544,21 +544,22 @@ pub(crate) fn save<'a>(
         ..SaveOptions::default()
     };
     let (reader, writer) = tokio::io::duplex(SAVE_BUFFER_BYTES);
-    tasks::spawn(async move {
+    let save = async move {
         if let Err(error) = context.images.save(&names, options, writer).await {
             tracing::warn!(error = %ErrorChain(&error), "cannot complete an archive of images");
-            return;
+            return Err(std::io::Error::other(error.to_string()));
         }
         for id in ids {
             context.events.image(&id, &id, "save");
         }
-    });
+        Ok(())
+    };
     let mut response = Response::new(Body::from_stream(ReaderStream::with_capacity(
         reader,
         CHUNK_BYTES,
     )));
     response::set_content_type(&mut response, "application/x-tar");
-    Ok(response)
+    Ok(response::written_by(response, save))
 }
 
 /// `POST /images/{name}/tag?repo=&tag=`

@@ -127,25 +127,26 @@ pub(super) fn container_logs(
             });
         }
     }
-    tasks::spawn(async move {
+    let write = async move {
         if !is_stored {
             let text = format!("{NOT_STORED}\n");
             let frame = format.encoding.encode(StreamType::System, text.as_bytes());
             let _ = body_tx.send(frame).await;
-            return;
+            return Ok(());
         }
         match LogReader::open(&path, query, end).await {
             Ok(reader) => copy(reader, format, &body_tx).await,
             // The container has not written anything.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(error) => {
                 let text = format!("cannot read the log: {error}\n");
                 let frame = format.encoding.encode(StreamType::System, text.as_bytes());
                 let _ = body_tx.send(frame).await;
+                Err(error)
             }
         }
-    });
-    Ok(response)
+    };
+    Ok(response::written_by(response, write))
 }
 
 /// Streams the log of a former container whose newest log file is `path`.
@@ -160,8 +161,8 @@ pub(crate) async fn former_logs(params: &Params, grouping: Grouping, path: &Path
     let reader = LogReader::open(path, query, end).await;
     let reader = reader.map_err(|error| EngineError::internal(&error))?;
     let (body_tx, response) = response::stream(format.encoding.content_type());
-    tasks::spawn(async move { copy(reader, format, &body_tx).await });
-    Ok(response)
+    let write = async move { copy(reader, format, &body_tx).await };
+    Ok(response::written_by(response, write))
 }
 
 fn parse_params(
@@ -259,17 +260,24 @@ async fn end_with_container(
     }
 }
 
-async fn copy(mut reader: LogReader, format: LogFormat, body_tx: &mpsc::Sender<Bytes>) {
+async fn copy(
+    mut reader: LogReader,
+    format: LogFormat,
+    body_tx: &mpsc::Sender<Bytes>,
+) -> std::io::Result<()> {
     let mut open_lines = OpenLines::default();
     loop {
         let entries = tokio::select! {
             entries = reader.next() => entries,
-            () = body_tx.closed() => return,
+            () = body_tx.closed() => return Ok(()),
         };
-        let Ok(Some(entries)) = entries else { return };
+        let entries = entries.inspect_err(|error| tracing::warn!(%error, "cannot read a log"))?;
+        let Some(entries) = entries else {
+            return Ok(());
+        };
         let chunk = encode(entries, &format, &mut open_lines);
         if !chunk.is_empty() && body_tx.send(chunk).await.is_err() {
-            return;
+            return Ok(());
         }
     }
 }

@@ -276,7 +276,7 @@ impl LogsArgs {
         let containers = containers(&project.name, found, run).collect();
         let logs = Backlogs::open(&client, &[], containers, &LogQuery::default()).await?;
         let mut printer = LogPrinter::new(style(context, run, timestamps));
-        logs.print(&mut printer, UnfinishedLine::Print).await;
+        logs.print(&mut printer, UnfinishedLine::Print).await?;
         print_start_error(service, start_error(found, run));
         Ok(ExitCode::SUCCESS)
     }

@@ -125,10 +125,10 @@ impl Args {
         }
         let logs = Backlogs::open(&client, &former, named, &query).await?;
         if !follows {
-            logs.print(&mut printer, UnfinishedLine::Print).await;
+            logs.print(&mut printer, UnfinishedLine::Print).await?;
             return Ok(ExitCode::SUCCESS);
         }
-        let mut positions = logs.print(&mut printer, UnfinishedLine::Leave).await;
+        let mut positions = logs.print(&mut printer, UnfinishedLine::Leave).await?;
         positions.retain(|(id, _)| !is_former(id.as_str()));
         if self.tail.is_some() {
             for (id, position) in &mut positions {
@@ -213,6 +213,7 @@ impl Args {
                 _ = tokio::signal::ctrl_c() => return Err(CliError::silent(INTERRUPTED)),
             }
             if is_over && names.keys().all(|container| follower.is_drained(container)) {
+                follower.check_complete()?;
                 return Ok(ExitCode::SUCCESS);
             }
         }

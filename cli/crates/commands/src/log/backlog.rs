@@ -16,6 +16,7 @@ use wharfie_model::id::ContainerId;
 use wharfie_output as output;
 
 use super::{LogLine, LogPosition, LogPrinter, LogQuery, LogReader};
+use crate::error::CliError;
 
 /// The logs of some containers, each with its next line.
 pub(crate) struct Backlogs(Vec<Backlog>);
@@ -103,11 +104,16 @@ impl Backlogs {
     }
 
     /// Prints all lines, oldest first, and returns the positions where followers resume.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a log is cut off, after printing the other logs.
     pub(crate) async fn print(
         mut self,
         printer: &mut LogPrinter,
         unfinished: UnfinishedLine,
-    ) -> Vec<(ContainerId, LogPosition)> {
+    ) -> Result<Vec<(ContainerId, LogPosition)>, CliError> {
+        let mut failure = None;
         while let Some((index, next_other)) = oldest(self.0.iter().map(Backlog::next_at)) {
             let Some(log) = self.0.get_mut(index) else {
                 break;
@@ -116,15 +122,18 @@ impl Backlogs {
             if log.rest().is_empty()
                 && let Err(error) = log.read().await
             {
-                printer.flush();
-                output::note(format!("warning: {error}"));
+                let text = format!("the log of {} is incomplete", log.name);
+                failure = Some(CliError::from(error).context(text));
             }
         }
         printer.flush();
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
         let positions = self.0.into_iter();
-        positions
+        Ok(positions
             .filter_map(|log| Some((log.container, log.position?)))
-            .collect()
+            .collect())
     }
 }
 

@@ -12,11 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use scheduler::status::{ContainerStatus, StackStatus};
 use tokio::sync::mpsc;
-use wharfie_client::Client;
+use wharfie_client::{ApiError, Client};
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::task::TaskState;
 
 use super::{Follow, LogLine, LogPosition, LogQuery, LogReader};
+use crate::error::CliError;
 
 /// Capacity of the queue of events to print, each holding the lines of one chunk. With a slow
 /// terminal, the readers block instead of filling memory.
@@ -30,7 +31,11 @@ pub(crate) enum LogEvent {
         lines: Vec<LogLine>,
     },
     /// The log stream has ended.
-    Ended { container: ContainerId },
+    Ended {
+        container: ContainerId,
+        /// Why the stream was cut off, if it was.
+        failure: Option<String>,
+    },
 }
 
 pub(crate) struct LogFollower {
@@ -42,6 +47,8 @@ pub(crate) struct LogFollower {
     followed: BTreeMap<ContainerId, TaskId>,
     /// The containers with a reader task.
     open: BTreeSet<ContainerId>,
+    /// The containers whose last stream was cut off, and why.
+    failures: BTreeMap<ContainerId, String>,
     event_tx: mpsc::Sender<LogEvent>,
     event_rx: mpsc::Receiver<LogEvent>,
 }
@@ -55,6 +62,7 @@ impl LogFollower {
             default_since,
             followed: BTreeMap::new(),
             open: BTreeSet::new(),
+            failures: BTreeMap::new(),
             event_tx,
             event_rx,
         }
@@ -76,8 +84,9 @@ impl LogFollower {
                 let has_run =
                     container.state >= TaskState::Running && container.state != TaskState::Rejected;
                 let is_new = self.followed.get(&container.id) != Some(&container.task);
-                let is_interrupted =
-                    !container.state.is_terminal() && !self.open.contains(&container.id);
+                let has_more =
+                    !container.state.is_terminal() || self.failures.contains_key(&container.id);
+                let is_interrupted = has_more && !self.open.contains(&container.id);
                 if has_run && (is_new || is_interrupted) && is_selected(&service.name, container) {
                     self.follow(container);
                 }
@@ -96,8 +105,11 @@ impl LogFollower {
                     self.printed.insert(container.clone(), position);
                 }
             }
-            LogEvent::Ended { container } => {
+            LogEvent::Ended { container, failure } => {
                 self.open.remove(container);
+                if let Some(failure) = failure {
+                    self.failures.insert(container.clone(), failure.clone());
+                }
             }
         }
         Some(event)
@@ -108,11 +120,23 @@ impl LogFollower {
         !self.open.contains(container)
     }
 
+    /// Fails if a log was cut off, and has not been resumed.
+    pub(crate) fn check_complete(&self) -> Result<(), CliError> {
+        match self.failures.first_key_value() {
+            Some((container, failure)) => Err(CliError::new(format!(
+                "the log of container {} is incomplete: {failure}",
+                container.short()
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn follow(&mut self, container: &ContainerStatus) {
         // The reader of the previous run has not finished; the next update tries again.
         if !self.open.insert(container.id.clone()) {
             return;
         }
+        self.failures.remove(&container.id);
         self.followed
             .insert(container.id.clone(), container.task.clone());
         let printed = self.printed.get(&container.id).copied();
@@ -125,12 +149,11 @@ impl LogFollower {
         let event_tx = self.event_tx.clone();
         let id = container.id.clone();
         tokio::spawn(async move {
-            // An unreadable log does not fail the command, since the status still shows the
-            // progress.
-            if let Ok(mut reader) = LogReader::open(&client, id.as_str(), &query).await {
+            let read = async {
+                let mut reader = LogReader::open(&client, id.as_str(), &query).await?;
                 // The query repeats the lines that have the position's timestamp.
                 let mut repeated = printed.map_or(0, |position| position.lines);
-                while let Ok(Some(mut lines)) = reader.next().await {
+                while let Some(mut lines) = reader.next().await? {
                     let old = repeated.min(lines.len());
                     repeated -= old;
                     lines.drain(..old);
@@ -142,12 +165,21 @@ impl LogFollower {
                         lines,
                     };
                     if event_tx.send(event).await.is_err() {
-                        return;
+                        break;
                     }
                 }
-            }
+                Ok::<(), ApiError>(())
+            };
+            let failure = (read.await.err())
+                // The container has been removed, together with its log.
+                .filter(|error| error.status() != Some(404))
+                .map(|error| error.to_string());
+            let event = LogEvent::Ended {
+                container: id,
+                failure,
+            };
             // The receiver is gone only if the command has ended.
-            let _ = event_tx.send(LogEvent::Ended { container: id }).await;
+            let _ = event_tx.send(event).await;
         });
     }
 }

@@ -187,7 +187,9 @@ impl AttachedSession<'_> {
             }
             self.print_exits();
             if self.is_over() {
-                return self.result().await;
+                let code = self.result().await?;
+                self.logs.check_complete()?;
+                return Ok(code);
             }
         }
     }
