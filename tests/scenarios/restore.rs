@@ -173,6 +173,57 @@ fn a_container_does_not_start_empty_if_the_worker_with_its_anonymous_volume_is_l
     is_explained_by(&cluster, "have left this node");
 }
 
+#[test]
+fn a_worker_refuses_the_backup_of_a_former_manager_and_rejoins_with_its_data() {
+    let mut cluster = cluster_with_spare_host();
+    let first = cluster.host(0);
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, {RESTART}, volumes: ['data:/data']}}}}\nvolumes: {{data: }}"
+    );
+    set_availability(&cluster, "node2", "drain");
+    first.compose("app", &file, "up -d").succeeds();
+    let backup = first.path("cluster.backup").display().to_string();
+    let save = format!("cluster backup {backup}");
+    first.wharfie(&save).succeeds();
+    first.exec("app", "db", "echo new >/data/log").succeeds();
+    first.wharfie("node promote node2").succeeds();
+    cluster.within(secs(60), "node2 has demoted node0", || {
+        let demoted = cluster.host(2).wharfie("node demote node0");
+        (demoted.code == 0).then_some(()).ok_or(demoted.stderr)
+    });
+    // A new container shows that the worker has an assignment from after the demotion.
+    cluster.within(secs(60), "node2 has recreated the container", || {
+        let up = (cluster.host(2)).compose("app", &file, "up -d --force-recreate");
+        (up.code == 0).then_some(()).ok_or(up.stderr)
+    });
+    cluster.power_off(0);
+    cluster.power_off(2);
+
+    let (restored, address) = (cluster.host(3), cluster.address(3));
+    let restore = format!("cluster restore --advertise-addr {address} {backup}");
+    restored.wharfie(&restore).succeeds();
+    let ids = || restored.wharfie("node ls -q -f name=node1").stdout;
+    let old = ids().trim().to_owned();
+    is_explained_by(&cluster, "may not trust the restored manager");
+    cluster.within(secs(90), "the worker is down", || {
+        let nodes = restored.wharfie("node ls -f name=node1").to_string();
+        let is_explained = nodes.contains("Down") && nodes.contains("wharfie leave --force");
+        is_explained.then_some(()).ok_or(nodes)
+    });
+
+    cluster.host(1).wharfie("leave --force").succeeds();
+    cluster.join(1, 3, Role::Worker);
+    let new = ids().replace(&old, "").trim().to_owned();
+    cluster.within(secs(60), "the volume is adopted", || {
+        let adopted = restored.wharfie(&format!("volume adopt app_data {new}"));
+        (adopted.code == 0).then_some(()).ok_or(adopted.stderr)
+    });
+    let remove = format!("node rm --force {old} node2");
+    restored.wharfie(&remove).succeeds();
+    has_data(&cluster, 3, "db", "new\n");
+    restored.wharfie("-p app down -v -t 0").succeeds();
+}
+
 fn is_explained_by(cluster: &Cluster, reason: &str) {
     cluster.within(secs(60), reason, || {
         let why = cluster.host(3).wharfie("-p app why db").to_string();

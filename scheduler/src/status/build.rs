@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wharfie_model::container::HealthTest;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
-use wharfie_model::node::{NodeState, NodeStatus};
+use wharfie_model::node::{Node, NodeState, NodeStatus};
 use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
 use wharfie_model::task::{DesiredState, Task, TaskState};
@@ -252,12 +252,21 @@ fn unavailable_data(state: &State, service: &Service, task: &Task) -> Option<Str
         return None;
     }
     let name = node.name();
-    Some(match data::held_by(state, task).first() {
+    let reason = match data::held_by(state, task).first() {
         Some(data) => {
             format!("for node {name} to return: it is down, and the data of {data} is there")
         }
         None => format!("for node {name} to return: it is down"),
-    })
+    };
+    Some(with_rejoin_hint(reason, node))
+}
+
+fn with_rejoin_hint(reason: String, node: &Node) -> String {
+    if data::awaited::is_awaited(node) {
+        format!("{reason}. {}", data::awaited::REJOIN_HINT)
+    } else {
+        reason
+    }
 }
 
 /// A phase and its reason.
@@ -566,7 +575,8 @@ fn waits_for_unresponsive_node(state: &State, task: &Task) -> PhaseAndReason {
     match task.node.as_ref().and_then(|id| state.nodes.get(id)) {
         Some(node) if node.state() == NodeState::Unknown && slot::is_live(task) => {
             let name = node.name();
-            PhaseAndReason::waiting(format!("waiting for node {name}, which is not responding"))
+            let reason = format!("waiting for node {name}, which is not responding");
+            PhaseAndReason::waiting(with_rejoin_hint(reason, node))
         }
         Some(_) | None => PhaseAndReason::SETTLED,
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use scheduler::control_plane::RaftStatus;
 use scheduler::raft::raft_id;
+use scheduler::reconcile::data::awaited;
 use scheduler::reconcile::node_conditions::NodeConditions;
 use scheduler::state::State;
 use wharfie_api_types::x::node::{ConditionView, ManagerStatus, NodeView, TaskView};
@@ -58,7 +59,7 @@ fn view(
         hostname: description.hostname.clone(),
         is_self: row.id == *own,
         status: row.state(),
-        status_reason: row.status_reason.clone(),
+        status_reason: status_reason(row),
         status_since: rfc3339(row.status_since),
         conditions: conditions.collect(),
         availability: row.availability,
@@ -85,6 +86,17 @@ fn view(
             Role::Manager => description.ui_url.clone(),
             Role::Worker => String::new(),
         },
+    }
+}
+
+fn status_reason(row: &Node) -> String {
+    const AWAITED: &str = "it has not reported since the restore";
+    if !awaited::is_awaited(row) {
+        return row.status_reason.clone();
+    }
+    match row.status_reason.as_str() {
+        "" => format!("{AWAITED}, so its status and containers are those in the backup"),
+        reason => format!("{reason}; {AWAITED}. {}", awaited::REJOIN_HINT),
     }
 }
 

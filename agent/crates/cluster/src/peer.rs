@@ -65,6 +65,9 @@ pub enum CallerRole {
     DemotedVoter,
     /// A voter whose key this manager does not know yet. It may only send raft messages.
     UnconfirmedVoter,
+    /// A node with a manager's certificate that is not among this worker's managers. It has a
+    /// worker's rights, because it may have been demoted or removed.
+    UnlistedManager,
     Manager,
 }
 

@@ -30,6 +30,10 @@ use super::{Access, Requirement, abandoned, mounted, requirements};
 use crate::assignment::{filled_container, spec_of};
 use crate::state::{Change, Draft, State};
 
+/// What to do about a worker that refuses the restored manager, because that manager was demoted or
+/// removed after the backup, or the CA was rotated.
+pub const REJOIN_HINT: &str = "If the node is running but does not connect, it may not trust the restored manager: run `wharfie leave --force` there, join it again, and keep its data with `wharfie volume adopt`";
+
 /// Returns a worker that has not reported its data since the restore.
 pub fn node(state: &State) -> Option<&Arc<Node>> {
     state.restored_at?;
@@ -119,6 +123,7 @@ pub(crate) fn had_anonymous_volumes(state: &State, task: &Task) -> bool {
             .is_some_and(|node| node.health.after_restore.is_some())
 }
 
-fn is_awaited(node: &Node) -> bool {
+/// Returns whether the node is a worker that has not reported its data since the restore.
+pub fn is_awaited(node: &Node) -> bool {
     node.health.after_restore == Some(AfterRestore::Awaited)
 }

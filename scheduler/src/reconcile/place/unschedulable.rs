@@ -229,7 +229,8 @@ impl fmt::Display for Unschedulable {
             }
             Self::NodeAwaited { node } => write!(
                 f,
-                "{NO_NODE} yet: node {node} may have newer data than the restored backup; start that node, or remove it with `wharfie node rm --force {node}`"
+                "{NO_NODE} yet: node {node} may have newer data than the restored backup; start that node, or remove it with `wharfie node rm --force {node}`. {}",
+                crate::reconcile::data::awaited::REJOIN_HINT
             ),
             Self::DataLost(LostData { data, node }) => {
                 let name = data.name();

@@ -438,6 +438,7 @@ pub(super) async fn wait_for_restored_workers(context: &Context) -> Result<(), E
         return Ok(());
     };
     Err(EngineError::Conflict(format!(
-        "node {node} has not reported its data since the restore, and may have newer data than the backup: start that node, or remove it with `wharfie node rm --force {node}`"
+        "node {node} has not reported its data since the restore, and may have newer data than the backup: start that node, or remove it with `wharfie node rm --force {node}`. {}",
+        awaited::REJOIN_HINT
     )))
 }

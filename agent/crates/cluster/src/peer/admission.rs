@@ -168,13 +168,13 @@ fn is_rotating(state: &State) -> bool {
 }
 
 /// Decides admission on a worker. Until it has a list of managers, a worker admits every node with
-/// a manager's certificate.
+/// a manager's certificate. It cannot tell a manager that was restored from an old backup from a
+/// former manager that has kept its keys.
 fn admit_at_worker(managers: &[(NodeId, SocketAddr)], claimed: &NodeCertificate) -> CallerRole {
     let is_known = managers.is_empty() || managers.iter().any(|(id, _)| *id == claimed.node);
-    if is_known {
-        claimed.role.into()
-    } else {
-        CallerRole::Worker
+    match claimed.role {
+        Role::Manager if !is_known => CallerRole::UnlistedManager,
+        role => role.into(),
     }
 }
 
@@ -275,7 +275,7 @@ mod tests {
             );
         };
         check(&managers, "n1", CallerRole::Manager);
-        check(&managers, "n2", CallerRole::Worker);
+        check(&managers, "n2", CallerRole::UnlistedManager);
         check(&[], "n2", CallerRole::Manager);
     }
 }

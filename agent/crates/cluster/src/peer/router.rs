@@ -1,15 +1,21 @@
 //! Maps the paths between nodes to their handlers, and checks the caller's program and role.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use parking_lot::Mutex;
+use wharfie_model::id::NodeId;
 use wharfie_sys::body::Body;
 
 use super::exchange::{read_unauthenticated, refuse_caller_program};
 use super::{AdmissionError, Caller, CallerRole, refuse};
+
+/// The refusal for a [`CallerRole::UnlistedManager`].
+const UNLISTED_MANAGER: &str = "the worker refuses this manager, which is not among the managers that it last knew. If the cluster was restored from a former manager's backup, run `wharfie leave --force` on the worker, join it again, and keep its data with `wharfie volume adopt`";
 
 /// The role that a caller needs for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +30,7 @@ pub enum RequiredRole {
 impl RequiredRole {
     fn is_met_by(self, caller: CallerRole) -> bool {
         match caller {
-            CallerRole::Worker => self == Self::Member,
+            CallerRole::Worker | CallerRole::UnlistedManager => self == Self::Member,
             CallerRole::DemotedVoter => self != Self::Manager,
             CallerRole::UnconfirmedVoter => self == Self::Voter,
             CallerRole::Manager => true,
@@ -44,6 +50,8 @@ pub type OpenHandler = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Response<Body>> +
 pub struct Router {
     routes: Vec<Route>,
     open: Vec<(&'static str, OpenHandler)>,
+    /// The unlisted managers whose refusal was logged. They retry every few seconds.
+    refused_managers: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 #[derive(Clone)]
@@ -109,12 +117,20 @@ impl Router {
                     StatusCode::SERVICE_UNAVAILABLE,
                     AdmissionError::OtherKey.to_string(),
                 ),
+                CallerRole::UnlistedManager => self.refuse_unlisted_manager(&caller.node),
                 CallerRole::Worker | CallerRole::DemotedVoter | CallerRole::Manager => {
                     refuse(StatusCode::FORBIDDEN, "this path is for managers only")
                 }
             };
         }
         (route.handler)(caller, request).await
+    }
+
+    fn refuse_unlisted_manager(&self, manager: &NodeId) -> Response<Body> {
+        if self.refused_managers.lock().insert(manager.clone()) {
+            tracing::warn!(%manager, "{UNLISTED_MANAGER}");
+        }
+        refuse(StatusCode::FORBIDDEN, UNLISTED_MANAGER)
     }
 
     fn find(&self, path: &str) -> Option<&Route> {

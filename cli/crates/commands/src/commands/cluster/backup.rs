@@ -107,6 +107,9 @@ impl RestoreArgs {
                 "Workers may have newer data: until all of them have connected, `up` is refused, and containers with data wait unless a worker was still running them. Remove a lost worker with `wharfie node rm --force NODE`.",
             );
             output::note(
+                "Workers refuse this host if the manager that created the backup was later demoted or removed, also by `cluster recover`, or if the CA was rotated. If a running worker stays down, run `wharfie leave --force` there, join it again, and keep its data with `wharfie volume adopt`. Then remove its old entry with `wharfie node rm --force ID`.",
+            );
+            output::note(
                 "Workers remove the containers of stacks that were deployed after the backup. The next `up` finds their data.\nHosts that joined after the backup are unknown, and keep running their containers: run `wharfie leave --force` there, and join them again.",
             );
         }
