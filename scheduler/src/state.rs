@@ -173,7 +173,7 @@ impl State {
     }
 
     /// Returns the services that a decision may have to change. All others are settled: each slot
-    /// has one placed and running container of the current version.
+    /// has one placed container of the current version, which is desired to run.
     pub(crate) fn unsettled_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.unsettled();
         ids.filter_map(|id| self.services.get(id))

@@ -26,16 +26,19 @@ pub(super) fn settle(draft: &mut Draft<'_>) {
     let mut cache = ReconcileCache::default();
     stop_schedules(draft);
     let completing = completing(draft.state());
+    let mut active = starting(draft.state());
+    // A running service is settled, even if it is about to exit.
+    active.extend(completing.iter().cloned());
     // Otherwise the first decision would pause an update again because of the container that it
     // already failed on.
-    for change in steps(draft, &completing) {
+    for change in steps(draft, &completing, &mut active) {
         draft.push(change);
     }
     let mut idle = 0;
     for _ in 0..MAX_STEPS {
         let before = draft.len();
         let wake_at = reconcile(draft, &mut cache);
-        for change in steps(draft, &completing) {
+        for change in steps(draft, &completing, &mut active) {
             draft.push(change);
         }
         if draft.len() > before {
@@ -81,16 +84,27 @@ fn completing(state: &State) -> BTreeSet<ServiceId> {
     names.map(|service| service.id.clone()).collect()
 }
 
-fn steps(draft: &Draft<'_>, completing: &BTreeSet<ServiceId>) -> Vec<Change> {
+/// Returns the services with a container that has not started yet.
+fn starting(state: &State) -> BTreeSet<ServiceId> {
+    let tasks = state.tasks.values();
+    let unstarted = tasks.filter(|task| task.status.state < TaskState::Running);
+    unstarted.map(|task| task.service.clone()).collect()
+}
+
+/// Returns the next report for each container of the `active` services. A service stays active once
+/// it has been unsettled, because it is settled as soon as its containers have a node.
+fn steps(
+    draft: &Draft<'_>,
+    completing: &BTreeSet<ServiceId>,
+    active: &mut BTreeSet<ServiceId>,
+) -> Vec<Change> {
     let state = draft.state();
     let is_up = |task: &Task| {
         let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
         node.is_some_and(|node| node.status != NodeStatus::Down)
     };
-    // A running service is settled, even if it is about to exit.
-    let mut ids: BTreeSet<&ServiceId> = completing.iter().collect();
-    ids.extend(state.unsettled_services().map(|service| &service.id));
-    let services = ids.into_iter().filter_map(|id| state.services.get(id));
+    active.extend(state.unsettled_services().map(|service| service.id.clone()));
+    let services = active.iter().filter_map(|id| state.services.get(id));
     let tasks = services.flat_map(|service| {
         let tasks = state.service_tasks(&service.id);
         tasks.map(move |task| (service, task))
