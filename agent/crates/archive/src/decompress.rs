@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-use bzip2::bufread::MultiBzDecoder;
-use flate2::bufread::MultiGzDecoder;
+use bzip2::bufread::BzDecoder;
+use flate2::bufread::{GzDecoder, MultiGzDecoder};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use xz4rust::{DICT_SIZE_MIN, XzDecoder, XzNextBlockResult};
@@ -26,7 +26,8 @@ const MAX_XZ_DICTIONARY_BYTES: usize = 128 * 1024 * 1024;
 const BZIP2: &[u8] = b"BZh";
 const XZ: &[u8] = b"\xfd7zXZ\0";
 
-/// Returns the uncompressed content of a stream.
+/// Returns the uncompressed content of a stream. Zeros may follow a compressed stream, because
+/// bsdtar pads what it writes to a pipe.
 ///
 /// # Errors
 ///
@@ -34,12 +35,23 @@ const XZ: &[u8] = b"\xfd7zXZ\0";
 pub fn decompress<'a>(reader: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
     let (magic, reader) = open(reader)?;
     if magic.starts_with(BZIP2) {
-        return Ok(Box::new(MultiBzDecoder::new(reader)));
+        return Ok(Box::new(Members::new(
+            reader,
+            BzDecoder::new,
+            BzDecoder::into_inner,
+        )));
     }
     if magic == XZ {
         return Ok(Box::new(Xz::new(reader)));
     }
-    Ok(Format::of(&magic)?.decompress(reader))
+    Ok(match Format::of(&magic)? {
+        Format::Gzip => Box::new(Members::new(reader, GzDecoder::new, GzDecoder::into_inner)),
+        Format::Zstd => Box::new(Zstd {
+            may_be_padded: true,
+            ..Zstd::new(reader)
+        }),
+        Format::Plain => Box::new(reader),
+    })
 }
 
 /// Returns the uncompressed content of a layer, and its compression format.
@@ -116,11 +128,67 @@ fn unsupported(format: &str) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, text)
 }
 
+/// Skips the zeros at the end of a stream, if they come next.
+fn skip_padding(reader: &mut impl BufRead) -> io::Result<()> {
+    if reader.fill_buf()?.first() != Some(&0) {
+        return Ok(());
+    }
+    loop {
+        let input = reader.fill_buf()?;
+        if input.is_empty() {
+            return Ok(());
+        }
+        if input.iter().any(|byte| *byte != 0) {
+            let text = "the compressed stream continues after its padding";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        let length = input.len();
+        reader.consume(length);
+    }
+}
+
+/// Decodes all members of a gzip or bzip2 stream, one after the other.
+struct Members<R, D> {
+    /// `None` at the end of the stream.
+    decoder: Option<D>,
+    start: fn(R) -> D,
+    finish: fn(D) -> R,
+}
+
+impl<R, D> Members<R, D> {
+    fn new(reader: R, start: fn(R) -> D, finish: fn(D) -> R) -> Self {
+        Self {
+            decoder: Some(start(reader)),
+            start,
+            finish,
+        }
+    }
+}
+
+impl<R: BufRead, D: Read> Read for Members<R, D> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(decoder) = &mut self.decoder {
+            let read = decoder.read(buffer)?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            if let Some(mut rest) = self.decoder.take().map(self.finish) {
+                skip_padding(&mut rest)?;
+                if !rest.fill_buf()?.is_empty() {
+                    self.decoder = Some((self.start)(rest));
+                }
+            }
+        }
+        Ok(0)
+    }
+}
+
 /// Decodes all frames of a zstd stream, one after the other.
 struct Zstd<R> {
     reader: R,
     decoder: FrameDecoder,
     state: FrameState,
+    may_be_padded: bool,
 }
 
 enum FrameState {
@@ -134,6 +202,7 @@ impl<R: BufRead> Zstd<R> {
             reader,
             decoder: FrameDecoder::new(),
             state: FrameState::Between,
+            may_be_padded: false,
         }
     }
 
@@ -188,6 +257,9 @@ impl<R: BufRead> Read for Zstd<R> {
                 }
                 FrameState::Inside if self.decoder.is_finished() => {
                     self.verify_frame()?;
+                    if self.may_be_padded {
+                        skip_padding(&mut self.reader)?;
+                    }
                     self.state = FrameState::Between;
                 }
                 FrameState::Inside => {
@@ -416,6 +488,19 @@ mod tests {
         check(&[gzip(b"one"), gzip(b"two")].concat(), b"onetwo");
         let skippable = [&[0x50, 0x2a, 0x4d, 0x18, 3, 0, 0, 0][..], b"abc"].concat();
         check(&[skippable, zstd(b"one"), zstd(b"two")].concat(), b"onetwo");
+    }
+
+    #[test]
+    fn only_zeros_may_follow_a_compressed_stream() {
+        let content = b"one two one two one two\n";
+        let bzip2 = hex::decode(BZIP2_FILE).unwrap();
+        for mut file in [gzip(content), zstd(content), bzip2] {
+            file.extend([0; 1000]);
+            check(&file, content);
+            file.push(1);
+            let read = decompress(&*file).and_then(|mut r| r.read_to_end(&mut Vec::new()));
+            assert!(read.is_err());
+        }
     }
 
     #[test]
