@@ -323,3 +323,15 @@ fn a_service_is_built_after_the_service_that_builds_its_base_image() {
         assert_eq!(output(&host, "cat /version"), format!("{version}\n"));
     }
 }
+
+#[test]
+fn add_reads_an_archive_to_its_end() {
+    let host = Host::new();
+    let dockerfile = "FROM busybox:1.35\nADD a.tgz /d/\n";
+    // The padding of this 1 MiB record does not fit in a pipe.
+    in_context(&host, "echo text >f; tar -b 2048 -c f | gzip >a.tgz");
+    build(&host, "", dockerfile).succeeds();
+    assert_eq!(output(&host, "cat /d/f"), "text\n");
+    in_context(&host, "truncate -s -8 a.tgz; printf 12345678 >>a.tgz");
+    build(&host, "", dockerfile).fails_with(1).says("checksum");
+}

@@ -198,8 +198,13 @@ impl<R: Read> Tarball<R> {
     /// Reads the rest of the stream, because a layer's digest includes whatever follows the last
     /// entry.
     pub fn drain(mut self) -> Result<R, TarError> {
-        io::copy(&mut self.reader, &mut io::sink()).map_err(TarError::Read)?;
+        self.skip_rest()?;
         Ok(self.reader)
+    }
+
+    pub(crate) fn skip_rest(&mut self) -> Result<(), TarError> {
+        io::copy(&mut self.reader, &mut io::sink()).map_err(TarError::Read)?;
+        Ok(())
     }
 
     fn entry(

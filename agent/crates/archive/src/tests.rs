@@ -4,6 +4,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::Root;
+use super::decompress::decompress;
 use super::pack::{EntryNames, MountContents, pack, pack_exactly};
 use super::path::ContainerPath;
 use super::tarball::Tarball;
@@ -150,4 +151,18 @@ fn an_exact_copy_keeps_any_attribute_name_and_the_links_of_special_files() {
     for name in ["fifo", "link"] {
         assert_eq!(fs::symlink_metadata(to(name)).unwrap().nlink(), 2, "{name}");
     }
+}
+
+#[test]
+fn unpacking_verifies_the_checksum_after_the_end_marker() {
+    let target = tempfile::tempdir().unwrap();
+    let root = Root::of_host(target.path()).unwrap();
+    let unpacks = |file: &[u8]| unpack(&root, &ContainerPath::new("/"), decompress(file).unwrap());
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(&[0; 10240]).unwrap();
+    let mut file = encoder.finish().unwrap();
+    unpacks(&file).unwrap();
+    let checksum = file.len() - 8;
+    file[checksum] ^= 1;
+    assert!(unpacks(&file).is_err());
 }

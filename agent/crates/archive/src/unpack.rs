@@ -64,6 +64,30 @@ impl<R: Read> Archive for Tarball<R> {
     }
 }
 
+/// A tar archive whose stream is read to its end, past the end marker. Otherwise its writer could
+/// fail with a broken pipe, and the checksum of a compressed stream would not be verified.
+pub struct TarStream<R>(Tarball<R>);
+
+impl<R: Read> TarStream<R> {
+    pub fn new(reader: R) -> Self {
+        Self(Tarball::new(reader))
+    }
+}
+
+impl<R: Read> Archive for TarStream<R> {
+    fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
+        let entry = self.0.next_entry()?;
+        if entry.is_none() {
+            self.0.skip_rest()?;
+        }
+        Ok(entry)
+    }
+
+    fn copy_content(&mut self, file: &mut File) -> io::Result<u64> {
+        self.0.copy_content(file)
+    }
+}
+
 impl<A: Archive> Archive for &mut A {
     fn next_entry(&mut self) -> Result<Option<TarEntry>, UnpackError> {
         A::next_entry(self)
@@ -80,7 +104,12 @@ impl<A: Archive> Archive for &mut A {
 
 /// Unpacks into an existing directory.
 pub fn unpack(root: &Root, path: &ContainerPath, content: impl Read) -> Result<(), UnpackError> {
-    unpack_with(root, path, Tarball::new(content), UnpackOptions::default())
+    unpack_with(
+        root,
+        path,
+        TarStream::new(content),
+        UnpackOptions::default(),
+    )
 }
 
 /// Like [`unpack`], but the files, and the directories created for them, are owned by the
@@ -94,7 +123,7 @@ pub fn unpack_as_user(
         return unpack(root, path, content);
     };
     let archive = OwnedByUser {
-        archive: Tarball::new(content),
+        archive: TarStream::new(content),
         root,
         destination: path.cleaned.as_path(),
         user,

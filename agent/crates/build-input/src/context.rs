@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::path::ContainerPath;
-use wharfie_archive::tarball::{Tarball, starts_with_header};
-use wharfie_archive::unpack::{UnpackOptions, unpack_with};
+use wharfie_archive::tarball::starts_with_header;
+use wharfie_archive::unpack::{TarStream, UnpackOptions, unpack_with};
 use wharfie_dockerfile::plan::{RemoteSource, parse_remote};
 use wharfie_syntax::source_url::SourceUrl;
 use wharfie_sys::tasks;
@@ -157,7 +157,7 @@ pub fn unpack_files(content: impl Read, directory: &Path) -> Result<(), ReceiveE
     let unpacked = unpack_with(
         &root,
         &ContainerPath::new("/"),
-        Tarball::new(content),
+        TarStream::new(content),
         options,
     );
     unpacked.map_err(failed)

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::path::{ContainerPath, file_type};
-use wharfie_archive::tarball::{Tarball, starts_with_header};
-use wharfie_archive::unpack::{self, Archive, UnpackError, UnpackOptions};
+use wharfie_archive::tarball::starts_with_header;
+use wharfie_archive::unpack::{self, Archive, TarStream, UnpackError, UnpackOptions};
 use wharfie_dockerfile::plan::{CopyItem, CopyStep};
 use wharfie_image::DeferredContents;
 use wharfie_runtime::ContainerError;
@@ -428,7 +428,7 @@ async fn unpack_archive(
         sandbox,
         Route::Overlay,
         transfer.target,
-        Tarball::new(reader),
+        TarStream::new(reader),
         UnpackOptions {
             owner,
             replaces_any_type: true,

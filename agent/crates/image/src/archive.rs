@@ -280,6 +280,8 @@ impl ArchiveFiles {
                 return Err(ArchiveError::TooManyFiles { limit: MAX_FILES }.into());
             }
         }
+        // The checksum of a compressed archive is at its end.
+        archive.drain().map_err(ArchiveError::from)?;
         Ok(files)
     }
 
