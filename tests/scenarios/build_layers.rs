@@ -335,3 +335,16 @@ fn add_reads_an_archive_to_its_end() {
     in_context(&host, "truncate -s -8 a.tgz; printf 12345678 >>a.tgz");
     build(&host, "", dockerfile).fails_with(1).says("checksum");
 }
+
+/// Source: BuildKit in dockerd 20.10.
+#[test]
+fn a_mounted_directory_of_the_context_has_its_mode() {
+    let host = Host::new();
+    let dockerfile = "FROM busybox:1.35\n\
+        RUN --mount=source=d,target=/d --mount=target=/all stat -c %a /d /all >/modes\n";
+    for mode in ["700", "2775"] {
+        in_context(&host, &format!("mkdir -p d; chmod 700 .; chmod {mode} d"));
+        build(&host, "", dockerfile).succeeds();
+        assert_eq!(output(&host, "cat /modes"), format!("{mode}\n755\n"));
+    }
+}

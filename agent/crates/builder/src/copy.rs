@@ -161,6 +161,38 @@ pub(super) async fn write_deferred(
     written.map_err(|error: io::Error| FileError::Write(error).into())
 }
 
+/// Gives the copy of a mounted directory the mode of the original, which [`copy`] does not. As in
+/// BuildKit, the root of a context is an exception.
+pub(super) async fn copy_directory_mode(
+    sandbox: &Sandbox,
+    context: &Source,
+    path: &str,
+) -> Result<(), BuildError> {
+    let selection = Selection::of(key::Read {
+        source: 0,
+        path,
+        kind: key::ReadKind::Mount,
+        excludes: &[],
+    });
+    let mode = context.with_root(move |root, ignored| -> nix::Result<Option<Mode>> {
+        let selected = selection.select(root, ignored)?.pop();
+        let Some(selected) = selected.filter(|it| it.is_directory && !it.is_root()) else {
+            return Ok(None);
+        };
+        let directory = root.open(&Path::new("/").join(&selected.path), OFlag::O_PATH)?;
+        Ok(Some(Mode::from_bits_truncate(fstat(&directory)?.st_mode)))
+    });
+    let Some(mode) = mode.await?.map_err(|errno| missing(path, errno.into()))? else {
+        return Ok(());
+    };
+    let target = ContainerPath::new(path).cleaned;
+    let set = sandbox.with_changes(move |root| {
+        let directory = root.open(&target, OFlag::O_RDONLY | OFlag::O_DIRECTORY)?;
+        fchmod(&directory, mode)
+    });
+    set.await?.map_err(|errno| FileError::SetMode(errno).into())
+}
+
 /// Creates the missing parent directories of the copied files. They get the files' owner, and also
 /// their mode if it is octal.
 async fn make_parents(

@@ -524,6 +524,7 @@ async fn files(
             };
             let mut deferred = copy::copy(&copied, &step, std::slice::from_ref(context)).await?;
             copy::write_deferred(&copied, &mut deferred).await?;
+            copy::copy_directory_mode(&copied, context, path).await?;
             let changes = copied.changes().as_ref().to_owned();
             contexts.push(copied);
             vec![changes]

@@ -49,6 +49,10 @@ impl Selected {
             resolved: PathBuf::new(),
         }
     }
+
+    pub(super) fn is_root(&self) -> bool {
+        self.resolved.as_os_str().is_empty()
+    }
 }
 
 /// The files that a step reads from a source. In all methods, `ignored` matches the files that the

@@ -61,15 +61,14 @@ impl Source {
         let (digests, walk) = (self.file_digests(), SourceWalk::new(self, read, notice));
         let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
-        // A directory of a context is mounted as a copy, which does not have its mode.
-        let shows_own_mode = read.kind == ReadKind::Mount && !self.can_change();
+        let is_mounted = read.kind == ReadKind::Mount;
         let kind = self.kind();
         let hashed = self.with_root(move |root, ignored| {
             let mut hasher = SourceHasher {
                 hash: Encoder::default(),
                 kind,
                 entries: Entries::new(kind),
-                shows_own_mode,
+                is_mounted,
                 digests: digests.as_deref(),
                 cancel: &cancel,
             };
@@ -181,7 +180,7 @@ struct SourceHasher<'a> {
     kind: SourceKind,
     entries: Entries,
     /// Whether the step sees a selected directory's own metadata. A copy takes only its children.
-    shows_own_mode: bool,
+    is_mounted: bool,
     digests: Option<&'a FileDigests>,
     cancel: &'a CancellationToken,
 }
@@ -195,7 +194,9 @@ impl SourceHasher<'_> {
             let own_name = selected.path.file_name().unwrap_or_default();
             self.hash.bytes(b"selected");
             self.hash.bytes(own_name.as_bytes());
-            if selected.is_directory && !self.shows_own_mode {
+            // The root of a context is always mounted with mode 755.
+            let is_context = matches!(self.kind, SourceKind::Context) && selected.is_root();
+            if selected.is_directory && (!self.is_mounted || is_context) {
                 return Ok(());
             }
         }

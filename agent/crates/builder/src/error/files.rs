@@ -39,6 +39,8 @@ pub enum FileError {
     CreateTemporaryDirectory(io::Error),
     #[error("cannot set the time of a directory: {}", .0.desc())]
     SetTime(Errno),
+    #[error("cannot set the mode of a directory: {}", .0.desc())]
+    SetMode(Errno),
     #[error("{0}")]
     Write(io::Error),
     #[error("{}", ErrorChain(.0))]
