@@ -141,8 +141,10 @@ impl Generator {
         // The classic client omits the excluded parents of an exception, so their modes are lost.
         let plain = format!("'{path}'");
         let loses_parents = self.client == Client::Classic && patterns.contains('!');
-        // In Docker 20.10, `!a` also brings back `a/b` after `**/b`. In current versions, it does not.
-        if self.suits_dockerd && (loses_parents || patterns.contains("**")) {
+        // The exception may name a directory that is not excluded, while files in it are.
+        let names_parent = patterns.contains("**") || patterns.contains('!') && !path.contains('/');
+        let differs = names_parent && intended("build-ignore-exception");
+        if self.suits_dockerd && (loses_parents || differs) {
             patterns = &plain;
         }
         // The classic client sends the Dockerfile under a random name, which it adds to this file.
@@ -279,7 +281,8 @@ impl Generator {
         tree.files.extend(from.copied(&source, &target));
         let root = if stage.is_some() { "/t/" } else { "" };
         let from = stage.map(|stage| format!("from=s{stage}"));
-        if random.happens(120) && !source.contains(' ') {
+        let is_misread = self.suits_dockerd && !source.is_ascii() && intended("build-mount-names");
+        if random.happens(120) && !source.contains(' ') && !is_misread {
             let from = from.map(|from| format!(",{from}")).unwrap_or_default();
             // dockerd 20.10 leaves a mount point behind, and then cannot mount a file on it.
             let point = format!("/tmp/m{}", self.parts.len());

@@ -383,6 +383,8 @@ mod tests {
         check("**/*.txt\n!a", "a a/x b b/c b/d r.md");
         check("**/*.txt\n!b/c\n!a/y.txt", "a a/x a/y.txt b b/c b/d r.md");
         check("*\n**/*.txt\n!a", "a a/x a/y.txt");
+        // As in `MatchesUsingParentResults` of moby/patternmatcher. dockerd 20.10 keeps `a/x`.
+        check("*/*\n!a", "a b c.txt r.md");
     }
 
     #[test]
