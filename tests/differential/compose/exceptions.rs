@@ -123,6 +123,11 @@ impl Scene<'_> {
         if self.ours.ran.code == 1 && differences.iter().all(is_failed_first_start) {
             return intended("failed-first-start");
         }
+        let lost_owner = self.they_said("cannot join network of a non running")
+            || self.they_said("/ns/net: no such file");
+        if command == "restart" && self.invocation.has("--no-deps") && lost_owner {
+            return self.ours.ran.code == 0 && intended("restart-sharers-in-order");
+        }
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
