@@ -23,7 +23,7 @@ use super::force_new_cluster::{RecoverError, recover};
 use crate::assignment::spec_of;
 use crate::raft::PersistedState;
 use crate::reconcile::data::{self, awaited, loss, standalone};
-use crate::reconcile::volume_copies;
+use crate::reconcile::{slot, volume_copies};
 use crate::state::draft::IdGenerator;
 use crate::state::{Change, Draft, State};
 
@@ -46,6 +46,28 @@ pub fn worker_with<'a>(state: &'a State, volume: &str) -> Option<&'a Arc<Node>> 
     let home = state.volumes.get(volume)?.node.as_ref()?;
     let node = state.nodes.get(home)?;
     (node.role == Role::Worker).then_some(node)
+}
+
+/// Returns the services that a user has stopped, in whole or in part, as `STACK/SERVICE`. A restore
+/// stops them on the workers too. Migrations and jobs without a schedule are left out: starting them
+/// would repeat their work.
+pub fn stopped_services(state: &State) -> BTreeSet<String> {
+    let mut stopped = BTreeSet::new();
+    for service in state.services.values() {
+        let is_stopped = if service.is_scheduled() {
+            service.job.as_ref().is_some_and(|job| job.is_stopped)
+        } else {
+            !service.stopped_slots.is_empty() && !slot::runs_once(state, service)
+        };
+        if let Some(stack) = &service.stack
+            && is_stopped
+            && service.removal.is_none()
+            && !service.is_one_off()
+        {
+            stopped.insert(format!("{stack}/{}", service.spec.name));
+        }
+    }
+    stopped
 }
 
 /// Returns the new host's initial state. `volumes` are the volumes whose data the host has. From

@@ -1,6 +1,7 @@
 use wharfie_model::task::TaskState;
 
 use super::*;
+use crate::control_plane::command::Command;
 use crate::control_plane::tests::world::{World, node};
 
 fn new_host() -> NewHost {
@@ -25,6 +26,22 @@ fn containers_and_volumes_stay_on_the_node_that_the_host_replaces() {
     let is_here =
         |task: &Arc<Task>| task.node == Some(node()) && task.status.state == TaskState::Running;
     assert!(state.tasks.values().all(is_here));
+}
+
+#[test]
+fn names_the_services_that_are_stopped_in_the_backup() {
+    let mut world = World::new();
+    world.up("db v1\nweb v1").unwrap();
+    world.settle();
+    let stop = Command::StopServices {
+        stack: "shop".into(),
+        services: vec!["db".into()],
+        grace_seconds: None,
+    };
+    world.command(stop).unwrap();
+    world.settle();
+    let stopped = stopped_services(world.plane.state());
+    assert_eq!(Vec::from_iter(stopped), ["shop/db"]);
 }
 
 #[test]

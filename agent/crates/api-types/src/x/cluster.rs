@@ -157,6 +157,8 @@ pub struct CaView {
 #[serde(default)]
 pub struct Restored {
     pub stacks: Vec<String>,
+    /// The services that are stopped in the backup, as `STACK/SERVICE`.
+    pub stopped_services: Vec<String>,
     /// Volumes that were restored with their data.
     pub volumes: Vec<String>,
     /// Data of the lost host that is neither in the backup nor on this host.

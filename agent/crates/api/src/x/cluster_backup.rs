@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
-use scheduler::control_plane::restore::worker_with;
+use scheduler::control_plane::restore::{stopped_services, worker_with};
 use scheduler::reconcile::data::loss;
 use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
@@ -219,6 +219,7 @@ fn describe(backup: &ClusterBackup) -> Restored {
     let state = &backup.state;
     Restored {
         stacks: state.stacks.keys().cloned().collect(),
+        stopped_services: Vec::from_iter(stopped_services(&state.clone().indexed())),
         lost: Vec::new(),
         emptied: (state.volumes.values())
             .filter(|volume| {

@@ -96,10 +96,19 @@ impl RestoreArgs {
             let volumes: Vec<String> = volumes
                 .map(|(volume, node)| format!("{volume} on {node}"))
                 .collect();
-            print_list("Volumes that stay on their workers", &volumes);
-            output::note(
-                "If a worker is also lost, remove it with `wharfie node rm --force NODE`, and restore its data from this backup with `wharfie volume restore VOLUME FILE`.",
+            print_list(
+                "Volumes that were on workers at the time of the backup",
+                &volumes,
             );
+            output::note(
+                "Workers keep their volumes. If a worker is also lost, remove it with `wharfie node rm --force NODE`, and restore its data from this backup with `wharfie volume restore VOLUME FILE`.",
+            );
+        }
+        if !restored.stopped_services.is_empty() {
+            output::note(format!(
+                "warning: these services are stopped in the backup, and are stopped now even if they were started since: {}.\nStart them with `wharfie -p STACK start SERVICE`, or with `wharfie up -d` if they have no containers.",
+                restored.stopped_services.join(", ")
+            ));
         }
         note_credentials(&restored);
         if !restored.workers.is_empty() {
