@@ -76,6 +76,9 @@ fn one_off_and_attached_containers_exit_when_they_do_in_docker_compose() {
     assert_eq!(host.inspect("shell")["Config"]["OpenStdin"], true);
     compose("up --attach-dependencies test").says("done");
     compose("run --name exited test");
+    for words in ["logs", "logs test"] {
+        assert_eq!(compose(words).stdout.matches("done").count(), 1, "{words}");
+    }
     compose("up -d --remove-orphans --dry-run db").says("container exited  remove");
     compose("up -d --remove-orphans db");
     host.wharfie("container inspect exited").fails_with(1);

@@ -1,4 +1,5 @@
 //! `logs`: prints the output of the stack's current and former containers, merged by time.
+//! As in Docker Compose, the containers of `run` are left out.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -95,7 +96,9 @@ impl Args {
                 .any(|container| container.service() == name)
                 || former.iter().any(|log| log.container.service == name)
         })?;
-        containers.retain(|container| self.selects(container.service(), container.number()));
+        containers.retain(|container| {
+            !container.is_one_off() && self.selects(container.service(), container.number())
+        });
         former.retain(|log| self.selects(&log.container.service, log.container.slot));
         former.drain(..former.len().saturating_sub(MAX_FORMER_LOGS));
         let is_former = |id: &str| former.iter().any(|log| log.container.id.as_str() == id);
@@ -192,11 +195,16 @@ impl Args {
             tokio::select! {
                 status = statuses.next() => match status? {
                     Some(status) => {
-                        let containers = || status.services.iter().flat_map(|service| &service.containers);
+                        let containers = || {
+                            let all = status.services.iter().flat_map(|service| &service.containers);
+                            all.filter(|container| !container.one_off)
+                        };
                         names.extend(containers().map(|container| {
                             (container.id.clone(), container_label(project, &container.name))
                         }));
-                        follower.update(&status, |service, container| self.selects(service, container.slot));
+                        follower.update(&status, |service, container| {
+                            !container.one_off && self.selects(service, container.slot)
+                        });
                         is_over = containers().all(|container| container.state.is_terminal());
                     }
                     None => {
