@@ -191,6 +191,15 @@ fn describe_change(service: &ServicePlan) -> (char, String) {
             let moved = containers(service.placements.len());
             ('~', format!("update and create {moved}{}", nodes(service)))
         }
+        // The container may only be created, as in the rollback of a stopped service.
+        Action::Update if before == 0 && !service.differences.is_empty() => (
+            '~',
+            format!(
+                "update, with {}{} (not running now)",
+                containers(after),
+                nodes(service)
+            ),
+        ),
         Action::Update => (
             '~',
             format!(
@@ -217,6 +226,7 @@ fn describe_change(service: &ServicePlan) -> (char, String) {
                 format!("restart {}, because {reason}", containers(after)),
             ),
             Some(reason) => ('~', format!("run again, because {reason}")),
+            None if after == 0 => (' ', "keep (not running)".to_owned()),
             None => (' ', format!("keep {}", containers(after))),
         },
     }
@@ -379,6 +389,24 @@ mod tests {
             render(&plan),
             "~ m1  run again, because it failed\n~ m2  run once\nServices: 1 to start, 1 to restart.\n"
         );
+    }
+
+    #[test]
+    fn shows_that_a_service_is_not_running() {
+        let plan: Plan = serde_json::from_value(serde_json::json!({
+            "services": [
+                {"name": "app", "action": "update", "containers_before": 0, "containers_after": 1,
+                 "differences": [{"attribute": "image", "before": "v2", "after": "v1"}]},
+                {"name": "job", "action": "keep", "containers_before": 0, "containers_after": 0},
+            ],
+        }))
+        .unwrap();
+        insta::assert_snapshot!(render(&plan), @r"
+        ~ app  update, with 1 container (not running now)
+              image: v2 → v1
+          job  keep (not running)
+        Services: 1 to update, 1 unchanged.
+        ");
     }
 
     #[test]
