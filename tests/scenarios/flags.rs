@@ -292,3 +292,19 @@ fn no_recreate_applies_the_file_to_a_service_without_containers() {
     compose("new", "down");
     host.leaves_nothing();
 }
+
+/// Matches Docker Compose 5.5.1.
+#[test]
+fn exec_chooses_the_newest_run_container_if_there_is_no_other() {
+    let host = Host::new();
+    let file = format!("services: {{web: {{{SLEEPS}}}}}");
+    for name in ["first", "second"] {
+        // The Engine API reports the time of creation in seconds.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        let run = format!("run -d --name {name} -e NAME={name} web");
+        host.compose("app", &file, &run).succeeds();
+    }
+    host.compose("app", &file, "exec -T web env")
+        .succeeds()
+        .says("NAME=second");
+}

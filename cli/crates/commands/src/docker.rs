@@ -1,5 +1,6 @@
 //! Finds the containers of a project through the Docker Engine API, and describes them to the user.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use wharfie_api_types::docker::container::{ContainerSummary, PROJECT_LABEL};
@@ -71,8 +72,8 @@ pub(crate) async fn list_in_states(
 }
 
 /// Finds a service's running container with the given number, or by default the lowest-numbered
-/// one. As in Docker Compose, a `run` container is chosen only if there is no other. The same
-/// applies to a paused container.
+/// one. As in Docker Compose, the newest `run` container is chosen only if there is no other. The
+/// same applies to a paused container.
 pub(crate) async fn running_container(
     client: &Client,
     project: &str,
@@ -95,7 +96,10 @@ pub(crate) async fn running_container(
             let is_up = container.is_running() || container.is_paused();
             is_up && container.service() == service && has_number(container)
         })
-        .min_by_key(|container| (container.is_one_off(), container.is_paused()));
+        .min_by_key(|container| {
+            let age = container.is_one_off().then_some(Reverse(container.created));
+            (container.is_one_off(), container.is_paused(), age)
+        });
     match found {
         Some(container) => Ok(container),
         None => {
