@@ -86,6 +86,14 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_former_named_volume(it)) {
             return intended("anonymous-after-named");
         }
+        if differences.iter().any(|it| self.is_formerly_borrowed(it)) {
+            return intended("anonymous-after-borrowed");
+        }
+        if self.invocation.has("--no-recreate")
+            && differences.iter().all(|it| it.name.ends_with(": restart"))
+        {
+            return intended("no-recreate-policy");
+        }
         if differences.iter().any(|it| self.is_renamed_migration(it)) {
             return intended("migration-kept");
         }
@@ -185,8 +193,8 @@ impl Scene<'_> {
             let container = it.name.split_once(": ").map(|it| it.0);
             container.is_some_and(|name| before(name).is_none() && after(name).is_some())
         };
-        let mut commands = self.history.iter().map(|(_, it)| it.command());
-        let has_removed = commands.any(|it| ["rm", "down"].contains(&it));
+        let has_removed = (self.history.iter())
+            .any(|(_, it)| ["rm", "down"].contains(&it.command()) || it.has("worker=0"));
         if has("scale") && has_removed && differences.iter().all(returns) {
             return intended("scale-only");
         }
@@ -248,6 +256,29 @@ impl Scene<'_> {
         volume(self.theirs).is_some_and(|it| !is_anonymous(&it))
             && self.earlier.and_then(volume) == volume(self.theirs)
             && volume(self.ours).is_some_and(|it| is_anonymous(&it))
+    }
+
+    /// Returns whether only Docker Compose still shares an anonymous volume between two containers,
+    /// after `volumes_from` was removed from the file.
+    fn is_formerly_borrowed(&self, difference: &Difference) -> bool {
+        let Some((container, directory)) = difference.name.split_once(": files ") else {
+            return false;
+        };
+        let is_shared = |outcome: &Outcome| {
+            let own = outcome.volumes.get(&(container.into(), directory.into()));
+            let mut all = outcome.volumes.iter();
+            own.is_some_and(|own| {
+                is_anonymous(own) && all.any(|((other, _), name)| other != container && name == own)
+            })
+        };
+        let borrowings = |(files, _): &(Files, &Invocation)| {
+            let text: String = files.render().into_values().collect();
+            text.matches("volumes_from").count()
+        };
+        let mut pairs = self.history.windows(2);
+        is_shared(self.theirs)
+            && !is_shared(self.ours)
+            && pairs.any(|pair| borrowings(&pair[1]) < borrowings(&pair[0]))
     }
 
     /// Returns whether only wharfie still has a completed migration whose successor has another name.
