@@ -85,3 +85,71 @@ fn a_session_fails_if_the_node_or_the_shim_is_killed() {
     check_incomplete(attach);
     host.wharfie("-p app down -t0").succeeds();
 }
+
+const GAP: &str = "warning: db-1: some output is missing";
+
+/// Runs an attached `up` with a reader that starts once `script` has ended. Returns the number of
+/// lines that start with `L`, and the standard error.
+fn up_with_late_reader(host: &Host, script: &str, logging: &str) -> (usize, String) {
+    let file = format!(
+        "services:
+  db:
+    image: busybox:1.35
+    command: sh -c '{script}; touch /project/done; exit 3'
+    volumes: ['.:/project']
+    logging: {logging}
+"
+    );
+    let script = format!(
+        "({} -f {} up --no-log-prefix --exit-code-from db; echo code $? >&2) \
+         | (until test -e {}; do sleep 0.1; done; grep ^L | wc -l)",
+        binary(),
+        host.project("app", &file).display(),
+        host.path("app/done").display()
+    );
+    let ran = host.shell(&script).succeeds().says("code 3");
+    (ran.stdout.trim().parse().unwrap(), ran.stderr.clone())
+}
+
+#[test]
+fn a_slow_reader_of_up_gets_the_lines_of_deleted_log_files() {
+    let host = Host::new();
+    // 22 MB, of which the log keeps 4 MB.
+    let script =
+        "sleep 2; for i in $$(seq 20); do yes L$$(seq -s. 300) | head -n 1000; sleep 0.2; done";
+    let (lines, said) =
+        up_with_late_reader(&host, script, "{options: {max-size: 2m, max-file: '2'}}");
+    assert_eq!(lines, 20_000, "{said}");
+    assert!(!said.contains(GAP), "{said}");
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn up_warns_about_lines_that_were_rotated_away_unread() {
+    let host = Host::new();
+    let script = "seq 200000 | sed s/^/L/";
+    let (lines, said) =
+        up_with_late_reader(&host, script, "{options: {max-size: 2k, max-file: '1'}}");
+    assert_eq!(said.contains(GAP), lines < 200_000, "{lines}: {said}");
+    // These commands start after the rotation.
+    for words in ["-p app logs", "-p app logs -f", "-p app logs --since 1h"] {
+        let ran = host.wharfie(words).succeeds().says("L200000");
+        assert!(!ran.stderr.contains(GAP), "{words}");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
+fn up_warns_and_logs_fails_if_the_driver_keeps_no_log() {
+    let host = Host::new();
+    let (lines, said) = up_with_late_reader(&host, "echo L; sleep 1", "{driver: none}");
+    assert_eq!(lines, 0);
+    let warnings = said.matches("warning: db-1: its output is not shown");
+    assert_eq!(warnings.count(), 1, "{said}");
+    for words in ["-p app logs db", "container logs app-db-1"] {
+        host.wharfie(words)
+            .fails_with(1)
+            .says("does not support reading");
+    }
+    host.wharfie("-p app down -t0").succeeds();
+}

@@ -45,8 +45,8 @@ pub(super) const CASES: &[Case] = &[
     Case {
         proves: &["logging", "logging.driver"],
         yaml: "command: sh -c 'echo unheard; exec sleep 1000000'\nlogging: {driver: none}",
-        look: Log,
-        expected: "",
+        look: OnHost("ls $FILES | grep '^log' | wc -l"),
+        expected: "0",
     },
     Case {
         proves: &["logging.options"],

@@ -1,4 +1,4 @@
-//! The HTTP headers and trailers that wharfie adds to Docker's API.
+//! The HTTP headers, trailers and notices that wharfie adds to Docker's API.
 
 /// The `User-Agent` of wharfie's own client.
 pub const OWN_USER_AGENT: &str = concat!("wharfie/", env!("CARGO_PKG_VERSION"));
@@ -13,3 +13,7 @@ pub const ERROR_TRAILER: &str = "x-wharfie-error";
 /// In a request for the streams of a process, asks the node to end complete output with an empty
 /// frame of stream 3. The response repeats the header if the node will do so.
 pub const CONFIRM_END_HEADER: &str = "wharfie-confirm-end";
+
+/// The line that a node puts into a log stream in place of lines that were rotated away unread.
+pub const LOG_GAP_NOTICE: &str = "wharfie: some output is missing here, because the log was rotated \
+    faster than it was read. Raise the logging options max-size and max-file, or use `wharfie run`.";

@@ -14,6 +14,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Buf, Bytes, Incoming};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
+use wharfie_api_types::header::LOG_GAP_NOTICE;
 use wharfie_api_types::x::stack::FormerLog;
 use wharfie_client::{ApiError, ByteLines, Client, Demultiplexer, Framing, StdStream, escape, url};
 use wharfie_model::id::ContainerId;
@@ -39,6 +40,13 @@ pub(crate) struct LogLine {
     pub(crate) is_whole: bool,
 }
 
+impl LogLine {
+    /// Returns whether the container wrote the line. Otherwise, it is a warning about the log.
+    fn is_output(&self) -> bool {
+        self.stream != StdStream::System
+    }
+}
+
 /// The position up to which a container's log has been printed: a timestamp, and the number of
 /// printed lines with that timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +67,10 @@ impl LogPosition {
     /// Returns the position directly after `lines`, given the position `previous` before them.
     pub(crate) fn after_all(lines: &[LogLine], previous: Option<Self>) -> Option<Self> {
         let after = |previous, line| Some(Self::after(line, previous));
-        lines.iter().fold(previous, after)
+        lines
+            .iter()
+            .filter(|line| line.is_output())
+            .fold(previous, after)
     }
 
     /// Recounts the lines with this position's timestamp, including lines that `tail` omitted.
@@ -76,7 +87,7 @@ impl LogPosition {
         let mut reader = LogReader::open(client, container.as_str(), &query).await?;
         let mut lines = 0;
         while let Some(read) = reader.next().await? {
-            let counts = |line: &&LogLine| line.is_whole && line.at == self.at;
+            let counts = |line: &&LogLine| line.is_output() && line.is_whole && line.at == self.at;
             lines += read.iter().filter(counts).count();
         }
         Ok(Self {
@@ -110,6 +121,8 @@ pub(crate) struct LogQuery {
     /// The number of lines from the end; `None` for all.
     pub(crate) tail: Option<u64>,
     pub(crate) follow: Follow,
+    /// Asks for a warning if lines from this time on have already been rotated away.
+    pub(crate) expected_since: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -197,6 +210,8 @@ impl LogReader {
         let until = query.until.map(unix);
         parameters.extend(since.iter().map(|since| ("since", since.as_str())));
         parameters.extend(until.iter().map(|until| ("until", until.as_str())));
+        let expected = query.expected_since.map(unix);
+        parameters.extend(expected.iter().map(|at| ("expected_since", at.as_str())));
         if query.follow == Follow::Yes {
             parameters.push(("follow", "1"));
         }
@@ -284,6 +299,12 @@ fn parse_line(
     if let Some((end, _)) = parsed {
         text.advance(end + 1);
     }
+    let stream = if text == LOG_GAP_NOTICE.as_bytes() {
+        text = text.slice_ref(text.strip_prefix(b"wharfie: ").unwrap_or(&text[..]));
+        StdStream::System
+    } else {
+        stream
+    };
     LogLine {
         at: parsed.map_or(newest, |(_, at)| at),
         stream,
@@ -414,6 +435,12 @@ impl LogPrinter {
     pub(crate) fn queue(&mut self, name: &str, lines: &[LogLine]) {
         let prefix = self.prefix(name);
         for line in lines {
+            if !line.is_output() {
+                self.flush();
+                let text = String::from_utf8_lossy(&line.text);
+                output::note(format!("warning: {name}: {text}"));
+                continue;
+            }
             let stream = match line.stream {
                 StdStream::Stderr if !self.keeps_streams => StdStream::Stdout,
                 stream => stream,

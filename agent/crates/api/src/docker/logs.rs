@@ -8,6 +8,7 @@ use scheduler::state::State;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use url::form_urlencoded;
+use wharfie_api_types::header::LOG_GAP_NOTICE;
 use wharfie_model::container::{LogDriver, Logging};
 use wharfie_model::id::ContainerId;
 use wharfie_model::log_driver;
@@ -45,15 +46,12 @@ struct LogFormat {
 }
 
 /// `GET /containers/{id}/logs?follow=&stdout=&stderr=&since=&until=&tail=&timestamps=&details=`
+///
+/// wharfie adds `expected_since`: see [`LogQuery::expected_since`].
 pub(crate) fn logs(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
     let grouping = Grouping::for_client(request.header("user-agent"));
-    // wharfie's own client reads many containers concurrently and shows the reason among their log
-    // lines.
-    let is_own_client = request
-        .header("user-agent")
-        .is_some_and(|name| name.starts_with("wharfie"));
-    if !is_own_client && logging(context, &container).driver == LogDriver::None {
+    if logging(context, &container).driver == LogDriver::None {
         return Err(EngineError::NotImplemented(NOT_STORED.to_owned()));
     }
     container_logs(context, &request.params, grouping, container)
@@ -188,6 +186,7 @@ fn parse_params(
         } else {
             Follow::No
         },
+        expected_since: time_param(params, "expected_since")?,
     };
     Ok((format, query))
 }
@@ -212,6 +211,7 @@ pub(super) async fn replay(
         since: None,
         until: None,
         follow: Follow::No,
+        expected_since: None,
     };
     let mut reader = match LogReader::open(path, query, LogEnd::new()).await {
         // The container has not written anything.
@@ -276,8 +276,13 @@ async fn copy(
             return Ok(());
         };
         let chunk = encode(entries, &format, &mut open_lines);
-        if !chunk.is_empty() && body_tx.send(chunk).await.is_err() {
-            return Ok(());
+        if chunk.is_empty() {
+            continue;
+        }
+        tokio::select! {
+            biased;
+            sent = body_tx.send(chunk) => if sent.is_err() { return Ok(()) },
+            error = reader.keep_up() => return Err(error),
         }
     }
 }
@@ -303,8 +308,35 @@ impl OpenLines {
 fn encode(entries: LogEntries<'_>, format: &LogFormat, open_lines: &mut OpenLines) -> Bytes {
     // An entry's overhead in the file is at least as large as in a frame.
     let mut frames = FrameWriter::new(format.encoding, format.grouping, entries.byte_len());
+    if entries.follows_gap()
+        && let Some(next) = entries.clone().next()
+    {
+        append(
+            gap_entries(next, open_lines).into_iter(),
+            format,
+            open_lines,
+            &mut frames,
+        );
+    }
     append(entries, format, open_lines, &mut frames);
     frames.finish()
+}
+
+/// Returns the entries that end the open lines and report a gap before `next`. The notice is a line
+/// of standard error, because Docker's clients stop reading at an error frame.
+fn gap_entries<'a>(next: LogEntry<'a>, open_lines: &OpenLines) -> Vec<LogEntry<'a>> {
+    let entry = |stream: Stream, text: &'static str| LogEntry {
+        stream,
+        tag: LogTag::Full,
+        text: text.as_bytes(),
+        ..next
+    };
+    let entries = [
+        open_lines.stdout.then(|| entry(Stream::Stdout, "")),
+        open_lines.stderr.then(|| entry(Stream::Stderr, "")),
+        Some(entry(Stream::Stderr, LOG_GAP_NOTICE)),
+    ];
+    entries.into_iter().flatten().collect()
 }
 
 /// Encodes entries. Only the first part of a line gets a timestamp, since later ones would

@@ -8,6 +8,9 @@
 //! end of the newest file, the reader lists the files again. If a newer file exists, the current
 //! file is complete, and the reader reads it to the end once more before opening the next.
 //!
+//! A follower also opens new files while it is behind, up to a limit. If a file is deleted before
+//! the reader could open it, the next entries say so: see [`LogEntries::follows_gap`].
+//!
 //! ```text
 //! file ─ 64 KiB ─► chunk: │entry│entry│entry│ent…      the next read begins at the incomplete entry
 //!                          └─ [`LogEntries`] ─┘
@@ -30,6 +33,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::io::unix::AsyncFd;
 use tokio_util::sync::CancellationToken;
 use wharfie_model::time::Timestamp;
+use wharfie_sys::clock::wall_time;
 use wharfie_sys::tasks::blocking;
 
 use super::files::{self, OpenFile};
@@ -50,6 +54,8 @@ pub struct LogQuery {
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     pub follow: Follow,
+    /// Entries from this time on count as a gap even if they were deleted before the log was opened.
+    pub expected_since: Option<Timestamp>,
 }
 
 /// Whether the reader waits for new entries after the last one.
@@ -81,6 +87,7 @@ impl LogEnd {
 pub struct LogEntries<'a> {
     chunk: &'a [u8],
     places: std::slice::Iter<'a, EntryPlace>,
+    follows_gap: bool,
 }
 
 /// An entry's position in a chunk, excluding its line feed.
@@ -94,6 +101,11 @@ struct EntryPlace {
 }
 
 impl LogEntries<'_> {
+    /// Returns whether a rotation has deleted unread entries before these.
+    pub fn follows_gap(&self) -> bool {
+        self.follows_gap
+    }
+
     /// Returns the length of the remaining entries in the file, including their timestamps and line
     /// feeds.
     pub fn byte_len(&self) -> usize {
@@ -138,6 +150,8 @@ pub struct LogReader {
     skipping_line: [bool; 2],
     changes: DirectoryWatch,
     finished: bool,
+    /// Whether entries were lost since the last ones that were returned.
+    has_gap: bool,
 }
 
 impl LogReader {
@@ -146,7 +160,8 @@ impl LogReader {
     /// # Errors
     ///
     /// Returns the error of a file that exists but cannot be read.
-    pub async fn open(path: &Path, query: LogQuery, end: LogEnd) -> io::Result<Self> {
+    pub async fn open(path: &Path, mut query: LogQuery, end: LogEnd) -> io::Result<Self> {
+        let opened_at = wall_time();
         // The watch starts before the files are listed, so that no change is missed.
         let changes = match query.follow {
             Follow::Yes => DirectoryWatch::of_directory(path),
@@ -154,7 +169,7 @@ impl LogReader {
         };
         let (tail, since) = (query.tail, query.since);
         let owned = path.to_owned();
-        let (files, offset) = blocking::<_, io::Error>(move || {
+        let (files, offset): (VecDeque<Arc<OpenFile>>, u64) = blocking::<_, io::Error>(move || {
             let files = files::open_all(&owned)?;
             let (index, offset) = match tail {
                 Some(lines) => start_of_tail(&files, lines)?,
@@ -170,6 +185,9 @@ impl LogReader {
             ))
         })
         .await?;
+        if files.is_empty() {
+            query.expected_since.get_or_insert(opened_at);
+        }
         Ok(Self {
             path: path.to_owned(),
             query,
@@ -182,6 +200,7 @@ impl LogReader {
             skipping_line: [false; 2],
             changes,
             finished: false,
+            has_gap: false,
         })
     }
 
@@ -193,6 +212,11 @@ impl LogReader {
         while self.selected.is_empty() && !self.finished {
             // Check before reading, so that all entries written before `close` are read.
             let ended = self.end.0.is_cancelled();
+            if let Some(first) = self.files.front()
+                && let Some(expected) = self.query.expected_since.take()
+            {
+                self.has_gap |= first.origin.is_some_and(|origin| origin.after >= expected);
+            }
             self.read_chunk().await?;
             match memchr::memrchr(b'\n', &self.chunk) {
                 Some(last) => {
@@ -207,29 +231,62 @@ impl LogReader {
         Ok((!self.selected.is_empty()).then_some(LogEntries {
             chunk: &self.chunk,
             places: self.selected.iter(),
+            follows_gap: std::mem::take(&mut self.has_gap),
         }))
+    }
+
+    /// Opens a followed log's new files before a rotation deletes them. Call this while waiting for
+    /// a slow client. Returns only if it fails. Cancel-safe.
+    pub async fn keep_up(&mut self) -> io::Error {
+        if self.query.follow == Follow::No {
+            return std::future::pending().await;
+        }
+        loop {
+            if let Err(error) = self.changes.wait().await {
+                return error;
+            }
+            match self.newer_files().await {
+                Ok(newer) => self.files.extend(newer),
+                Err(error) => return error,
+            }
+        }
     }
 
     async fn read_chunk(&mut self) -> io::Result<()> {
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.resize(CHUNK_BYTES, 0);
-        let (current, offset) = (self.files.front().cloned(), self.offset);
-        self.chunk = blocking::<_, io::Error>(move || {
-            let length = match current {
-                Some(current) => current.file.read_at(&mut chunk, offset)?,
-                None => 0,
+        let held: Vec<_> = self.files.iter().cloned().collect();
+        let followed = (self.query.follow == Follow::Yes).then(|| self.path.clone());
+        let offset = self.offset;
+        let (chunk, newer) = blocking::<_, io::Error>(move || {
+            let Some(current) = held.first() else {
+                return Ok((Vec::new(), Vec::new()));
             };
+            // Before the read, because only a read after a newer file exists finds the real end.
+            let newer = match followed {
+                Some(path) => files::open_newer(&path, &held)?,
+                None => Vec::new(),
+            };
+            let length = current.file.read_at(&mut chunk, offset)?;
             chunk.truncate(length);
-            Ok(chunk)
+            Ok((chunk, newer))
         })
         .await?;
+        self.chunk = chunk;
+        self.files.extend(newer);
         Ok(())
     }
 
     /// Continues at the end of the current file: opens the next file, waits for new entries, or finishes.
     async fn at_end_of_file(&mut self, ended: bool) -> io::Result<()> {
         if self.files.len() > 1 {
-            self.files.pop_front();
+            let previous = self.files.pop_front().and_then(|file| file.origin);
+            let next = self.files.front().and_then(|file| file.origin);
+            if let (Some(previous), Some(next)) = (previous, next) {
+                self.has_gap |= next.number > previous.number.saturating_add(1)
+                    && next.after > Timestamp::EPOCH
+                    && self.query.since.is_none_or(|since| next.after >= since);
+            }
             self.offset = 0;
             return Ok(());
         }
@@ -251,18 +308,8 @@ impl LogReader {
 
     async fn newer_files(&self) -> io::Result<Vec<Arc<OpenFile>>> {
         let path = self.path.clone();
-        let current = self.files.front().map(|current| current.inode);
-        blocking(move || {
-            let all = files::open_all(&path)?;
-            // If the current file has been deleted, all existing files are newer.
-            let known = all.iter().position(|file| Some(file.inode) == current);
-            Ok(all
-                .into_iter()
-                .skip(known.map_or(0, |at| at + 1))
-                .map(Arc::new)
-                .collect())
-        })
-        .await
+        let held: Vec<_> = self.files.iter().cloned().collect();
+        blocking(move || files::open_newer(&path, &held)).await
     }
 
     /// Selects entries from the chunk, up to the line feed at `last`.

@@ -15,9 +15,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use wharfie_model::time::Timestamp;
+use wharfie_sys::clock::wall_time;
 
+use super::files::Origin;
 use super::message::Line;
 use super::{
     LastTime, LogForwarder, LogTag, MAX_LINE_BYTES, Stream, TEXT_AT, files, format_time,
@@ -42,6 +45,10 @@ pub struct LogWriter {
     file: Option<File>,
     /// Bytes in the current file.
     size: u64,
+    /// The number of the current file. See [`Origin`].
+    number: Option<u64>,
+    /// The time of the last entry.
+    last_at: Timestamp,
     /// Whether the file ends mid-entry, because the host or the disk failed during a write.
     torn: bool,
     buffer: Vec<u8>,
@@ -76,6 +83,8 @@ impl LogWriter {
             max_files: limits.max_files.clamp(1, files::MAX_FILES),
             file: None,
             size: 0,
+            number: None,
+            last_at: Timestamp::EPOCH,
             torn: false,
             buffer: Vec::new(),
             prefix: Prefix::default(),
@@ -84,6 +93,11 @@ impl LogWriter {
             forwarder: None,
         };
         writer.reopen()?;
+        if writer.size > 0 {
+            let modified = std::fs::metadata(path)?.modified()?;
+            let since_epoch = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+            writer.last_at = Timestamp::EPOCH.plus(since_epoch);
+        }
         writer.open_line = writer.find_open_line()?;
         Ok(writer)
     }
@@ -216,6 +230,7 @@ impl LogWriter {
         } else if self.buffer.len() + length > MAX_BUFFER_BYTES {
             self.flush()?;
         }
+        self.last_at = self.prefix.at.unwrap_or(self.last_at);
         self.buffer.extend_from_slice(self.prefix.text(stream, tag));
         self.buffer.extend_from_slice(text);
         self.buffer.push(b'\n');
@@ -265,6 +280,16 @@ impl LogWriter {
             .mode(0o600)
             .open(&self.path)?;
         self.size = file.metadata()?.len();
+        if let Some(origin) = Origin::of(&file) {
+            self.number = Some(origin.number);
+        } else if self.size == 0 {
+            // Starting from the time keeps the numbers rising if a writer finds no current file.
+            let next = self.number.map(|number| number.saturating_add(1));
+            let number = next.unwrap_or_else(|| wall_time().as_nanos());
+            let after = self.last_at;
+            Origin { number, after }.label(&file);
+            self.number = Some(number);
+        }
         let mut last = [b'\n'];
         if let Some(before_end) = self.size.checked_sub(1) {
             file.read_exact_at(&mut last, before_end)?;

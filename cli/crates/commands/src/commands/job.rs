@@ -205,6 +205,7 @@ impl RunArgs {
         project.check(std::slice::from_ref(&self.service), |_| true)?;
         let client = context.client().await?;
         let path = stack_path(&project.name, &format!("/jobs/{}", escape(service)));
+        let started = jiff::Timestamp::now();
         let requested: JobRequested = client.call_json(Method::POST, &path).await?;
         if self.detach {
             return Ok(ExitCode::SUCCESS);
@@ -215,6 +216,7 @@ impl RunArgs {
             service,
             due_at: requested.due_at,
             revision: requested.revision,
+            started,
             timestamps: Timestamps::Hidden,
         };
         let EndedRun {
@@ -267,6 +269,7 @@ impl LogsArgs {
                 service,
                 due_at: run.due_at,
                 revision: status.revision,
+                started: jiff::Timestamp::now(),
                 timestamps,
             };
             let ended = followed.print(&client).await?;
@@ -344,6 +347,8 @@ struct FollowedRun<'a> {
     due_at: Timestamp,
     /// The first state revision that contains the run.
     revision: u64,
+    /// The time from which missing output causes a warning.
+    started: jiff::Timestamp,
     timestamps: Timestamps,
 }
 
@@ -355,7 +360,7 @@ struct EndedRun {
 
 impl FollowedRun<'_> {
     async fn print(&self, client: &Client) -> Result<EndedRun, CliError> {
-        let mut follower = LogFollower::new(client.clone(), None);
+        let mut follower = LogFollower::new(client.clone(), None, self.started);
         let mut labels: BTreeMap<ContainerId, String> = BTreeMap::new();
         let mut printer = None;
         let mut ended = None;

@@ -184,7 +184,7 @@ impl Args {
         positions: Vec<(ContainerId, LogPosition)>,
         now: Timestamp,
     ) -> CommandResult {
-        let mut follower = LogFollower::new(client.clone(), Some(now));
+        let mut follower = LogFollower::new(client.clone(), Some(now), now);
         for (id, position) in positions {
             follower.printed_until(id, position);
         }

@@ -65,20 +65,22 @@ impl Backlogs {
                 position: None,
             })
         };
+        let names: Vec<_> = containers.iter().map(|(_, name)| name.clone()).collect();
         let (mut logs, mut failed) = (Vec::new(), Vec::new());
-        for result in join_all(containers.into_iter().map(open)).await {
+        let results = join_all(containers.into_iter().map(open)).await;
+        for (name, result) in names.into_iter().zip(results) {
             match result {
                 Ok(log) => logs.push(log),
-                Err(error) => failed.push(error),
+                Err(error) => failed.push((name, error)),
             }
         }
         if logs.is_empty()
-            && let Some(error) = failed.pop()
+            && let Some((_, error)) = failed.pop()
         {
             return Err(error);
         }
-        for error in &failed {
-            output::note(format!("warning: {error}"));
+        for (name, error) in &failed {
+            output::note(format!("warning: {name}: {error}"));
         }
         let mut logs = Self(logs);
         if let Some(tail) = query.tail.filter(|_| !former.is_empty()) {

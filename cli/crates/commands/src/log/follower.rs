@@ -9,10 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hyper::body::Bytes;
 use jiff::Timestamp;
 use scheduler::status::{ContainerStatus, StackStatus};
 use tokio::sync::mpsc;
-use wharfie_client::{ApiError, Client};
+use wharfie_client::{ApiError, Client, StdStream};
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::task::TaskState;
 
@@ -22,6 +23,10 @@ use crate::error::CliError;
 /// Capacity of the queue of events to print, each holding the lines of one chunk. With a slow
 /// terminal, the readers block instead of filling memory.
 const EVENT_QUEUE_LEN: usize = 8;
+
+/// The warning for a container without a log.
+const NOT_STORED: &str = "its output is not shown, because the service has the logging driver \
+    `none`. Choose another driver, or use `wharfie run` or `wharfie attach`.";
 
 /// An event of a followed container.
 pub(crate) enum LogEvent {
@@ -35,6 +40,8 @@ pub(crate) enum LogEvent {
         container: ContainerId,
         /// Why the stream was cut off, if it was.
         failure: Option<String>,
+        /// Whether the logging driver keeps a log.
+        is_stored: bool,
     },
 }
 
@@ -43,6 +50,10 @@ pub(crate) struct LogFollower {
     /// How far each log has been printed.
     printed: BTreeMap<ContainerId, LogPosition>,
     default_since: Option<Timestamp>,
+    /// When the command started. Lines that were rotated away earlier cause no warning.
+    started: Timestamp,
+    /// The containers whose logging driver keeps no log.
+    unstored: BTreeSet<ContainerId>,
     /// The last run of each container that was followed.
     followed: BTreeMap<ContainerId, TaskId>,
     /// The containers with a reader task.
@@ -54,12 +65,18 @@ pub(crate) struct LogFollower {
 }
 
 impl LogFollower {
-    pub(crate) fn new(client: Client, default_since: Option<Timestamp>) -> Self {
+    pub(crate) fn new(
+        client: Client,
+        default_since: Option<Timestamp>,
+        started: Timestamp,
+    ) -> Self {
         let (event_tx, event_rx) = mpsc::channel(EVENT_QUEUE_LEN);
         Self {
             client,
             printed: BTreeMap::new(),
             default_since,
+            started,
+            unstored: BTreeSet::new(),
             followed: BTreeMap::new(),
             open: BTreeSet::new(),
             failures: BTreeMap::new(),
@@ -105,7 +122,14 @@ impl LogFollower {
                     self.printed.insert(container.clone(), position);
                 }
             }
-            LogEvent::Ended { container, failure } => {
+            LogEvent::Ended {
+                container,
+                failure,
+                is_stored,
+            } => {
+                if !is_stored {
+                    self.unstored.insert(container.clone());
+                }
                 self.open.remove(container);
                 if let Some(failure) = failure {
                     self.failures.insert(container.clone(), failure.clone());
@@ -132,6 +156,9 @@ impl LogFollower {
     }
 
     fn follow(&mut self, container: &ContainerStatus) {
+        if self.unstored.contains(&container.id) {
+            return;
+        }
         // The reader of the previous run has not finished; the next update tries again.
         if !self.open.insert(container.id.clone()) {
             return;
@@ -143,6 +170,9 @@ impl LogFollower {
         let query = LogQuery {
             since: printed.map(|position| position.at).or(self.default_since),
             follow: Follow::Yes,
+            expected_since: Some(
+                printed.map_or(self.started, |position| position.at.max(self.started)),
+            ),
             ..LogQuery::default()
         };
         let client = self.client.clone();
@@ -154,9 +184,13 @@ impl LogFollower {
                 // The query repeats the lines that have the position's timestamp.
                 let mut repeated = printed.map_or(0, |position| position.lines);
                 while let Some(mut lines) = reader.next().await? {
-                    let old = repeated.min(lines.len());
-                    repeated -= old;
-                    lines.drain(..old);
+                    lines.retain(|line| {
+                        let is_old = repeated > 0
+                            && line.is_output()
+                            && printed.is_some_and(|position| line.at <= position.at);
+                        repeated -= usize::from(is_old);
+                        !is_old
+                    });
                     if lines.is_empty() {
                         continue;
                     }
@@ -170,13 +204,31 @@ impl LogFollower {
                 }
                 Ok::<(), ApiError>(())
             };
-            let failure = (read.await.err())
+            let error = read.await.err();
+            let is_stored = error
+                .as_ref()
+                .is_none_or(|error| error.status() != Some(501));
+            if !is_stored {
+                let warning = LogLine {
+                    at: Timestamp::now(),
+                    stream: StdStream::System,
+                    text: Bytes::from_static(NOT_STORED.as_bytes()),
+                    is_whole: true,
+                };
+                let event = LogEvent::Output {
+                    container: id.clone(),
+                    lines: vec![warning],
+                };
+                let _ = event_tx.send(event).await;
+            }
+            let failure = error
                 // The container has been removed, together with its log.
-                .filter(|error| error.status() != Some(404))
+                .filter(|error| is_stored && error.status() != Some(404))
                 .map(|error| error.to_string());
             let event = LogEvent::Ended {
                 container: id,
                 failure,
+                is_stored,
             };
             // The receiver is gone only if the command has ended.
             let _ = event_tx.send(event).await;

@@ -292,6 +292,50 @@ async fn follow_waits_for_new_entries_and_stops_at_the_end() {
 }
 
 #[tokio::test]
+async fn only_unread_entries_that_were_deleted_are_a_gap() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
+    let limits = LogFiles {
+        max_size: 1024,
+        max_files: 1,
+    };
+    let mut writer = LogWriter::open(&path, &limits).unwrap();
+    // Each line fills a file.
+    let line = "x".repeat(900) + "\n";
+    let mut write = |at| {
+        writer
+            .write(Stream::Stdout, line.as_bytes(), second(at))
+            .unwrap()
+    };
+    let open = async |expected_since: Option<Timestamp>| {
+        let query = LogQuery {
+            follow: Follow::Yes,
+            expected_since,
+            ..LogQuery::default()
+        };
+        LogReader::open(&path, query, LogEnd::new()).await.unwrap()
+    };
+    write(1);
+    write(2);
+    for (expected, is_gap) in [
+        (None, false),
+        (Some(second(1)), true),
+        (Some(second(2)), false),
+    ] {
+        let mut reader = open(expected).await;
+        assert_eq!(reader.next().await.unwrap().unwrap().follows_gap(), is_gap);
+    }
+    let mut reader = open(None).await;
+    write(3);
+    for _ in 2..=3 {
+        assert!(!reader.next().await.unwrap().unwrap().follows_gap());
+    }
+    write(4);
+    write(5);
+    assert!(reader.next().await.unwrap().unwrap().follows_gap());
+}
+
+#[tokio::test]
 async fn skips_invalid_entries() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");

@@ -71,7 +71,7 @@ pub(super) async fn run(args: &Args, context: &Context) -> CommandResult {
         args,
         status_diff,
         progress: Progress::plain(),
-        logs: LogFollower::new(deployment.client.clone(), Some(started)),
+        logs: LogFollower::new(deployment.client.clone(), Some(started), started),
         printer: LogPrinter::new(log_style(args, context)).keeping_streams(),
         labels: BTreeMap::new(),
         reported_exits: BTreeMap::new(),
