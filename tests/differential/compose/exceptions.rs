@@ -60,6 +60,9 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_restarted_sharer(it)) {
             return intended("sharers-restart");
         }
+        if self.has_restarted_sharer_too_early(differences) {
+            return intended("restart-sharers-in-order");
+        }
         if command == "restart"
             && SERVICES.contains(&last_word.as_str())
             && differences.iter().any(|it| self.is_former_dependent(it))
@@ -131,11 +134,6 @@ impl Scene<'_> {
         if self.ours.ran.code == 1 && differences.iter().all(is_failed_first_start) {
             return intended("failed-first-start");
         }
-        let lost_owner = self.they_said("cannot join network of a non running")
-            || self.they_said("/ns/net: no such file");
-        if command == "restart" && self.invocation.has("--no-deps") && lost_owner {
-            return self.ours.ran.code == 0 && intended("restart-sharers-in-order");
-        }
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
@@ -145,6 +143,19 @@ impl Scene<'_> {
         // Docker Compose races to run the hook before a short-lived program exits.
         let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
         command == "run" && self.mentions("post_start") && has_lost_race
+    }
+
+    /// Returns whether Docker Compose has restarted a container before the one whose network it
+    /// shares, so that it has failed or has no network.
+    fn has_restarted_sharer_too_early(&self, differences: &[Difference]) -> bool {
+        let is_cut_off = |it: &Difference| it.name.contains(": resolves ") && it.theirs.is_none();
+        self.invocation.command() == "restart"
+            && self.invocation.has("--no-deps")
+            && self.mentions("service:db")
+            && self.ours.ran.code == 0
+            && (self.they_said("cannot join network of a non running")
+                || self.they_said("/ns/net: no such file")
+                || differences.iter().all(is_cut_off))
     }
 
     /// Returns whether only Docker Compose has passed on a secret or config through `volumes_from`.
