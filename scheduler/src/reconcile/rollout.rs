@@ -180,7 +180,11 @@ pub(crate) fn pause_before_stop(draft: &mut Draft<'_>, service: &Service) {
 /// start.
 fn reason_to_pause(state: &State, service: &Service) -> Option<String> {
     let is_old = |task: &Arc<Task>| task.version != service.version;
-    let is_open = |task: &Arc<Task>| is_old(task) || slot::is_held_back(task);
+    // A surplus container gets no successor, and one that is only created waits for no dependency.
+    let is_open = |task: &Arc<Task>| {
+        let waits = slot::is_held_back(task) && !service.stopped_slots.contains(&task.slot);
+        (is_old(task) || waits) && slot::is_wanted(state, service, task.slot)
+    };
     let can_pause = service.rollout.phase == RolloutPhase::Updating
         && state.service_tasks(&service.id).any(is_old)
         && slot::last_tasks(state, service).any(is_open);

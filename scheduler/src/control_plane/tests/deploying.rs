@@ -1102,6 +1102,24 @@ fn no_start_stops_the_dependents_that_restart_with_a_replaced_service() {
 }
 
 #[test]
+fn no_start_replaces_a_migration_and_scales_down_its_dependent() {
+    let mut world = World::new();
+    world.fate("job", Fate::Exit(0));
+    world.up("web v1 x2 needs job:completed\njob v1").unwrap();
+    world.settle();
+    let later = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    let file = "web v2 needs job:completed\njob v2";
+    world.up_with(file, later).unwrap();
+    world.settle();
+    let web = world.plane.state().service_named("shop", "web").unwrap();
+    assert!(!web.rollout.is_paused());
+    assert_eq!(world.tasks(), "job.1 ready, web.1 ready");
+}
+
+#[test]
 fn dependents_restart_only_when_their_dependency_is_replaced() {
     let mut world = World::new();
     world.up("web v1 needs db:started+restart\ndb v1").unwrap();
