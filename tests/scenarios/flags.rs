@@ -83,7 +83,13 @@ fn one_off_and_attached_containers_exit_when_they_do_in_docker_compose() {
     compose("up -d --remove-orphans db");
     host.wharfie("container inspect exited").fails_with(1);
     assert!(host.state("shell").running);
-    compose("down -t 0");
+    compose("run -d --name second db");
+    let other = "services:\n  other: {image: busybox:1.35, command: echo done}\n";
+    host.compose("app", other, "run --rm --remove-orphans other")
+        .succeeds();
+    assert!(host.state("shell").running);
+    assert!(host.state("second").running);
+    compose("down -t 0 --remove-orphans");
     host.leaves_nothing();
 }
 

@@ -306,7 +306,7 @@ pub(crate) fn exited_one_offs(stack: &StackStatus) -> impl Iterator<Item = &Cont
 }
 
 /// Removes the containers of services that are not in the Compose files, and containers left behind
-/// by `run`.
+/// by `run`. A `run` container that has not exited is never an orphan.
 pub(crate) async fn remove_orphans(
     context: &Context,
     client: &Client,
@@ -322,22 +322,39 @@ pub(crate) async fn remove_orphans(
     }
     let project = context.load_names()?;
     let declared = project.services();
-    let orphans: Vec<String> = stack
-        .services
-        .iter()
-        .map(|service| &service.name)
-        .filter(|name| !declared.contains(*name) && !project.disabled.contains_key(*name))
-        .cloned()
-        .collect();
-    if orphans.is_empty() {
-        return Ok(());
+    let (mut unused, mut in_use) = (Vec::new(), Vec::new());
+    for service in &stack.services {
+        let name = &service.name;
+        if declared.contains(name) || project.disabled.contains_key(name) {
+            continue;
+        }
+        let containers = || service.containers.iter();
+        if !containers().any(|it| it.one_off && !it.state.is_terminal()) {
+            unused.push(name.clone());
+        } else if service.job.is_some() || containers().any(|it| !it.one_off) {
+            in_use.push(name.clone());
+        }
     }
-    let request = DownRequest {
-        services: orphans,
-        ..DownRequest::default()
-    };
-    let path = stack_path(&stack.name, "/down");
-    send_request(client, Method::POST, &path, &request).await?;
+    if !unused.is_empty() {
+        let request = DownRequest {
+            services: unused,
+            ..DownRequest::default()
+        };
+        let path = stack_path(&stack.name, "/down");
+        send_request(client, Method::POST, &path, &request).await?;
+    }
+    // `down` would also remove the `run` containers. `rm` alone would not end a schedule.
+    if !in_use.is_empty() {
+        let request = ServicesRequest {
+            services: in_use,
+            stop: true,
+            ..ServicesRequest::default()
+        };
+        for action in ["/stop", "/rm"] {
+            let path = stack_path(&stack.name, action);
+            send_request(client, Method::POST, &path, &request).await?;
+        }
+    }
     Ok(())
 }
 
