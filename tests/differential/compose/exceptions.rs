@@ -110,6 +110,9 @@ impl Scene<'_> {
             let named = self.invocation.words.last().unwrap();
             return !self.has_container(named) && intended("start-nothing");
         }
+        if differences.iter().any(|it| self.is_started_by_create(it)) {
+            return intended("create-paused");
+        }
         if self.theirs.ran.code != 1 {
             return false;
         }
@@ -233,6 +236,18 @@ impl Scene<'_> {
             && !self.invocation.has("--no-deps")
             && self.history.iter().any(had_it)
             && !self.history.last().is_some_and(had_it)
+    }
+
+    /// Returns whether only Docker Compose has started a paused container, after both sides stopped
+    /// it for a replaced dependency.
+    fn is_started_by_create(&self, Difference { name, theirs, ours }: &Difference) -> bool {
+        let Some(container) = name.strip_suffix(": state") else {
+            return false;
+        };
+        (self.invocation.command() == "create" || self.invocation.has("--no-start"))
+            && self.earlier.and_then(|it| fact(it, name)) == Some("paused")
+            && (theirs.as_deref(), ours.as_deref()) == (Some("running"), Some("exited"))
+            && self.they_said(&format!("Container {container} Stopped"))
     }
 
     /// Returns whether a restart has changed the mode of a tmpfs on dockerd, and with it who can
