@@ -94,6 +94,30 @@ fn one_off_and_attached_containers_exit_when_they_do_in_docker_compose() {
 }
 
 #[test]
+fn down_of_a_service_removes_orphans_on_request() {
+    let host = Host::new();
+    let file = format!("services:\n  web: {{{SLEEPS}}}\n  db: {{{SLEEPS}}}\n");
+    let earlier = format!("{file}  old: {{{SLEEPS}}}\n");
+    host.compose("app", &earlier, "up -d").succeeds();
+    let compose = |words: &str| host.compose("app", &file, words).succeeds();
+    compose("run --name exited db true");
+    compose("down --remove-orphans --dry-run web").says("remove container app-old-1");
+    host.compose("app", &file, "down --remove-orphans typo")
+        .fails_with(1);
+    assert!(host.state("app-old-1").running);
+    compose("down --remove-orphans -t 0 web");
+    for name in ["app-web-1", "app-old-1", "exited"] {
+        host.wharfie(&format!("container inspect {name}"))
+            .fails_with(1);
+    }
+    // Without orphans, the flag does not select anything.
+    compose("down --remove-orphans -t 0 web");
+    assert!(host.state("app-db-1").running);
+    compose("down -t 0");
+    host.leaves_nothing();
+}
+
+#[test]
 fn only_yes_recreates_a_volume_whose_options_have_changed() {
     let host = Host::new();
     let file = |volume: &str| {

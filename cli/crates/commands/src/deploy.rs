@@ -305,10 +305,8 @@ pub(crate) fn exited_one_offs(stack: &StackStatus) -> impl Iterator<Item = &Cont
     containers.filter(|container| container.one_off && container.state.is_terminal())
 }
 
-/// Removes the containers of services that are not in the Compose files, and containers left behind
-/// by `run`. A `run` container that has not exited is never an orphan.
-pub(crate) async fn remove_orphans(
-    context: &Context,
+/// Removes the containers left behind by `run`.
+pub(crate) async fn remove_exited_one_offs(
     client: &Client,
     stack: &StackStatus,
 ) -> Result<(), CliError> {
@@ -320,6 +318,17 @@ pub(crate) async fn remove_orphans(
             removed => removed?,
         }
     }
+    Ok(())
+}
+
+/// Removes the containers of services that are not in the Compose files, and containers left behind
+/// by `run`. A `run` container that has not exited is never an orphan.
+pub(crate) async fn remove_orphans(
+    context: &Context,
+    client: &Client,
+    stack: &StackStatus,
+) -> Result<(), CliError> {
+    remove_exited_one_offs(client, stack).await?;
     let project = context.load_names()?;
     let declared = project.services();
     let (mut unused, mut in_use) = (Vec::new(), Vec::new());

@@ -74,12 +74,15 @@ impl Args {
         let Some(client) = context.existing_node().await? else {
             return Ok(nothing_to_remove(&project));
         };
+        let had_orphans = self.remove_orphans
+            && !self.services.is_empty()
+            && self.take_down_orphans(context, &client, &names).await?;
         let before = converge::status(&client, &project).await?;
         let of_services = self
             .volumes_of_services(context, &client, &names, &before)
             .await?;
         if is_empty(&before, &self, false) && of_services.is_empty() {
-            if !warn_of_kept_networks(&before) {
+            if !warn_of_kept_networks(&before) && !had_orphans {
                 nothing_to_remove(&project);
             }
             return Ok(ExitCode::SUCCESS);
@@ -150,43 +153,10 @@ impl Args {
             keep_named_volumes: own_volumes.is_some(),
             timeout: self.timeout,
         };
-        let path = stack_path(&project, "/down");
-        let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
-        let mut status_diff = StatusDiff::new(&before, Intent::Stop);
         let mut progress = context.progress("Running");
-        let removes_networks = |stack: &StackStatus| {
-            let mut networks = before.networks.iter();
-            networks.any(|network| stack.removing_networks.contains(&network.name))
-        };
-        let keeps_volumes = own_volumes.is_some();
-        let goal = |stack: &StackStatus| {
-            if is_empty(stack, &self, keeps_volumes) && !removes_networks(stack) {
-                Convergence::Reached
-            } else {
-                overtaken::fail_if_started(Convergence::Pending, stack, &self.services)
-            }
-        };
-        let converging = converge::converge(
-            &client,
-            &project,
-            accepted.revision,
-            &mut status_diff,
-            &mut progress,
-            goal,
-        );
-        let timeout = context
-            .seconds(REMOVAL_TIMEOUT_VARIABLE)
-            .unwrap_or(REMOVAL_TIMEOUT);
-        let bounded = async {
-            tokio::select! {
-                done = converging => done.map_err(CliError::from),
-                waited = self.sleep_until_overdue(&client, &before, timeout) => {
-                    Err(timeout_error(&client, &project, waited).await)
-                }
-            }
-        };
-        let (convergence, after) = deploy::interruptible(bounded).await?;
-        overtaken::check(&convergence, &after, &self.services)?;
+        let after = self
+            .send_and_wait(context, &client, &project, &before, &request, &mut progress)
+            .await?;
         warn_of_kept_networks(&after);
         remove_resources(&client, Kind::Network, &own_networks, &mut progress).await;
         if let Some(volumes) = &own_volumes {
@@ -197,6 +167,112 @@ impl Args {
                 .await;
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Sends the request, and returns the status once the node has carried it out.
+    async fn send_and_wait(
+        &self,
+        context: &Context,
+        client: &Client,
+        project: &str,
+        before: &StackStatus,
+        request: &DownRequest,
+        progress: &mut Progress,
+    ) -> Result<StackStatus, CliError> {
+        let path = stack_path(project, "/down");
+        let accepted = deploy::send_request(client, Method::POST, &path, request).await?;
+        let mut status_diff = StatusDiff::new(before, Intent::Stop);
+        let removes_networks = |stack: &StackStatus| {
+            let mut networks = before.networks.iter();
+            networks.any(|network| stack.removing_networks.contains(&network.name))
+        };
+        let keeps_volumes = request.keep_named_volumes;
+        let goal = |stack: &StackStatus| {
+            if is_empty(stack, self, keeps_volumes) && !removes_networks(stack) {
+                Convergence::Reached
+            } else {
+                overtaken::fail_if_started(Convergence::Pending, stack, &self.services)
+            }
+        };
+        let converging = converge::converge(
+            client,
+            project,
+            accepted.revision,
+            &mut status_diff,
+            progress,
+            goal,
+        );
+        let timeout = context
+            .seconds(REMOVAL_TIMEOUT_VARIABLE)
+            .unwrap_or(REMOVAL_TIMEOUT);
+        let bounded = async {
+            tokio::select! {
+                done = converging => done.map_err(CliError::from),
+                waited = self.sleep_until_overdue(client, before, timeout) => {
+                    Err(timeout_error(client, project, waited).await)
+                }
+            }
+        };
+        let (convergence, after) = deploy::interruptible(bounded).await?;
+        overtaken::check(&convergence, &after, &self.services)?;
+        Ok(after)
+    }
+
+    /// Removes the orphans for `down --remove-orphans SERVICE`, and returns whether there were any.
+    /// `--volumes` and `--rmi` apply only to the named services.
+    async fn take_down_orphans(
+        &self,
+        context: &Context,
+        client: &Client,
+        names: &ProjectNames,
+    ) -> Result<bool, CliError> {
+        let mut stack = converge::status(client, &names.name).await?;
+        names.check(&self.services, |name| {
+            stack.services.iter().any(|service| service.name == name)
+        })?;
+        stack
+            .services
+            .retain(|service| !self.services.contains(&service.name));
+        let services =
+            deploy::with_containers_or_schedule(&stack).filter(|name| names.is_orphan(name));
+        let orphans = Self {
+            services: services.map(str::to_owned).collect(),
+            timeout: self.timeout,
+            ..Self::default()
+        };
+        // An empty list would mean the whole project.
+        let has_services = !orphans.services.is_empty();
+        if has_services && context.global.dry_run {
+            orphans.preview(&stack, &[], None);
+        } else if has_services {
+            let request = DownRequest {
+                services: orphans.services.clone(),
+                timeout: self.timeout,
+                ..DownRequest::default()
+            };
+            let mut progress = context.progress("Running");
+            orphans
+                .send_and_wait(
+                    context,
+                    client,
+                    &names.name,
+                    &stack,
+                    &request,
+                    &mut progress,
+                )
+                .await?;
+        }
+        stack
+            .services
+            .retain(|service| !names.is_orphan(&service.name));
+        if context.global.dry_run {
+            for container in deploy::exited_one_offs(&stack) {
+                deploy::preview_removal(&container.name, false);
+            }
+        } else {
+            deploy::remove_exited_one_offs(client, &stack).await?;
+        }
+        Ok(has_services || deploy::exited_one_offs(&stack).count() > 0)
     }
 
     /// Prints what the command would remove. `own_networks` and `own_volumes` are the resources
