@@ -346,8 +346,36 @@ impl Scene<'_> {
         let (Some(theirs), Some(ours), "port") = (theirs, ours, self.invocation.command()) else {
             return false;
         };
+        if self.are_bindings_of_one_port(theirs, ours) {
+            return intended("port-several-bindings");
+        }
         let is_unpublished = theirs == "IP:0 invalid" && ours.is_empty();
         (is_unpublished || theirs == ours.replace(['[', ']'], "")) && intended("port-output")
+    }
+
+    /// Returns whether two addresses have different host ports, on both of which Docker publishes
+    /// the port that `port` asks for.
+    fn are_bindings_of_one_port(&self, theirs: &str, ours: &str) -> bool {
+        let (Some((_, theirs)), Some((_, ours))) = (theirs.rsplit_once(':'), ours.rsplit_once(':'))
+        else {
+            return false;
+        };
+        let [.., service, target] = self.invocation.words.as_slice() else {
+            return false;
+        };
+        let protocol = if self.invocation.words.iter().any(|it| it.ends_with("udp")) {
+            "udp"
+        } else {
+            "tcp"
+        };
+        let publishes = |container: &str, port: &str| {
+            let name = format!("{container}: publishes {port} as {target}/{protocol}");
+            fact(self.theirs, &name).is_some()
+        };
+        let mut containers = self.theirs.definitions.keys();
+        theirs != ours
+            && containers
+                .any(|it| self.is_of(it, service) && publishes(it, theirs) && publishes(it, ours))
     }
 
     /// Returns whether only Docker Compose has replaced a container along with the `db` container, or
