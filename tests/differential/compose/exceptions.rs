@@ -486,6 +486,15 @@ impl Scene<'_> {
                     && self.has_changed_hooks()
                     && intended("deployed-hooks")
             }
+            ("files /host", Some(theirs), Some(ours)) => {
+                let only_creates = |(files, it): &(Files, &Invocation)| {
+                    (it.command() == "create" || it.has("--no-start")) && files.mention("./host:")
+                };
+                let others = ours.split_whitespace().filter(|it| *it != "host");
+                others.eq(theirs.split_whitespace())
+                    && self.history.iter().any(only_creates)
+                    && intended("create-bind-source")
+            }
             ("predecessor", None, Some("exited")) if self.is_of(container, "job") => {
                 self.mentions("service_completed_successfully") && intended("migration-kept")
             }
