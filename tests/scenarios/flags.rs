@@ -305,6 +305,22 @@ fn a_disabled_service_is_selected_only_by_its_name() {
 }
 
 #[test]
+fn a_container_that_shares_a_network_inherits_the_domain_name() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db: {{{SLEEPS}, domainname: example.org}}
+  web: {{{SLEEPS}, network_mode: 'service:db'}}
+"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    host.compose("app", &file, "exec -T web cat /proc/sys/kernel/domainname")
+        .says("example.org");
+    host.compose("app", &file, "down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn no_recreate_applies_the_file_to_a_service_without_containers() {
     let host = Host::new();
     let file = |value: &str| format!("services: {{web: {{{SLEEPS}, environment: [V={value}]}}}}");

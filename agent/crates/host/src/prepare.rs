@@ -154,8 +154,12 @@ impl LinuxHost {
         mounts.extend(self.files(run).await?);
         mounts.extend(vendor.mounts.iter().map(vendor_mount));
         let hostname = hostname(run, &drivers.containers);
+        let container = ContainerSpec {
+            domainname: domainname(run, &drivers.containers).await?,
+            ..ContainerSpec::clone(spec)
+        };
         let input = SpecInput {
-            container: spec,
+            container: &container,
             image: &defaults,
             user,
             etc: etc_files(run, &hostname, &drivers.containers).await?,
@@ -567,6 +571,18 @@ pub(super) fn hostname(run: &Run, containers: &Containers) -> String {
     }
 }
 
+/// Returns the container's domain name: the user's choice, or otherwise that of the container whose
+/// network namespace it joins.
+async fn domainname(run: &Run, containers: &Containers) -> Result<Option<String>, OpError> {
+    let own = &run.task.spec.domainname;
+    let joined = run.task.joins.get(&join::Namespace::Network.into());
+    let (None, Some(other)) = (own, joined) else {
+        return Ok(own.clone());
+    };
+    let name = read_host_file(containers.directory(other).join("domainname")).await?;
+    Ok(Some(name).filter(|name| !name.is_empty()))
+}
+
 pub(super) async fn etc_files(
     run: &Run,
     hostname: &str,
@@ -613,8 +629,12 @@ pub(super) async fn etc_files(
     };
     let paths = [&files.hosts, &files.hostname, &files.resolv_conf];
     let texts = [hosts_text, format!("{hostname}\n"), resolv];
-    let contents: Vec<(PathBuf, String)> =
+    let mut contents: Vec<(PathBuf, String)> =
         (paths.into_iter().flatten().cloned()).zip(texts).collect();
+    // This file is not mounted. It is for the containers that join this one's network.
+    if let Some(name) = &spec.domainname {
+        contents.push((directory.join("domainname"), name.clone()));
+    }
     tasks::blocking(move || {
         (contents.iter()).try_for_each(|(path, text)| {
             write_if_changed(path, text).map_err(|error| OpError {
@@ -640,10 +660,11 @@ fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Reads a text file of the host; a missing file is empty.
-async fn read_host_file(path: &'static str) -> Result<String, OpError> {
+async fn read_host_file(path: impl Into<PathBuf>) -> Result<String, OpError> {
+    let path: PathBuf = path.into();
     tasks::blocking(move || {
-        if_exists::text(path).map_err(|error| OpError {
-            reason: format!("cannot read {path}: {error}"),
+        if_exists::text(&path).map_err(|error| OpError {
+            reason: format!("cannot read {}: {error}", path.display()),
             exit_code: None,
         })
     })
