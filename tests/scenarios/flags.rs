@@ -335,6 +335,9 @@ fn no_recreate_applies_the_file_to_a_service_without_containers() {
     compose("new", "scale web=0");
     compose("newer", "scale web=1");
     host.exec("app", "web", "env").says("V=new\n");
+    compose("newer", "rm -fs");
+    compose("newer", "up -d --no-recreate --scale web=1");
+    host.exec("app", "web", "env").says("V=newer");
     compose("new", "down");
     host.leaves_nothing();
 }

@@ -498,7 +498,7 @@ fn set_service(
         return Ok(ServiceChange::New);
     };
     // `scale` must not run the file's new migration under the deployed application, or the reverse.
-    let keeps_containers = options.recreate == Recreate::Never && options.scale.is_empty();
+    let keeps_containers = options.recreate == Recreate::Never && !names_only_scaled(options);
     if keeps_containers && has_nothing_to_keep(draft.state(), &old) {
         let options = DeployOptions {
             recreate: Recreate::IfChanged,
@@ -595,6 +595,12 @@ fn set_service(
     } else {
         ServiceChange::Kept
     })
+}
+
+/// Returns whether the deployment names services and scales each of them, as `scale` does.
+fn names_only_scaled(options: &DeployOptions) -> bool {
+    let is_scaled = |name: &String| options.scale.contains_key(name);
+    !options.services.is_empty() && options.services.iter().all(is_scaled)
 }
 
 /// Returns whether all of a service's containers have been removed, so that `--no-recreate` has no

@@ -152,6 +152,7 @@ impl Fleet {
             ..Stack::default()
         };
         let options = DeployOptions {
+            services: vec![service.to_owned()],
             recreate: Recreate::Never,
             scale: [(service.to_owned(), replicas)].into(),
             ..DeployOptions::default()
