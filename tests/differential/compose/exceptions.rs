@@ -100,6 +100,9 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_renamed_migration(it)) {
             return intended("migration-kept");
         }
+        if differences.iter().any(|it| self.has_applied_zero(it)) {
+            return intended("zero-values");
+        }
         if self.has_kept_containers(differences) {
             return true;
         }
@@ -219,6 +222,20 @@ impl Scene<'_> {
             && (differences.iter())
                 .all(|it| it.name.starts_with("shop-worker-2: ") || it.name.contains(": files /"))
             && intended("scale-only")
+    }
+
+    /// Returns whether only wharfie has replaced a container, to set or unset `mem_swappiness: 0`.
+    fn has_applied_zero(&self, Difference { name, theirs, ours }: &Difference) -> bool {
+        let Some(container) = name.strip_suffix(": created") else {
+            return false;
+        };
+        let setting = format!("{container}: cgroup memory/memory.swappiness");
+        let before = self.our_earlier.and_then(|it| fact(it, &setting));
+        let values = before.zip(fact(self.ours, &setting));
+        theirs.is_some()
+            && *ours == Some(self.history.len().to_string())
+            && values.is_some_and(|(before, after)| (before == "0") != (after == "0"))
+            && self.mentions("mem_swappiness: 0")
     }
 
     /// Returns whether only wharfie has restarted a container whose service was deployed with
