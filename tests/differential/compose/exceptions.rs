@@ -39,6 +39,14 @@ impl Scene<'_> {
 
     /// Returns whether an intended difference has led to these, and will affect later commands.
     pub(super) fn has_diverged(&self, differences: &[Difference]) -> bool {
+        // Docker Compose refuses these files whatever the command, so they come first.
+        let has_failed = self.theirs.ran.code == 1;
+        if has_failed && self.they_said("cannot override services.") && self.they_said(".x-note") {
+            return intended("config-extension-types");
+        }
+        if has_failed && self.they_said("target /scratch already mounted as services.") {
+            return intended("config-tmpfs-merge");
+        }
         let command = self.invocation.command();
         if command == "down" && differences.iter().any(is_removed_one_off) {
             return intended("down-one-offs");
@@ -118,12 +126,6 @@ impl Scene<'_> {
         }
         if self.theirs.ran.code != 1 {
             return false;
-        }
-        if self.they_said("cannot override services.") && self.they_said(".x-note") {
-            return intended("config-extension-types");
-        }
-        if self.they_said("target /scratch already mounted as services.") {
-            return intended("config-tmpfs-merge");
         }
         let has_less = differences.iter().all(|it| it.ours.is_none());
         if self.ours.ran.code != 0 && (has_less || self.we_changed_nothing()) {
