@@ -153,3 +153,15 @@ fn up_warns_and_logs_fails_if_the_driver_keeps_no_log() {
     }
     host.wharfie("-p app down -t0").succeeds();
 }
+
+/// Matches Docker Compose 5.5.1.
+#[test]
+fn following_a_service_ends_when_that_service_exits() {
+    let host = Host::new();
+    let file = "services:
+  server: {image: busybox:1.35, init: true, command: sleep 1000}
+  tool: {image: busybox:1.35, command: sh -c 'sleep 1; echo last'}";
+    host.compose("app", file, "up -d").succeeds();
+    host.wharfie("-p app logs -f tool").succeeds().says("last");
+    host.wharfie("-p app down -t0").succeeds();
+}

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use scheduler::status::ContainerStatus;
 use wharfie_client::Client;
 use wharfie_model::id::ContainerId;
 use wharfie_syntax::diagnostic::Color;
@@ -175,7 +176,7 @@ impl Args {
         }
     }
 
-    /// Prints new output until all containers have exited, as Docker Compose does.
+    /// Prints new output until the selected containers have exited, as Docker Compose does.
     async fn follow(
         &self,
         client: &Client,
@@ -195,16 +196,19 @@ impl Args {
             tokio::select! {
                 status = statuses.next() => match status? {
                     Some(status) => {
+                        let is_selected = |service: &str, container: &ContainerStatus| {
+                            !container.one_off && self.selects(service, container.slot)
+                        };
                         let containers = || {
-                            let all = status.services.iter().flat_map(|service| &service.containers);
-                            all.filter(|container| !container.one_off)
+                            status.services.iter().flat_map(|service| {
+                                let all = service.containers.iter();
+                                all.filter(|container| is_selected(&service.name, container))
+                            })
                         };
                         names.extend(containers().map(|container| {
                             (container.id.clone(), container_label(project, &container.name))
                         }));
-                        follower.update(&status, |service, container| {
-                            !container.one_off && self.selects(service, container.slot)
-                        });
+                        follower.update(&status, is_selected);
                         is_over = containers().all(|container| container.state.is_terminal());
                     }
                     None => {
