@@ -165,3 +165,17 @@ fn following_a_service_ends_when_that_service_exits() {
     host.wharfie("-p app logs -f tool").succeeds().says("last");
     host.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn an_empty_log_does_not_make_up_for_one_that_cannot_be_read() {
+    let host = Host::new();
+    let file = "services:
+  silent: {image: busybox:1.35, command: 'true'}
+  unlogged: {image: busybox:1.35, command: echo L, logging: {driver: none}}";
+    host.compose("app", file, "up -d").succeeds();
+    host.wharfie("-p app logs")
+        .fails_with(1)
+        .says("does not support reading");
+    host.wharfie("-p app logs silent").succeeds();
+    host.wharfie("-p app down -t0").succeeds();
+}

@@ -127,8 +127,13 @@ impl Args {
         for (_, name) in &named {
             printer.expect(name);
         }
+        let wanted = named.len();
         let logs = Backlogs::open(&client, &former, named, &query).await?;
         if !follows {
+            // An empty log, such as that of a replacement without a node, makes up for no other.
+            if logs.opened() < wanted && logs.has_no_lines() {
+                return Err(CliError::new("the logs that could be read have no lines"));
+            }
             logs.print(&mut printer, UnfinishedLine::Print).await?;
             return Ok(ExitCode::SUCCESS);
         }

@@ -90,6 +90,15 @@ impl Backlogs {
         Ok(logs)
     }
 
+    /// Returns the number of logs that could be opened.
+    pub(crate) fn opened(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn has_no_lines(&self) -> bool {
+        self.0.iter().all(|log| log.lines.is_empty())
+    }
+
     /// Limits all containers with the same name to `tail` lines in total, taken from the latest
     /// containers. Reads those lines ahead.
     async fn share_tail(&mut self, tail: usize) -> Result<(), ApiError> {
