@@ -137,7 +137,7 @@ impl<'a> Observer<'a> {
                 "running" => current_probe(&self.engine.logs(id)?, &state["Pid"]),
                 "removing" => None,
                 // After a failure, a container may be waiting for a dependency.
-                "restarting" if ran.code == 0 => None,
+                "restarting" if has_succeeded(ran) => None,
                 _ => Some(Facts::default()),
             };
             let probe = probe.ok_or_else(|| format!("{}: {state}", described["Name"]))?;
@@ -233,6 +233,11 @@ fn current_probe(log: &str, pid: &Value) -> Option<Facts> {
     (probe.0.remove("start time")? == start_time).then_some(probe)
 }
 
+/// Returns whether the command did its work. Code 7 is that of a program that `run` or `exec` ran.
+fn has_succeeded(ran: &Ran) -> bool {
+    [0, 7].contains(&ran.code)
+}
+
 fn result(invocation: &Invocation, ran: &Ran) -> Facts {
     let mut facts = Facts::default();
     facts.set("exit code", ran.code.to_string());
@@ -257,7 +262,7 @@ fn add_program_output(facts: &mut Facts, invocation: &Invocation, ran: &Ran) {
     let Some(probe) = Facts::parse(&ran.stdout) else {
         // Otherwise, a fault of the probe would look like agreement.
         assert!(
-            invocation.has("-d") || ![0, 7].contains(&ran.code),
+            invocation.has("-d") || !has_succeeded(ran),
             "`{invocation}` ran its program, but printed no complete probe:\n{}",
             ran.stdout
         );
