@@ -97,23 +97,37 @@ fn one_off_and_attached_containers_exit_when_they_do_in_docker_compose() {
 fn down_of_a_service_removes_orphans_on_request() {
     let host = Host::new();
     let file = format!("services:\n  web: {{{SLEEPS}}}\n  db: {{{SLEEPS}}}\n");
-    let earlier = format!("{file}  old: {{{SLEEPS}}}\n");
-    host.compose("app", &earlier, "up -d").succeeds();
+    // `busy` ignores SIGTERM, so only `-t` stops it in time.
+    let busy = "image: busybox:1.35, command: sleep 1000, stop_grace_period: 1h";
+    let earlier = format!("{file}  old: {{{SLEEPS}}}\n  busy: {{{busy}}}\n");
+    for words in [
+        "up -d",
+        "run -d --name kept busy",
+        "run --name ended busy true",
+    ] {
+        host.compose("app", &earlier, words).succeeds();
+    }
     let compose = |words: &str| host.compose("app", &file, words).succeeds();
     compose("run --name exited db true");
-    compose("down --remove-orphans --dry-run web").says("remove container app-old-1");
+    compose("down --remove-orphans --dry-run web")
+        .says("remove container app-old-1")
+        .says("remove container app-busy-1")
+        .says("remove container ended")
+        .never_says("container kept");
     host.compose("app", &file, "down --remove-orphans typo")
         .fails_with(1);
     assert!(host.state("app-old-1").running);
+    assert!(host.state("app-busy-1").running);
     compose("down --remove-orphans -t 0 web");
-    for name in ["app-web-1", "app-old-1", "exited"] {
+    for name in ["app-web-1", "app-old-1", "app-busy-1", "exited", "ended"] {
         host.wharfie(&format!("container inspect {name}"))
             .fails_with(1);
     }
     // Without orphans, the flag does not select anything.
     compose("down --remove-orphans -t 0 web");
     assert!(host.state("app-db-1").running);
-    compose("down -t 0");
+    assert!(host.state("kept").running);
+    compose("down -t 0 --remove-orphans");
     host.leaves_nothing();
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod bind_copy;
 mod failure_report;
+pub(crate) mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -10,7 +11,7 @@ use hyper::Method;
 use scheduler::plan::Plan;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use serde::Serialize;
-use wharfie_api_types::x::stack::{Accepted, DownRequest, PlanAnswer, ServicesRequest};
+use wharfie_api_types::x::stack::{Accepted, PlanAnswer, ServicesRequest};
 use wharfie_client::{ApiError, Client};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::RolloutPhase;
@@ -331,39 +332,11 @@ pub(crate) async fn remove_orphans(
     remove_exited_one_offs(client, stack).await?;
     let project = context.load_names()?;
     let declared = project.services();
-    let (mut unused, mut in_use) = (Vec::new(), Vec::new());
-    for service in &stack.services {
-        let name = &service.name;
-        if declared.contains(name) || project.disabled.contains_key(name) {
-            continue;
-        }
-        let containers = || service.containers.iter();
-        if !containers().any(|it| it.one_off && !it.state.is_terminal()) {
-            unused.push(name.clone());
-        } else if service.job.is_some() || containers().any(|it| !it.one_off) {
-            in_use.push(name.clone());
-        }
-    }
-    if !unused.is_empty() {
-        let request = DownRequest {
-            services: unused,
-            ..DownRequest::default()
-        };
-        let path = stack_path(&stack.name, "/down");
-        send_request(client, Method::POST, &path, &request).await?;
-    }
-    // `down` would also remove the `run` containers. `rm` alone would not end a schedule.
-    if !in_use.is_empty() {
-        let request = ServicesRequest {
-            services: in_use,
-            stop: true,
-            ..ServicesRequest::default()
-        };
-        for action in ["/stop", "/rm"] {
-            let path = stack_path(&stack.name, action);
-            send_request(client, Method::POST, &path, &request).await?;
-        }
-    }
+    let orphans = orphans::Orphans::of(stack, |name| {
+        !declared.contains(name) && !project.disabled.contains_key(name)
+    });
+    orphans.stop(client, &stack.name, None).await?;
+    orphans.remove(client, &stack.name).await?;
     Ok(())
 }
 

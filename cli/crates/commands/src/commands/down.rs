@@ -26,6 +26,7 @@ use super::CommandResult;
 use crate::converge;
 use crate::converge::{Convergence, overtaken, stack_path};
 use crate::deploy;
+use crate::deploy::orphans::Orphans;
 use crate::docker;
 use crate::error::CliError;
 use crate::progress::{EventStatus, Intent, Progress, ProgressEvent, StatusDiff};
@@ -65,6 +66,23 @@ enum Images {
     All,
     // Only images without a custom name, which only a build produces
     Local,
+}
+
+/// The progress of a removal, which may take several requests.
+struct Report<'a> {
+    before: &'a StackStatus,
+    status_diff: StatusDiff,
+    progress: Progress,
+}
+
+impl<'a> Report<'a> {
+    fn new(context: &Context, before: &'a StackStatus) -> Self {
+        Self {
+            before,
+            status_diff: StatusDiff::new(before, Intent::Stop),
+            progress: context.progress("Running"),
+        }
+    }
 }
 
 impl Args {
@@ -153,10 +171,18 @@ impl Args {
             keep_named_volumes: own_volumes.is_some(),
             timeout: self.timeout,
         };
-        let mut progress = context.progress("Running");
+        let path = stack_path(&project, "/down");
+        let accepted = deploy::send_request(&client, Method::POST, &path, &request).await?;
+        let is_done = |stack: &StackStatus| {
+            let mut networks = before.networks.iter();
+            is_empty(stack, &self, request.keep_named_volumes)
+                && !networks.any(|network| stack.removing_networks.contains(&network.name))
+        };
+        let mut report = Report::new(context, &before);
         let after = self
-            .send_and_wait(context, &client, &project, &before, &request, &mut progress)
+            .wait(context, &client, accepted.revision, &mut report, is_done)
             .await?;
+        let mut progress = report.progress;
         warn_of_kept_networks(&after);
         remove_resources(&client, Kind::Network, &own_networks, &mut progress).await;
         if let Some(volumes) = &own_volumes {
@@ -169,26 +195,19 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Sends the request, and returns the status once the node has carried it out.
-    async fn send_and_wait(
+    /// Returns the status once the node has carried out the request with this revision.
+    async fn wait(
         &self,
         context: &Context,
         client: &Client,
-        project: &str,
-        before: &StackStatus,
-        request: &DownRequest,
-        progress: &mut Progress,
+        revision: u64,
+        report: &mut Report<'_>,
+        is_done: impl Fn(&StackStatus) -> bool,
     ) -> Result<StackStatus, CliError> {
-        let path = stack_path(project, "/down");
-        let accepted = deploy::send_request(client, Method::POST, &path, request).await?;
-        let mut status_diff = StatusDiff::new(before, Intent::Stop);
-        let removes_networks = |stack: &StackStatus| {
-            let mut networks = before.networks.iter();
-            networks.any(|network| stack.removing_networks.contains(&network.name))
-        };
-        let keeps_volumes = request.keep_named_volumes;
+        let before = report.before;
+        let project = before.name.as_str();
         let goal = |stack: &StackStatus| {
-            if is_empty(stack, self, keeps_volumes) && !removes_networks(stack) {
+            if is_done(stack) {
                 Convergence::Reached
             } else {
                 overtaken::fail_if_started(Convergence::Pending, stack, &self.services)
@@ -197,9 +216,9 @@ impl Args {
         let converging = converge::converge(
             client,
             project,
-            accepted.revision,
-            &mut status_diff,
-            progress,
+            revision,
+            &mut report.status_diff,
+            &mut report.progress,
             goal,
         );
         let timeout = context
@@ -226,53 +245,53 @@ impl Args {
         client: &Client,
         names: &ProjectNames,
     ) -> Result<bool, CliError> {
-        let mut stack = converge::status(client, &names.name).await?;
+        let before = converge::status(client, &names.name).await?;
         names.check(&self.services, |name| {
-            stack.services.iter().any(|service| service.name == name)
+            before.services.iter().any(|service| service.name == name)
         })?;
-        stack
+        let orphans = Orphans::of(&before, |name| names.is_orphan(name));
+        // The `run` containers of the named services are removed along with those services.
+        let mut others = before.clone();
+        others
             .services
             .retain(|service| !self.services.contains(&service.name));
-        let services =
-            deploy::with_containers_or_schedule(&stack).filter(|name| names.is_orphan(name));
-        let orphans = Self {
-            services: services.map(str::to_owned).collect(),
+        let has_orphans =
+            !orphans.names().is_empty() || deploy::exited_one_offs(&others).count() > 0;
+        if context.global.dry_run {
+            preview_orphans(&orphans, &others);
+            return Ok(has_orphans);
+        }
+        deploy::remove_exited_one_offs(client, &others).await?;
+        let Some(mut revision) = orphans.stop(client, &names.name, self.timeout).await? else {
+            return Ok(has_orphans);
+        };
+        let scope = Self {
+            services: orphans.names(),
             timeout: self.timeout,
             ..Self::default()
         };
-        // An empty list would mean the whole project.
-        let has_services = !orphans.services.is_empty();
-        if has_services && context.global.dry_run {
-            orphans.preview(&stack, &[], None);
-        } else if has_services {
-            let request = DownRequest {
-                services: orphans.services.clone(),
-                timeout: self.timeout,
-                ..DownRequest::default()
+        let mut report = Report::new(context, &before);
+        if !orphans.in_use.is_empty() {
+            // Removing a container before it has stopped would discard `--timeout`.
+            let has_stopped = |stack: &StackStatus| {
+                converge::stopped(stack, &orphans.in_use) != Convergence::Pending
             };
-            let mut progress = context.progress("Running");
-            orphans
-                .send_and_wait(
-                    context,
-                    client,
-                    &names.name,
-                    &stack,
-                    &request,
-                    &mut progress,
-                )
+            scope
+                .wait(context, client, revision, &mut report, has_stopped)
                 .await?;
+            let removed = orphans.remove(client, &names.name).await?;
+            revision = removed.unwrap_or(revision);
         }
-        stack
-            .services
-            .retain(|service| !names.is_orphan(&service.name));
-        if context.global.dry_run {
-            for container in deploy::exited_one_offs(&stack) {
-                deploy::preview_removal(&container.name, false);
-            }
-        } else {
-            deploy::remove_exited_one_offs(client, &stack).await?;
-        }
-        Ok(has_services || deploy::exited_one_offs(&stack).count() > 0)
+        let is_done = |stack: &StackStatus| {
+            (stack.services.iter())
+                .filter(|service| scope.services.contains(&service.name))
+                .flat_map(|service| &service.containers)
+                .all(|container| container.one_off)
+        };
+        scope
+            .wait(context, client, revision, &mut report, is_done)
+            .await?;
+        Ok(has_orphans)
     }
 
     /// Prints what the command would remove. `own_networks` and `own_volumes` are the resources
@@ -456,6 +475,28 @@ fn mounted_volumes(containers: &[&ContainerSummary]) -> BTreeSet<String> {
     let mounts = containers.iter().flat_map(|container| &container.mounts);
     let volumes = mounts.filter(|mount| mount.kind == "volume");
     volumes.map(|mount| mount.name.clone()).collect()
+}
+
+/// Prints what `--remove-orphans` would remove from the stack.
+fn preview_orphans(orphans: &Orphans, stack: &StackStatus) {
+    for service in &stack.services {
+        let verb = if orphans.unused.contains(&service.name) {
+            "remove"
+        } else if orphans.in_use.contains(&service.name) {
+            "stop"
+        } else {
+            continue;
+        };
+        if service.job.is_some() {
+            output::would(format!("{verb} the schedule of {}", service.name));
+        }
+        for container in service.containers.iter().filter(|it| !it.one_off) {
+            deploy::preview_removal(&container.name, false);
+        }
+    }
+    for container in deploy::exited_one_offs(stack) {
+        deploy::preview_removal(&container.name, false);
+    }
 }
 
 fn preview_resources(networks: &[String], volumes: &[String]) {
