@@ -128,6 +128,8 @@ impl<'a> Observer<'a> {
 
     fn settled(&self, ran: &Ran) -> Result<Vec<Settled>, String> {
         let listed = self.engine.get("/containers/json?all=1")?;
+        let mut summaries = listed.as_array().into_iter().flatten();
+        let is_any_paused = summaries.any(|summary| summary["State"] == "paused");
         let settle = |summary: &Value| {
             let id = text(&summary["Id"]);
             let described = self.engine.get(&format!("/containers/{id}/json"))?;
@@ -136,8 +138,8 @@ impl<'a> Observer<'a> {
                 _ if state["Running"] == true && state["Health"]["Status"] == "starting" => None,
                 "running" => current_probe(&self.engine.logs(id)?, &state["Pid"]),
                 "removing" => None,
-                // After a failure, a container may be waiting for a dependency.
-                "restarting" if has_succeeded(ran) => None,
+                // After a failure or a pause, a container may be waiting for a dependency.
+                "restarting" if has_succeeded(ran) && !is_any_paused => None,
                 _ => Some(Facts::default()),
             };
             let probe = probe.ok_or_else(|| format!("{}: {state}", described["Name"]))?;
