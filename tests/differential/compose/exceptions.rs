@@ -68,6 +68,9 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_restarted_sharer(it)) {
             return intended("sharers-restart");
         }
+        if self.mentions("pre_stop") && differences.iter().any(is_left_paused) {
+            return command == "stop" && intended("pre-stop-paused");
+        }
         if self.has_restarted_sharer_too_early(differences) {
             return intended("restart-sharers-in-order");
         }
@@ -581,6 +584,11 @@ fn is_failed_first_start(Difference { name, theirs, ours }: &Difference) -> bool
     let values = (theirs.as_deref(), ours.as_deref());
     name.ends_with(": state") && values == (Some("created"), Some("exited"))
         || name.ends_with(": exit code") && matches!(values, (None, Some("125" | "126" | "127")))
+}
+
+fn is_left_paused(Difference { name, theirs, ours }: &Difference) -> bool {
+    let values = (theirs.as_deref(), ours.as_deref());
+    name.ends_with(": state") && values == (Some("paused"), Some("exited"))
 }
 
 /// Returns whether only Docker Compose has this network or volume.
