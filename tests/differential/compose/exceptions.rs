@@ -198,7 +198,9 @@ impl Scene<'_> {
             it.name.strip_suffix(": created").filter(|_| is_kept)
         });
         let replaced: Vec<&str> = only_theirs_replaced.collect();
-        let is_forced = has("--force-recreate") || has("--always-recreate-deps") || has("-V");
+        // If no service is named, none counts as a dependency.
+        let forces_dependencies = has("--always-recreate-deps") && SERVICES.into_iter().any(has);
+        let is_forced = has("--force-recreate") || forces_dependencies || has("-V");
         if !replaced.is_empty() && !is_forced && replaced.iter().all(|it| before(it) == after(it)) {
             return intended("unchanged-container");
         }
@@ -526,6 +528,10 @@ impl Scene<'_> {
                     && self.invocation.has("0:50")
                     && self.mentions("no-new-privileges")
                     && intended("container-exec-root")
+            }
+            ("hosts ID private", None, Some(_)) => {
+                let has_stopped = (self.history.iter()).any(|(_, it)| it.command() == "stop");
+                has_stopped && self.mentions("service:db") && intended("stopped-owner-hosts")
             }
             ("resolves worker", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
