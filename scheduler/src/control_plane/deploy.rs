@@ -120,6 +120,12 @@ pub(super) fn deploy_because(
         // A changed service may revert to the version of containers that have exited.
         for name in &started {
             if let Some(service) = draft.state().service_named(&stack.name, name).cloned() {
+                // `scale` and a rollback do not retry the update of a migration on the side.
+                let is_aside = cause != DeploymentCause::Up
+                    || names_only_scaled(options) && !options.services.contains(name);
+                if is_aside && migrations::has_paused_update(draft.state(), &service) {
+                    continue;
+                }
                 let scope = if options.rerun.contains(name) {
                     services::RerunScope::Ended
                 } else {

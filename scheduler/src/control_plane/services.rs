@@ -21,6 +21,7 @@ use super::deploy::{
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
+use crate::reconcile::gate::wave;
 use crate::reconcile::{reap, rollout, slot};
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -273,9 +274,36 @@ pub(super) fn start(
         } else {
             RerunScope::ExceptOneShots
         };
+        resume_migration(draft, &service, scope);
         rerun_ended(draft, &service, scope);
     }
     Ok(Reply::Done)
+}
+
+/// Resumes the paused update of a migration that is retried, so that another failure fails the
+/// command. With [`RerunScope::Ended`], this includes an update that has no new container yet.
+fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope) {
+    let state = draft.state();
+    // A resumed update would ignore the earlier failure of a dependency's update.
+    if !migrations::has_paused_update(state, service)
+        || service.rollout.reason == PAUSED_BY_USER
+        || wave::failure(state, service).is_some()
+    {
+        return;
+    }
+    let due: BTreeSet<u32> = slot::last_tasks(state, service)
+        .filter(|task| slot::has_ended_or_is_stopping(task))
+        .filter(|task| task.version == service.version || scope == RerunScope::Ended)
+        .map(|task| task.slot)
+        .collect();
+    if due.is_empty() {
+        return;
+    }
+    let start = draft.phase_start();
+    update(draft, service, |service| {
+        service.stopped_slots.retain(|slot| !due.contains(slot));
+        service.resume(start);
+    });
 }
 
 /// Ends the effect of `up --no-deps`, except for dependencies that were never deployed.
@@ -386,7 +414,10 @@ pub(super) fn restart(
             Some(container) => {
                 container::restart(draft, &container, &request)?;
             }
-            None => restart_service(draft, &service, &request, WaitsFor::Nothing),
+            None => {
+                resume_migration(draft, &service, RerunScope::Ended);
+                restart_service(draft, &service, &request, WaitsFor::Nothing);
+            }
         }
     }
     if dependents == Dependents::Restart {

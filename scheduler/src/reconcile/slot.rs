@@ -383,17 +383,23 @@ pub(crate) fn dismiss(
 }
 
 /// Returns the container that a service-wide command applies to. During an update, that is the new
-/// container.
+/// container. It is never a [superseded migration](is_superseded_migration).
 pub(crate) fn for_command<'a>(
     state: &'a State,
     service: &Service,
     slot: u32,
 ) -> Option<&'a Arc<Task>> {
-    if service.rollout.has_ended() {
-        current(state, service, slot)
-    } else {
-        last(state, service, slot)
-    }
+    let may_run = |task: &&Arc<Task>| !is_superseded_migration(state, service, task);
+    let kept = (service.rollout.has_ended()).then(|| current(state, service, slot));
+    (kept.flatten().filter(may_run)).or_else(|| last(state, service, slot).filter(may_run))
+}
+
+/// Returns whether this is the completed run of another version of a migration. Its container is
+/// kept only so that a rollback finds it completed: the data may have changed since.
+pub(crate) fn is_superseded_migration(state: &State, service: &Service, task: &Task) -> bool {
+    task.version != service.version
+        && task.status.state == TaskState::Complete
+        && is_one_shot(state, service)
 }
 
 /// Returns whether this is the latest run of an older-version container that a failed or paused

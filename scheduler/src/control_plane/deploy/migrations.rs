@@ -78,6 +78,12 @@ pub(in crate::control_plane) fn run_due(
     }
 }
 
+/// Returns whether this is a migration whose update is paused after an earlier version has completed.
+pub(in crate::control_plane) fn has_paused_update(state: &State, service: &Service) -> bool {
+    service.rollout.is_paused()
+        && completed(state, service).any(|task| slot::is_superseded_migration(state, service, task))
+}
+
 /// Returns the containers whose latest run has completed.
 fn completed<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Arc<Task>> {
     state.service_tasks(&service.id).filter(|task| {
@@ -130,7 +136,7 @@ fn mounts_host_files(service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::control_plane::command::{Command, DeployOptions};
+    use crate::control_plane::command::{Command, Dependents, DeployOptions, Recreate, Start};
     use crate::control_plane::tests::world::{Fate, World, rollback_of, stack};
 
     const FILE: &str = "db d1 volume data
@@ -238,5 +244,152 @@ mod tests {
         assert_eq!(started(&file, None, &file), "migrate seed");
         let updated = file.replace("w1", "w2");
         assert_eq!(started(&file, None, &updated), "migrate seed web");
+    }
+
+    const V1: &str = "migrate m1\nweb w1 needs migrate:completed";
+    const V2: &str = "migrate m2\nweb w2 needs migrate:completed";
+
+    fn start(services: &[&str]) -> Command {
+        Command::StartServices {
+            stack: "shop".into(),
+            services: services.iter().map(|name| (*name).to_owned()).collect(),
+        }
+    }
+
+    fn restart() -> Command {
+        Command::RestartServices {
+            stack: "shop".into(),
+            services: Vec::new(),
+            grace_seconds: None,
+            dependents: Dependents::Restart,
+        }
+    }
+
+    fn stop() -> Command {
+        Command::StopServices {
+            stack: "shop".into(),
+            services: Vec::new(),
+            grace_seconds: None,
+        }
+    }
+
+    fn up_v2(change: impl FnOnce(&mut DeployOptions)) -> Command {
+        let mut options = DeployOptions::default();
+        change(&mut options);
+        let stack = stack("shop", V2);
+        Command::Deploy { stack, options }
+    }
+
+    /// Returns the images of the containers that the command starts, sorted.
+    fn images_started(world: &mut World, command: Command) -> String {
+        world.wait(std::time::Duration::from_secs(1));
+        let since = world.now;
+        world.command(command).unwrap();
+        world.finish_update();
+        let state = world.plane.state();
+        let mut images: Vec<&str> = (state.tasks.values())
+            .filter(|task| task.status.started_at >= Some(since))
+            .map(|task| &state.service_of(task).unwrap().versions[&task.version])
+            .map(|spec| spec.container.image.as_str())
+            .collect();
+        images.sort_unstable();
+        images.join(" ")
+    }
+
+    /// Returns a stack in which `m1` has completed, after commands in which `m2` fails.
+    fn after_failure(commands: Vec<Command>) -> World {
+        let mut world = World::new();
+        world.fate("m1", Fate::Exit(0));
+        world.fate("m2", Fate::Exit(1));
+        for command in [up(V1)].into_iter().chain(commands) {
+            images_started(&mut world, command);
+        }
+        world.fate("m2", Fate::Exit(0));
+        world
+    }
+
+    #[test]
+    fn start_and_restart_retry_the_migration_that_failed_in_an_update() {
+        let create = || up_v2(|options| options.start = Start::Later);
+        let no_recreate = up_v2(|options| options.recreate = Recreate::Never);
+        for (before, command, expected) in [
+            (vec![up(V2)], start(&[]), "m2"),
+            (vec![up(V2)], start(&["migrate"]), "m2"),
+            (vec![up(V2)], start(&["web"]), "m2"),
+            (vec![up(V2)], no_recreate, "m2"),
+            (vec![up(V2)], restart(), "m2 w1"),
+            (vec![up(V2), start(&[]), restart()], start(&[]), "m2"),
+            (vec![up(V2), stop()], start(&[]), "m2 w1"),
+            (vec![up(V2), stop()], restart(), "m2 w1"),
+            (vec![create(), start(&[])], start(&[]), "m2 w2"),
+            (vec![create(), start(&["web"])], start(&["web"]), "m2 w2"),
+        ] {
+            let case = format!("{command:?} after {} commands", before.len());
+            let mut world = after_failure(before);
+            assert_eq!(images_started(&mut world, command), expected, "{case}");
+            let migration = world.plane.state().service_named("shop", "migrate");
+            assert!(migration.unwrap().rollout.has_succeeded(), "{case}");
+            assert!(!images_started(&mut world, up(V2)).contains('m'), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_failed_retry_keeps_the_completed_migration_and_starts_the_old_dependent() {
+        let mut world = after_failure(vec![up(V2), stop()]);
+        world.fate("m2", Fate::Exit(1));
+        for command in [start(&[]), restart()] {
+            let before = world.now;
+            assert_eq!(images_started(&mut world, command), "m2 w1");
+            // The failure belongs to this command.
+            let migration = world.plane.state().service_named("shop", "migrate");
+            let rollout = &migration.unwrap().rollout;
+            assert!(rollout.is_paused() && rollout.started_at > before);
+        }
+        assert_eq!(images_started(&mut world, rollback_of(&[], None)), "");
+    }
+
+    #[test]
+    fn no_version_of_a_migration_starts_after_a_failed_update_of_its_database() {
+        let file = V1.replace("m1", "m1 needs db:started") + "\ndb d1";
+        for command in [start(&[]), restart()] {
+            let mut world = World::new();
+            world.fate("migrate", Fate::Exit(0));
+            world.fate("d2", Fate::Reject);
+            for before in [up(&file), up(&file.replace('1', "2")), stop()] {
+                images_started(&mut world, before);
+            }
+            assert_eq!(images_started(&mut world, command), "d1 w1");
+        }
+    }
+
+    #[test]
+    fn scale_does_not_retry_the_migration_that_failed_in_an_update() {
+        let mut world = after_failure(vec![up(V2)]);
+        let scale = up_v2(|options| {
+            options.recreate = Recreate::Never;
+            options.services = vec!["web".into()];
+            options.scale.insert("web".into(), 2);
+        });
+        assert!(!images_started(&mut world, scale).contains('m'));
+    }
+
+    #[test]
+    fn only_a_command_on_its_container_runs_a_replaced_migration() {
+        for (is_stopped, command, expected) in [
+            (false, start(&[]), "m2"),
+            (false, restart(), "m2 w1"),
+            (true, start(&[]), "m2 w1"),
+            (true, restart(), "m2 w1"),
+        ] {
+            let mut world = after_failure(vec![up(V2)]);
+            let old = crate::reconcile::slot::named(world.plane.state(), "shop-migrate-1");
+            let container = old.unwrap().container.clone();
+            let start_old = Command::StartContainer { container };
+            assert_eq!(images_started(&mut world, start_old), "m1");
+            if is_stopped {
+                images_started(&mut world, stop());
+            }
+            assert_eq!(images_started(&mut world, command), expected);
+        }
     }
 }
