@@ -371,3 +371,24 @@ fn exec_chooses_the_newest_run_container_if_there_is_no_other() {
         .succeeds()
         .says("NAME=second");
 }
+
+#[test]
+fn wait_reports_the_current_version_of_a_migration() {
+    let host = Host::new();
+    let file = |code: u8| {
+        format!(
+            "services:
+  migrate: {{image: busybox:1.35, command: sh -c 'sleep 1; exit {code}'}}
+  web: {{{SLEEPS}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+        )
+    };
+    host.compose("app", &file(0), "up -d").succeeds();
+    host.wharfie("-p app wait migrate").succeeds();
+    host.compose("app", &file(3), "create").succeeds();
+    host.wharfie("-p app wait migrate")
+        .fails_with(1)
+        .says("has never run");
+    host.compose("app", &file(3), "start migrate").succeeds();
+    host.wharfie("-p app wait migrate").fails_with(3);
+    host.wharfie("-p app down -t0").succeeds();
+}

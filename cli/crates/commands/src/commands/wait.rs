@@ -27,6 +27,7 @@ impl Args {
         let client = context.client().await?;
         let mut containers = docker::list_containers(&client, &project).await?;
         containers.retain(|container| self.services.iter().any(|name| name == container.service()));
+        let containers = without_predecessors(&containers);
         if containers.is_empty() {
             return Err(CliError::new(format!(
                 "no containers for project \"{project}\""
@@ -58,7 +59,30 @@ impl Args {
             return Ok(exit_code(i32::try_from(code).unwrap_or(1)));
         }
         let codes = deploy::interruptible(try_join_all(containers.iter().map(wait))).await?;
+        // As in dockerd, waiting for a container that was only created returns 0 at once.
+        let after = docker::list_containers(&client, &project).await?;
+        let is_unstarted = |container: &&ContainerSummary| {
+            container.state == "created" && containers.iter().any(|it| it.id == container.id)
+        };
+        if let Some(container) = after.iter().find(is_unstarted) {
+            let name = container.name();
+            return Err(CliError::new(format!("container \"{name}\" has never run"))
+                .hint("Start it with `wharfie start`."));
+        }
         let last = codes.last().and_then(|&code| i32::try_from(code).ok());
         Ok(exit_code(last.unwrap_or(0)))
     }
+}
+
+/// Leaves out the exited containers that have a successor, such as a migration's previous version.
+fn without_predecessors(containers: &[ContainerSummary]) -> Vec<ContainerSummary> {
+    let is_replaced = |old: &ContainerSummary| {
+        let is_successor =
+            |new: &ContainerSummary| new.name() == old.name() && new.created > old.created;
+        old.state == "exited" && containers.iter().any(is_successor)
+    };
+    let current = containers
+        .iter()
+        .filter(|container| !is_replaced(container));
+    current.cloned().collect()
 }
