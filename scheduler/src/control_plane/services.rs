@@ -246,6 +246,10 @@ pub(super) fn start(
         .filter(|service| all.contains(&service.spec.name))
         .cloned()
         .collect();
+    let has_first_start = services.iter().any(|service| {
+        let mut tasks = draft.state().service_tasks(&service.id);
+        !tasks.any(|task| slot::has_run(task))
+    });
     for service in services {
         ports_are_free(draft.state(), &service)?;
         let service = rollout::pause_if_stalled(draft, &service);
@@ -269,6 +273,10 @@ pub(super) fn start(
                 job.resume();
             }
         });
+        // Containers that have run before do not need the version of a migration that has failed.
+        if !named && !has_first_start && migrations::has_paused_update(draft.state(), &service) {
+            continue;
+        }
         let scope = if named {
             RerunScope::Ended
         } else {

@@ -315,7 +315,6 @@ mod tests {
         for (before, command, expected) in [
             (vec![up(V2)], start(&[]), "m2"),
             (vec![up(V2)], start(&["migrate"]), "m2"),
-            (vec![up(V2)], start(&["web"]), "m2"),
             (vec![up(V2)], no_recreate, "m2"),
             (vec![up(V2)], restart(), "m2 w1"),
             (vec![up(V2), start(&[]), restart()], start(&[]), "m2"),
@@ -331,6 +330,12 @@ mod tests {
             assert!(migration.unwrap().rollout.has_succeeded(), "{case}");
             assert!(!images_started(&mut world, up(V2)).contains('m'), "{case}");
         }
+    }
+
+    #[test]
+    fn starting_an_old_dependent_does_not_retry_the_migration() {
+        let mut world = after_failure(vec![up(V2), stop()]);
+        assert_eq!(images_started(&mut world, start(&["web"])), "w1");
     }
 
     #[test]
