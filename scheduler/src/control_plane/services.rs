@@ -247,8 +247,8 @@ pub(super) fn start(
         .cloned()
         .collect();
     let has_first_start = services.iter().any(|service| {
-        let mut tasks = draft.state().service_tasks(&service.id);
-        !tasks.any(|task| slot::has_run(task))
+        let mut tasks = draft.state().service_tasks(&service.id).peekable();
+        tasks.peek().is_some() && !tasks.any(|task| slot::has_run(task))
     });
     for service in services {
         ports_are_free(draft.state(), &service)?;

@@ -336,6 +336,22 @@ mod tests {
     fn starting_an_old_dependent_does_not_retry_the_migration() {
         let mut world = after_failure(vec![up(V2), stop()]);
         assert_eq!(images_started(&mut world, start(&["web"])), "w1");
+
+        // A dependency without containers has nothing to start for the first time.
+        let file = |base: &str| format!("{base} needs idle:started\nidle i1");
+        let mut world = World::new();
+        world.fate("m1", Fate::Exit(0));
+        world.fate("m2", Fate::Exit(1));
+        let without_idle = |base: &str| {
+            let mut options = DeployOptions::default();
+            options.scale.insert("idle".into(), 0);
+            let stack = stack("shop", &file(base));
+            Command::Deploy { stack, options }
+        };
+        for command in [without_idle(V1), without_idle(V2), stop()] {
+            images_started(&mut world, command);
+        }
+        assert!(!images_started(&mut world, start(&["web"])).contains('m'));
     }
 
     #[test]
