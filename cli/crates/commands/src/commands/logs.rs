@@ -130,9 +130,14 @@ impl Args {
         let wanted = named.len();
         let logs = Backlogs::open(&client, &former, named, &query).await?;
         if !follows {
-            // An empty log, such as that of a replacement without a node, makes up for no other.
+            // A replacement without a node has an empty log, which must not hide an unreadable one.
             if logs.opened() < wanted && logs.has_no_lines() {
-                return Err(CliError::new("the logs that could be read have no lines"));
+                let unread = wanted - logs.opened();
+                let title = format!(
+                    "cannot read {unread} of {wanted} logs of project \"{}\", and the others have no lines to show",
+                    project.name
+                );
+                return Err(CliError::new(title).hint("The warnings above name the containers."));
             }
             logs.print(&mut printer, UnfinishedLine::Print).await?;
             return Ok(ExitCode::SUCCESS);
