@@ -235,7 +235,7 @@ fn current_probe(log: &str, pid: &Value) -> Option<Facts> {
     (probe.0.remove("start time")? == start_time).then_some(probe)
 }
 
-/// Returns whether the command did its work. Code 7 is that of a program that `run` or `exec` ran.
+/// Returns whether the command did its work. With `run` and `exec`, the program may exit with 7.
 fn has_succeeded(ran: &Ran) -> bool {
     [0, 7].contains(&ran.code)
 }

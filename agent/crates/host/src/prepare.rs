@@ -571,7 +571,7 @@ pub(super) fn hostname(run: &Run, containers: &Containers) -> String {
     }
 }
 
-/// Returns the container's domain name: the user's choice, or otherwise that of the container whose
+/// Returns the container's domain name: the user's choice, or else inherited from the container whose
 /// network namespace it joins.
 async fn domainname(run: &Run, containers: &Containers) -> Result<Option<String>, OpError> {
     let own = &run.task.spec.domainname;
