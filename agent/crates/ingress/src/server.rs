@@ -11,20 +11,19 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
-use http::Request;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::GracefulShutdown;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::sysinfo::sysinfo;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -52,6 +51,12 @@ const MAX_CONNECTION_BYTES: u64 = 64 << 10;
 const RESERVED_FILES: usize = 128;
 /// Timeout for a client's TLS handshake and for each request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long idle connections stay open in a shutdown. A request that is already on its way would be
+/// lost if they were closed immediately.
+const DRAIN_TIME: Duration = Duration::from_secs(3);
+
+/// Becomes `true` when the process shuts down. The process waits until every receiver is dropped.
+type Draining = watch::Receiver<bool>;
 
 /// The servers of all threads.
 pub(super) struct Servers {
@@ -59,6 +64,7 @@ pub(super) struct Servers {
     /// The server that gets the next connection.
     next: AtomicUsize,
     permits: ConnectionPermits,
+    draining: watch::Sender<bool>,
 }
 
 /// Serves connections on one thread.
@@ -67,8 +73,6 @@ struct Server {
     proxy: Proxy,
     tls: TlsAcceptor,
     builder: Builder<TokioExecutor>,
-    /// Taken when the process shuts down.
-    graceful: Mutex<Option<GracefulShutdown>>,
 }
 
 impl Servers {
@@ -85,11 +89,25 @@ impl Servers {
             Server::start(proxy, tls.clone()).map(Arc::new)
         };
         let count = std::thread::available_parallelism().map_or(1, usize::from);
-        Ok(Self {
-            servers: (0..count).map(start).collect::<io::Result<_>>()?,
+        Ok(Self::new((0..count).map(start).collect::<io::Result<_>>()?))
+    }
+
+    /// Serves fixed routes on the current thread, without a log file.
+    fn on_this_thread(http: &HttpIngress) -> io::Result<Self> {
+        let (_, table) = watch::channel(Arc::new(RouteTable::new(http).0));
+        let config = tls::server_config(table.clone()).map_err(io::Error::other)?;
+        let proxy = Proxy::new(table, AccessLog::default(), mpsc::channel(1).0);
+        let server = Server::new(Handle::current(), proxy, Arc::new(config).into());
+        Ok(Self::new(vec![Arc::new(server)]))
+    }
+
+    fn new(servers: Vec<Arc<Server>>) -> Self {
+        Self {
+            servers,
             next: AtomicUsize::new(0),
             permits: ConnectionPermits::new(connection_limits()),
-        })
+            draining: watch::Sender::new(false),
+        }
     }
 
     /// Closes connections to containers that have left the routes.
@@ -115,27 +133,25 @@ impl Servers {
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len();
         let server = self.servers[number].clone();
         let runtime = server.runtime.clone();
+        // Subscribe here, so that a shutdown also waits for a connection whose task has not started.
+        let draining = self.draining.subscribe();
         tasks::spawn_on(&runtime, async move {
             // Re-register the stream so that this thread polls it from now on.
             let stream = stream.into_std().and_then(TcpStream::from_std);
             if let Ok(stream) = stream {
                 let evicted = permit.evicted.clone();
-                let serving = server.serve(stream, client, is_tls, permit);
+                let serving = server.serve(stream, client, is_tls, permit, draining);
                 evicted.run_until_cancelled(serving).await;
             }
         });
     }
 
-    /// Lets connections close after their current request. The future completes after the last one
-    /// closes.
+    /// Lets each connection close after its next response, or after [`DRAIN_TIME`] if it is idle.
+    /// The future completes after the last one closes.
     pub(super) fn shut_down(&self) -> impl Future<Output = ()> + use<> {
-        let servers = self.servers.iter();
-        let open: Vec<_> = servers
-            .filter_map(|server| server.graceful().take())
-            .collect();
-        async {
-            join_all(open.into_iter().map(GracefulShutdown::shutdown)).await;
-        }
+        let draining = self.draining.clone();
+        draining.send_replace(true);
+        async move { draining.closed().await }
     }
 }
 
@@ -168,12 +184,7 @@ impl Server {
             proxy,
             tls,
             builder,
-            graceful: Mutex::new(Some(GracefulShutdown::new())),
         }
-    }
-
-    fn graceful(&self) -> MutexGuard<'_, Option<GracefulShutdown>> {
-        self.graceful.lock()
     }
 
     async fn serve(
@@ -182,6 +193,7 @@ impl Server {
         client: IpAddr,
         is_tls: bool,
         permit: ConnectionPermit,
+        draining: Draining,
     ) {
         if is_tls {
             let accepted = timeout(HEAD_TIMEOUT, self.tls.accept(stream)).await;
@@ -190,30 +202,40 @@ impl Server {
                 && stream.get_ref().1.alpn_protocol() != Some(ACME_TLS)
             {
                 let origin = Origin::new(client, "https", permit);
-                self.serve_http(TokioIo::new(stream), origin).await;
+                self.serve_http(TokioIo::new(stream), origin, draining)
+                    .await;
             }
         } else {
             let origin = Origin::new(client, "http", permit);
-            self.serve_http(TokioIo::new(stream), origin).await;
+            self.serve_http(TokioIo::new(stream), origin, draining)
+                .await;
         }
     }
 
-    async fn serve_http<S>(self: Arc<Self>, stream: TokioIo<S>, origin: Origin)
-    where
+    async fn serve_http<S>(
+        self: Arc<Self>,
+        stream: TokioIo<S>,
+        origin: Origin,
+        mut draining: Draining,
+    ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let Some(watcher) = self.graceful().as_ref().map(GracefulShutdown::watcher) else {
-            return;
-        };
-        let shared = Arc::new((self.clone(), origin));
+        let shared = Arc::new((self.clone(), origin, draining.clone()));
         let has_request = Arc::new(AtomicBool::new(false));
         let saw_request = has_request.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             saw_request.store(true, Ordering::Relaxed);
             let shared = shared.clone();
             async move {
-                let (server, origin) = &*shared;
-                Ok::<_, Infallible>(server.proxy.answer(request, origin).await)
+                let (server, origin, draining) = &*shared;
+                let is_http1 = request.version() < Version::HTTP_2;
+                let mut response = server.proxy.answer(request, origin).await;
+                let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                if is_http1 && !is_upgrade && *draining.borrow() {
+                    let close = HeaderValue::from_static("close");
+                    response.headers_mut().insert(CONNECTION, close);
+                }
+                Ok::<_, Infallible>(response)
             }
         });
         let connection = self
@@ -221,6 +243,22 @@ impl Server {
             .serve_connection_with_upgrades(stream, service)
             .into_owned();
         drop(self);
+        let mut connection = pin!(connection);
+        // Clients can disconnect at any time, which is not a server error.
+        let serving = async {
+            let drained = async {
+                // The sender lives at least as long as the process waits for connections.
+                let _ = draining.wait_for(|is_draining| *is_draining).await;
+                sleep(DRAIN_TIME).await;
+            };
+            tokio::select! {
+                biased;
+                _ = connection.as_mut() => return,
+                () = drained => {}
+            }
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
+        };
         // hyper has no deadline while it detects the HTTP version, nor for the first request of HTTP/2.
         let no_request_in_time = async {
             sleep(HEAD_TIMEOUT).await;
@@ -230,8 +268,7 @@ impl Server {
         };
         tokio::select! {
             biased;
-            // Clients can disconnect at any time, which is not a server error.
-            _ = watcher.watch(connection) => {}
+            () = serving => {}
             () = no_request_in_time => {}
         }
     }
@@ -240,15 +277,7 @@ impl Server {
 /// Serves plain HTTP with fixed routes, without further threads and without a log file. A test can
 /// then tell when the server has nothing left to do.
 pub async fn serve_on_this_thread(listener: TcpListener, http: &HttpIngress) -> io::Result<()> {
-    let (_table_tx, table) = watch::channel(Arc::new(RouteTable::new(http).0));
-    let config = tls::server_config(table.clone()).map_err(io::Error::other)?;
-    let proxy = Proxy::new(table, AccessLog::default(), mpsc::channel(1).0);
-    let server = Server::new(Handle::current(), proxy, Arc::new(config).into());
-    let servers = Servers {
-        servers: vec![Arc::new(server)],
-        next: AtomicUsize::new(0),
-        permits: ConnectionPermits::new(connection_limits()),
-    };
+    let servers = Servers::on_this_thread(http)?;
     Arc::new(servers).accept(listener, false).await;
     Ok(())
 }
@@ -263,4 +292,60 @@ fn connection_limits() -> PermitLimits {
     let memory = sysinfo().map_or(u64::MAX, |host| host.ram_total());
     let affordable = usize::try_from(memory / 4 / MAX_CONNECTION_BYTES).unwrap_or(usize::MAX);
     PermitLimits::shared(total.min(affordable).clamp(1, MAX_CONNECTIONS))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    const REQUEST: &[u8] = b"HEAD / HTTP/1.1\r\nHost: web\r\n\r\n";
+
+    /// Returns the client's end of a connection that `servers` has just accepted.
+    async fn connect(servers: &Servers) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (stream, from) = listener.accept().await.unwrap();
+        servers.serve(stream, from.ip(), false, servers.permits.take(from.ip()));
+        client.unwrap()
+    }
+
+    /// Sends a request, and returns the head of the response.
+    async fn ask(client: &mut TcpStream) -> String {
+        client.write_all(REQUEST).await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(client.read_u8().await.unwrap().into());
+        }
+        head
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_answers_requests_that_are_on_their_way() {
+        let servers = Servers::on_this_thread(&HttpIngress::default()).unwrap();
+        let mut kept = connect(&servers).await;
+        assert!(!ask(&mut kept).await.contains("connection: close"));
+        let mut new = connect(&servers).await;
+
+        let closed = servers.shut_down();
+        tokio::task::yield_now().await;
+        for client in [&mut new, &mut kept] {
+            assert!(ask(client).await.contains("connection: close"));
+        }
+        closed.await;
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_closes_idle_connections() {
+        let servers = Servers::on_this_thread(&HttpIngress::default()).unwrap();
+        let mut kept = connect(&servers).await;
+        ask(&mut kept).await;
+        let _silent = connect(&servers).await;
+
+        timeout(HEAD_TIMEOUT / 2, servers.shut_down())
+            .await
+            .unwrap();
+        assert_eq!(kept.read(&mut [0]).await.unwrap(), 0);
+    }
 }
