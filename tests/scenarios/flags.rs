@@ -388,6 +388,10 @@ fn wait_reports_the_current_version_of_a_migration() {
     host.wharfie("-p app wait migrate")
         .fails_with(1)
         .says("has never run");
+    host.wharfie("-p app wait --down-project migrate")
+        .fails_with(1)
+        .says("has never run");
+    host.wharfie("-p app ps -a").succeeds().says("app-web-1");
     host.compose("app", &file(3), "start migrate").succeeds();
     host.wharfie("-p app wait migrate").fails_with(3);
     host.wharfie("-p app down -t0").succeeds();

@@ -2,6 +2,7 @@
 
 use futures::future::{select_all, try_join_all};
 use wharfie_api_types::docker::container::{ContainerSummary, WaitResponse};
+use wharfie_client::Client;
 use wharfie_output as output;
 
 use super::CommandResult;
@@ -39,12 +40,14 @@ impl Args {
         let wait = |container: &ContainerSummary| {
             let path = format!("/containers/{}/wait", container.id);
             let (client, name) = (client.clone(), container.name().to_owned());
+            let (project, container) = (project.clone(), container.clone());
             async move {
                 let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
                 let code = lines
                     .next()
                     .await?
                     .map_or(1, |response| response.status_code);
+                check_has_run(&client, &project, &container).await?;
                 output::line(format!(
                     "container \"{name}\" exited with status code {code}"
                 ));
@@ -59,19 +62,28 @@ impl Args {
             return Ok(exit_code(i32::try_from(code).unwrap_or(1)));
         }
         let codes = deploy::interruptible(try_join_all(containers.iter().map(wait))).await?;
-        // As in dockerd, waiting for a container that was only created returns 0 at once.
-        let after = docker::list_containers(&client, &project).await?;
-        let is_unstarted = |container: &&ContainerSummary| {
-            container.state == "created" && containers.iter().any(|it| it.id == container.id)
-        };
-        if let Some(container) = after.iter().find(is_unstarted) {
-            let name = container.name();
-            return Err(CliError::new(format!("container \"{name}\" has never run"))
-                .hint("Start it with `wharfie start`."));
-        }
         let last = codes.last().and_then(|&code| i32::try_from(code).ok());
         Ok(exit_code(last.unwrap_or(0)))
     }
+}
+
+/// Fails if a container is still only created. As in dockerd, waiting for it returns 0 at once.
+async fn check_has_run(
+    client: &Client,
+    project: &str,
+    container: &ContainerSummary,
+) -> Result<(), CliError> {
+    let is_unstarted = |it: &ContainerSummary| it.id == container.id && it.state == "created";
+    if !is_unstarted(container) {
+        return Ok(());
+    }
+    let current = docker::list_containers(client, project).await?;
+    if current.iter().any(is_unstarted) {
+        let name = container.name();
+        return Err(CliError::new(format!("container \"{name}\" has never run"))
+            .hint("Start it with `wharfie start`."));
+    }
+    Ok(())
 }
 
 /// Leaves out the exited containers that have a successor, such as a migration's previous version.
