@@ -44,6 +44,32 @@ fn a_slow_reader_gets_all_output_from_another_node_despite_unread_input() {
     host.wharfie("-p app down -t0").succeeds();
 }
 
+#[test]
+fn following_a_job_fails_if_its_log_cannot_be_read() {
+    let mut cluster = Cluster::of(1, 1);
+    let file = "services:
+  report:
+    image: busybox:1.35
+    command: echo done
+    x-wharfie: {schedule: '@yearly'}
+    deploy: {placement: {constraints: [node.role == worker]}}
+";
+    cluster.host(0).compose("app", file, "up -d").succeeds();
+    cluster
+        .host(0)
+        .compose("app", file, "job run report")
+        .succeeds();
+    cluster.kill(1);
+    cluster
+        .host(0)
+        .compose("app", file, "job logs -f report")
+        .fails_with(1)
+        .says("is incomplete");
+    cluster.start(1);
+    cluster.wait_until_ready();
+    cluster.host(0).wharfie("-p app down -t0").succeeds();
+}
+
 const TICKING: &str = "services:
   db: {image: busybox:1.35, command: sh -c 'while :; do echo tick; sleep 0.1; done'}
 ";

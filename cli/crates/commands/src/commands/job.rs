@@ -403,6 +403,7 @@ impl FollowedRun<'_> {
                 .all(|container| follower.is_drained(container))
                 && let Some(ended) = ended.take()
             {
+                follower.check_complete()?;
                 return Ok(ended);
             }
         }
