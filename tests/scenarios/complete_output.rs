@@ -45,6 +45,28 @@ fn a_slow_reader_gets_all_output_from_another_node_despite_unread_input() {
 }
 
 #[test]
+fn a_stream_to_another_node_outlasts_a_stalled_reader() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file = "services:
+  db:
+    image: busybox:1.35
+    command: sleep 1000000
+    deploy: {placement: {constraints: [node.role == worker]}}
+";
+    host.compose("app", file, "up -d").succeeds();
+    // The reader of the output stalls, and so does the reader of the input.
+    let exec = format!("{} -p app exec -T db", binary());
+    let zeros = "head -c 50000000 /dev/zero";
+    let script = format!(
+        "{exec} {zeros} | (sleep 25; wc -c) & {zeros} | {exec} sh -c 'sleep 25; wc -c'; wait"
+    );
+    let ran = host.shell(&script).succeeds();
+    assert_eq!(ran.stdout, "50000000\n50000000\n", "{}", ran.stderr);
+    host.wharfie("-p app down -t0").succeeds();
+}
+
+#[test]
 fn following_a_job_fails_if_its_log_cannot_be_read() {
     let mut cluster = Cluster::of(1, 1);
     let file = "services:

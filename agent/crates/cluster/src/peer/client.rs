@@ -25,7 +25,8 @@ use wharfie_sys::body::Body;
 use wharfie_sys::tasks;
 
 use super::error::{connection_error, handshake_error};
-use super::exchange::{read_response, set_caller_address, set_caller_program};
+use super::exchange::{CARRIES_STREAMS, read_response, set_caller_address, set_caller_program};
+use super::socket::Purpose;
 use super::{Identities, PeerAddress, PeerError, UpgradedStream, post, socket};
 use crate::identity;
 use crate::identity::{Identity, IdentityError, Pin};
@@ -37,8 +38,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle timeout for pooled connections, shorter than the server's.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
-/// One idle connection for short requests and one for longer ones. Each costs both nodes 20 KB or
-/// more.
+/// One idle connection for short requests and one for longer ones, for each [`Purpose`]. Each costs
+/// both nodes 20 KB or more.
 const MAX_IDLE_CONNECTIONS_PER_NODE: usize = 2;
 
 /// Sends requests to other nodes. Cheap to clone; all clones share the connections.
@@ -59,6 +60,7 @@ struct PooledConnection {
     sender: SendRequest<Body>,
     /// The identity whose certificate was used to open the connection.
     identity: Arc<Identity>,
+    purpose: Purpose,
     last_used: Instant,
 }
 
@@ -110,14 +112,16 @@ impl Peers {
         let address = to.address;
         timeout(
             limit,
-            self.exchange(to, with_common_headers(request)).boxed(),
+            self.exchange(to, with_common_headers(request), Purpose::Messages)
+                .boxed(),
         )
         .await
         .map_err(|_| PeerError::TimedOut { address, limit })?
     }
 
     /// Like [`Self::request`], but without a response timeout; the caller monitors the other node
-    /// itself. An upgrade request may get a 101 response.
+    /// itself. An upgrade request may get a 101 response. Either side may stop reading for any
+    /// length of time.
     ///
     /// # Errors
     ///
@@ -127,9 +131,10 @@ impl Peers {
         to: &PeerAddress,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, PeerError> {
-        self.exchange(to, with_common_headers(request))
-            .boxed()
-            .await
+        let mut request = with_common_headers(request);
+        let headers = request.headers_mut();
+        headers.insert(CARRIES_STREAMS, HeaderValue::from_static("1"));
+        self.exchange(to, request, Purpose::Streams).boxed().await
     }
 
     /// Sends a JSON request and reads the JSON response, within 30 s in total.
@@ -166,7 +171,7 @@ impl Peers {
         let upgrade = async {
             let identity = self.identity()?;
             set_caller_address(&mut request, identity.credentials.advertise);
-            let mut sender = self.connect(to, &identity).await?;
+            let mut sender = self.connect(to, &identity, Purpose::Messages).await?;
             let response = sender
                 .send_request(request)
                 .await
@@ -190,7 +195,7 @@ impl Peers {
     /// Returns whether the node completes a TLS handshake at this address.
     pub(crate) async fn is_at(&self, to: &PeerAddress) -> bool {
         match self.identity() {
-            Ok(identity) => self.connect(to, &identity).await.is_ok(),
+            Ok(identity) => self.connect(to, &identity, Purpose::Messages).await.is_ok(),
             Err(_) => false,
         }
     }
@@ -204,13 +209,14 @@ impl Peers {
         &self,
         to: &PeerAddress,
         mut request: Request<Body>,
+        purpose: Purpose,
     ) -> Result<Response<Incoming>, PeerError> {
         let identity = self.identity()?;
         let address = to.address;
-        while let Some(mut pooled) = self.take_pooled(to, &identity) {
+        while let Some(mut pooled) = self.take_pooled(to, &identity, purpose) {
             match pooled.sender.try_send_request(request).await {
                 Ok(response) => {
-                    self.return_to_pool(to, pooled.sender, identity);
+                    self.return_to_pool(to, pooled.sender, identity, purpose);
                     return Ok(response);
                 }
                 // If the connection closed before it accepted the request, retry on another
@@ -221,12 +227,12 @@ impl Peers {
                 },
             }
         }
-        let mut sender = self.connect(to, &identity).await?;
+        let mut sender = self.connect(to, &identity, purpose).await?;
         let response = sender
             .send_request(request)
             .await
             .map_err(|error| self.report_refusal(connection_error(address, error)))?;
-        self.return_to_pool(to, sender, identity);
+        self.return_to_pool(to, sender, identity, purpose);
         Ok(response)
     }
 
@@ -234,9 +240,13 @@ impl Peers {
         &self,
         to: &PeerAddress,
         identity: &Identity,
+        purpose: Purpose,
     ) -> Result<SendRequest<Body>, PeerError> {
         let name = server_name(to)?;
         let stream = open_tcp(to.address).await?;
+        if purpose == Purpose::Streams {
+            socket::allow_stalls(&stream);
+        }
         let config = identity.client_for(&to.node, to.minimum_role);
         open_http(to, stream, name, config).await
     }
@@ -246,7 +256,12 @@ impl Peers {
     }
 
     /// Takes an idle connection out of the pool.
-    fn take_pooled(&self, to: &PeerAddress, identity: &Arc<Identity>) -> Option<PooledConnection> {
+    fn take_pooled(
+        &self,
+        to: &PeerAddress,
+        identity: &Arc<Identity>,
+        purpose: Purpose,
+    ) -> Option<PooledConnection> {
         let mut pool = self.pool();
         let connections = pool.get_mut(to)?;
         connections.retain(|pooled| {
@@ -256,7 +271,7 @@ impl Peers {
         });
         let idle = connections
             .iter()
-            .position(|pooled| pooled.sender.is_ready())
+            .position(|pooled| pooled.purpose == purpose && pooled.sender.is_ready())
             .map(|index| connections.swap_remove(index));
         if connections.is_empty() {
             pool.remove(to);
@@ -266,13 +281,21 @@ impl Peers {
 
     /// Returns a connection to the pool. It is ready for the next request once the response body
     /// has been read.
-    fn return_to_pool(&self, to: &PeerAddress, sender: SendRequest<Body>, identity: Arc<Identity>) {
+    fn return_to_pool(
+        &self,
+        to: &PeerAddress,
+        sender: SendRequest<Body>,
+        identity: Arc<Identity>,
+        purpose: Purpose,
+    ) {
         let mut pool = self.pool();
         let connections = pool.entry(to.clone()).or_default();
-        if connections.len() < MAX_IDLE_CONNECTIONS_PER_NODE {
+        let alike = connections.iter().filter(|it| it.purpose == purpose);
+        if alike.count() < MAX_IDLE_CONNECTIONS_PER_NODE {
             connections.push(PooledConnection {
                 sender,
                 identity,
+                purpose,
                 last_used: Instant::now(),
             });
         }

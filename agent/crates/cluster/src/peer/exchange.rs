@@ -29,6 +29,8 @@ const UNAUTHENTICATED_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const CALLER_ADDRESS: HeaderName = HeaderName::from_static("wharfie-address");
 /// Header with the caller's program and the formats that it understands.
 const CALLER_PROGRAM: HeaderName = HeaderName::from_static("wharfie-program");
+/// Header of the requests on a connection that carries the streams of users.
+pub(super) const CARRIES_STREAMS: HeaderName = HeaderName::from_static("wharfie-streams");
 
 /// The body of an error response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

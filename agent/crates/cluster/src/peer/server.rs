@@ -12,6 +12,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -34,6 +35,7 @@ use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLim
 use wharfie_sys::tasks;
 
 use super::closable_stream::{ClosableStream, CloseHandle};
+use super::exchange::CARRIES_STREAMS;
 use super::{
     Admission, AdmissionError, Caller, CallerRole, Identities, Router, UpgradedStream, refuse,
     socket,
@@ -167,6 +169,7 @@ impl IncomingConnection {
             node: certificate.node.clone(),
             role,
         };
+        let carries_streams = close_handle.carries_streams.clone();
         tasks::spawn(close_on_role_change(
             self.service.admission,
             self.admission_rx,
@@ -176,7 +179,10 @@ impl IncomingConnection {
             self.shutdown,
         ));
         let router = self.service.router;
-        let handler = service_fn(move |request| {
+        let handler = service_fn(move |request: Request<Incoming>| {
+            if request.headers().contains_key(CARRIES_STREAMS) {
+                carries_streams.store(true, Ordering::Relaxed);
+            }
             let (router, caller) = (router.clone(), caller.clone());
             async move { Ok::<_, Infallible>(router.answer(Some(caller), request).await) }
         });
@@ -280,10 +286,17 @@ async fn close_on_role_change(
     let changed = async {
         while admission.admit(&certificate) == Ok(role) && admission_rx.changed().await.is_ok() {}
     };
+    let CloseHandle { close, closed, .. } = close_handle;
+    let ended = async {
+        if let Ok(rest) = closed.await {
+            // This fails if the caller is gone.
+            let _ = socket::deliver_rest(rest).await;
+        }
+    };
     tokio::select! {
-        () = close_handle.closed.cancelled() => {}
-        () = shutdown.cancelled() => close_handle.close.cancel(),
-        () = changed => close_handle.close.cancel(),
+        () = ended => {}
+        () = shutdown.cancelled() => close.cancel(),
+        () = changed => close.cancel(),
     }
 }
 
