@@ -246,10 +246,12 @@ pub(super) fn start(
         .filter(|service| all.contains(&service.spec.name))
         .cloned()
         .collect();
-    let has_first_start = services.iter().any(|service| {
+    let first_starts = services.iter().filter(|service| {
         let mut tasks = draft.state().service_tasks(&service.id).peekable();
         tasks.peek().is_some() && !tasks.any(|task| slot::has_run(task))
     });
+    let needed_by_first_start =
+        graph.with_dependencies(first_starts.map(|service| service.spec.name.as_str()));
     for service in services {
         ports_are_free(draft.state(), &service)?;
         let service = rollout::pause_if_stalled(draft, &service);
@@ -274,7 +276,8 @@ pub(super) fn start(
             }
         });
         // Containers that have run before do not need the version of a migration that has failed.
-        if !named && !has_first_start && migrations::has_paused_update(draft.state(), &service) {
+        let is_needed = named || needed_by_first_start.contains(&service.spec.name);
+        if !is_needed && migrations::has_paused_update(draft.state(), &service) {
             continue;
         }
         let scope = if named {

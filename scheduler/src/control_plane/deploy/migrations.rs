@@ -355,6 +355,27 @@ mod tests {
     }
 
     #[test]
+    fn only_the_first_start_of_a_dependent_retries_the_migration() {
+        for (other, is_retried) in [
+            ("other o1", false),
+            ("other o1 needs migrate:completed", true),
+            ("other o1 needs web:started", true),
+        ] {
+            let create = Command::Deploy {
+                stack: stack("shop", &format!("{V2}\n{other}")),
+                options: DeployOptions {
+                    services: vec!["other".into()],
+                    start: Start::Later,
+                    ..DeployOptions::default()
+                },
+            };
+            let mut world = after_failure(vec![up(V2), stop(), create]);
+            let images = images_started(&mut world, start(&["web", "other"]));
+            assert_eq!(images.contains("m2"), is_retried, "{other}: {images}");
+        }
+    }
+
+    #[test]
     fn a_failed_retry_keeps_the_completed_migration_and_starts_the_old_dependent() {
         let mut world = after_failure(vec![up(V2), stop()]);
         world.fate("m2", Fate::Exit(1));
