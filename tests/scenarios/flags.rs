@@ -396,3 +396,30 @@ fn wait_reports_the_current_version_of_a_migration() {
     host.wharfie("-p app wait migrate").fails_with(3);
     host.wharfie("-p app down -t0").succeeds();
 }
+
+#[test]
+fn scale_and_create_fail_only_if_a_failed_migration_holds_them_back() {
+    let host = Host::new();
+    let file = |migration: &str| {
+        format!(
+            "services:
+  migrate: {{image: busybox:1.35, command: '{migration}'}}
+  web: {{{SLEEPS}, environment: {{AFTER: '{migration}'}}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+        )
+    };
+    for migration in ["false", "/missing"] {
+        host.compose("app", &file("true"), "up -d").succeeds();
+        let failing = file(migration);
+        host.compose("app", &failing, "up -d").fails_with(1);
+        for command in ["create", "scale web=2", "scale web=1", "scale web=0"] {
+            host.compose("app", &failing, command)
+                .succeeds()
+                .says("service migrate failed earlier");
+        }
+        // No container of the previous version is left, and the new one needs the migration.
+        host.compose("app", &failing, "scale web=1")
+            .fails_with(1)
+            .says("web was waiting for it");
+        host.wharfie("-p app down -t0").succeeds();
+    }
+}

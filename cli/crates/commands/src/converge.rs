@@ -2,6 +2,7 @@
 
 mod baseline;
 mod exits;
+mod migrations;
 pub(crate) mod overtaken;
 mod paused;
 mod versions;
@@ -20,6 +21,7 @@ use wharfie_model::task::{DesiredState, Fault, HealthStatus, TaskState};
 use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
+pub(crate) use migrations::UnretriedMigrations;
 pub(crate) use paused::refuse_paused;
 pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;

@@ -494,6 +494,20 @@ impl Args {
         status_diff
     }
 
+    /// Returns the migrations that the command does not retry: all for `create`, and those that it
+    /// does not name for `scale`.
+    fn unretried_migrations(&self, deployment: &Deployment) -> BTreeSet<String> {
+        let is_scaled = |name: &String| self.scale.iter().any(|(scaled, _)| scaled == name);
+        let is_scale = self.no_recreate
+            && !self.wait
+            && !self.services.is_empty()
+            && self.services.iter().all(is_scaled);
+        (deployment.dependencies_to_complete.iter())
+            .filter(|name| self.no_start || is_scale && !is_scaled(name))
+            .cloned()
+            .collect()
+    }
+
     async fn wait_until_reached(
         &self,
         context: &Context,
@@ -514,11 +528,25 @@ impl Args {
         let wanted = converge::overtaken::WantedServices::default();
         let versions = converge::DeployedVersions::of(&deployment.scope);
         let scales = converge::overtaken::Scales::of(deployment.replicated_services());
+        let migrations = converge::UnretriedMigrations {
+            names: self.unretried_migrations(deployment),
+            before: &deployment.before,
+            scope: &deployment.scope,
+            goal,
+        };
         let has_reached = |stack: &StackStatus| {
             versions.observe(stack);
             scales.observe(stack);
             wanted.observe(deployment.wanted_services(stack));
-            let convergence = converge::reached(stack, &deployment.scope, goal);
+            let ignored = migrations.ignored(stack);
+            let mut scope = deployment.scope.clone();
+            scope.retain(|name| !ignored.contains(name));
+            // An empty scope would stand for all services.
+            let convergence = if scope.is_empty() && !ignored.is_empty() {
+                Convergence::Reached
+            } else {
+                converge::reached(stack, &scope, goal)
+            };
             let has_orphans = converge::has_leaving_services(stack)
                 || deploy::exited_one_offs(stack).any(|container| exited.contains(&container.task));
             let is_pending = self.remove_orphans && has_orphans
@@ -527,7 +555,7 @@ impl Args {
                 Convergence::Reached if is_pending => Convergence::Pending,
                 // As in Docker Compose, this also applies to dependents that are already running.
                 Convergence::Reached if goal == Goal::Started => {
-                    converge::completed(stack, &deployment.dependencies_to_complete)
+                    converge::completed(stack, &(&deployment.dependencies_to_complete - &ignored))
                 }
                 convergence => convergence,
             }
@@ -548,6 +576,13 @@ impl Args {
         wanted.check(&convergence, &deployment.wanted_services(&status), "up")?;
         versions.check(&convergence, &status)?;
         scales.check(&convergence, &status)?;
+        if convergence == Convergence::Reached {
+            for name in migrations.ignored(&status) {
+                output::note(format!(
+                    "warning: service {name} failed earlier and was not retried; updates that wait for it remain paused"
+                ));
+            }
+        }
         deploy::finish(&deployment.client, &convergence, &status).await
     }
 }
