@@ -236,6 +236,13 @@ pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gat
     }
 }
 
+/// Returns whether the first container of a slot, which was only created, may start. A paused update
+/// accepts the older run of a migration, but that is not enough for a container of the new version.
+pub(super) fn may_start_created(state: &State, service: &Service, task: &Task) -> bool {
+    let is_new = service.rollout.is_paused() && task.version == service.version;
+    gate(state, service) == Gate::Open && !(is_new && wave::failure(state, service).is_some())
+}
+
 /// Returns the result for a run that waits for all dependencies, for some, or for none.
 pub(super) fn gate_for(state: &State, service: &Service, waits_for: WaitsFor) -> Gate {
     gate_with(state, service, Needs::new(waits_for))

@@ -406,7 +406,7 @@ fn advance(
         if slot.old.is_empty() {
             // A replacement does not wait for dependencies: its slot is down already.
             let is_first = slot.predecessor.is_none() && new.waits_for == WaitsFor::Dependencies;
-            if is_first && gate::gate(draft.state(), service) != Gate::Open {
+            if is_first && !gate::may_start_created(draft.state(), service, new) {
                 return;
             }
             if waits_for_copy(draft.state(), new) {

@@ -136,7 +136,9 @@ fn mounts_host_files(service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::control_plane::command::{Command, Dependents, DeployOptions, Recreate, Start};
+    use crate::control_plane::command::{
+        Command, Dependents, DeployOptions, Recreate, RunningContainers, Start, Volumes,
+    };
     use crate::control_plane::tests::world::{Fate, World, rollback_of, stack};
 
     const FILE: &str = "db d1 volume data
@@ -329,6 +331,55 @@ mod tests {
             let migration = world.plane.state().service_named("shop", "migrate");
             assert!(migration.unwrap().rollout.has_succeeded(), "{case}");
             assert!(!images_started(&mut world, up(V2)).contains('m'), "{case}");
+        }
+    }
+
+    /// Tries every pair of commands after `up` and after `create`. None of them skips dependencies.
+    #[test]
+    fn no_commands_start_a_new_version_before_its_migration_has_succeeded() {
+        let with = |start, recreate, replicas: Option<u32>| {
+            up_v2(|options| {
+                (options.start, options.recreate) = (start, recreate);
+                options.scale.extend(replicas.map(|n| ("web".into(), n)));
+            })
+        };
+        let remove = |service: &str| Command::RemoveStopped {
+            stack: "shop".into(),
+            services: vec![service.into()],
+            running: RunningContainers::Stop,
+            volumes: Volumes::Keep,
+        };
+        let create = |replicas| with(Start::Later, Recreate::default(), replicas);
+        let commands = [
+            ("up", up(V2)),
+            ("create", create(None)),
+            ("create --scale web=2", create(Some(2))),
+            ("scale web=2", with(Start::Now, Recreate::Never, Some(2))),
+            ("scale web=0", with(Start::Now, Recreate::Never, Some(0))),
+            ("start", start(&[])),
+            ("start web", start(&["web"])),
+            ("restart", restart()),
+            ("stop", stop()),
+            ("rm -s web", remove("web")),
+            ("rm -s migrate", remove("migrate")),
+        ];
+        for first in &commands[..2] {
+            for second in &commands {
+                for third in &commands {
+                    let mut world = after_failure(Vec::new());
+                    world.fate("m2", Fate::Exit(1));
+                    for (_, command) in [first, second, third] {
+                        let images = images_started(&mut world, command.clone());
+                        assert!(
+                            !images.contains("w2"),
+                            "{}; {}; {}",
+                            first.0,
+                            second.0,
+                            third.0
+                        );
+                    }
+                }
+            }
         }
     }
 
