@@ -91,8 +91,10 @@ impl Scene<'_> {
         if command == "run" && differences.iter().any(|it| self.is_volume_flag(it)) {
             return intended("run-volume-mode");
         }
-        if command == "run" && differences.iter().all(is_missing_resource) {
-            return intended("run-unused-resources");
+        if (command == "run" || self.invocation.has("--no-deps"))
+            && differences.iter().all(is_missing_resource)
+        {
+            return intended("unused-resources");
         }
         if command == "run" && differences.iter().all(has_kept_files) {
             return intended("anonymous-volumes-kept");
