@@ -397,6 +397,25 @@ fn wait_reports_the_current_version_of_a_migration() {
     host.wharfie("-p app down -t0").succeeds();
 }
 
+/// Docker Compose 5.5.1 waits only for running containers, and exits with the last code.
+#[test]
+fn wait_reports_the_container_that_stops_last() {
+    let host = Host::new();
+    let file = "services:
+  done: {image: busybox:1.35, command: 'true'}
+  tests: {image: busybox:1.35, command: sh -c 'sleep 2; exit 3'}";
+    let compose = |command: &str| host.compose("app", file, command);
+    compose("run tests true").succeeds();
+    compose("up -d").succeeds();
+    compose("wait tests done").fails_with(3);
+    // Now nothing is running.
+    compose("wait tests done").fails_with(3);
+    compose("run -d done sleep 2").succeeds();
+    compose("wait tests done").succeeds();
+    compose("start tests").succeeds();
+    compose("wait --down-project done tests").fails_with(3);
+}
+
 #[test]
 fn scale_and_create_fail_only_if_a_failed_migration_holds_them_back() {
     let host = Host::new();

@@ -1,7 +1,9 @@
 //! `wait`: blocks until the containers of services have stopped.
 
-use futures::future::{select_all, try_join_all};
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
 use wharfie_api_types::docker::container::{ContainerSummary, WaitResponse};
+use wharfie_api_types::docker::inspect::ContainerInspect;
 use wharfie_client::Client;
 use wharfie_output as output;
 
@@ -13,6 +15,9 @@ use crate::exec_session::exit_code;
 use crate::project::Context;
 
 /// Block until containers of the specified services stop, and print their exit codes
+///
+/// Exits with the code of the container that stops last. Containers that have already exited count
+/// only if none is running.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Remove the project when the first container stops
@@ -28,7 +33,7 @@ impl Args {
         let client = context.client().await?;
         let mut containers = docker::list_containers(&client, &project).await?;
         containers.retain(|container| self.services.iter().any(|name| name == container.service()));
-        let containers = without_predecessors(&containers);
+        let containers = awaited(&containers);
         if containers.is_empty() {
             return Err(CliError::new(format!(
                 "no containers for project \"{project}\""
@@ -37,34 +42,76 @@ impl Args {
         if self.down_project && context.global.dry_run {
             return super::down::Args::default().run(context).await;
         }
-        let wait = |container: &ContainerSummary| {
-            let path = format!("/containers/{}/wait", container.id);
-            let (client, name) = (client.clone(), container.name().to_owned());
-            let (project, container) = (project.clone(), container.clone());
-            async move {
-                let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
-                let code = lines
-                    .next()
-                    .await?
-                    .map_or(1, |response| response.status_code);
-                check_has_run(&client, &project, &container).await?;
-                output::line(format!(
-                    "container \"{name}\" exited with status code {code}"
-                ));
-                Ok::<_, CliError>(code)
+        let wait = |container| wait_for(&client, &project, container);
+        let waiting = async {
+            let mut code = 0;
+            if containers.iter().all(has_exited) {
+                for container in in_order_of_exit(&client, &containers).await? {
+                    code = wait(container).await?;
+                }
+                return Ok(code);
             }
+            let mut exits: FuturesUnordered<_> = containers.iter().map(wait).collect();
+            while let Some(next) = exits.try_next().await? {
+                code = next;
+                if self.down_project {
+                    break;
+                }
+            }
+            Ok::<_, CliError>(code)
         };
+        let code = deploy::interruptible(waiting).await?;
         if self.down_project {
-            let waits = containers.iter().map(|container| Box::pin(wait(container)));
-            let first = async { select_all(waits).await.0 };
-            let code = deploy::interruptible(first).await?;
             super::down::Args::default().run(context).await?;
-            return Ok(exit_code(i32::try_from(code).unwrap_or(1)));
         }
-        let codes = deploy::interruptible(try_join_all(containers.iter().map(wait))).await?;
-        let last = codes.last().and_then(|&code| i32::try_from(code).ok());
-        Ok(exit_code(last.unwrap_or(0)))
+        Ok(exit_code(i32::try_from(code).unwrap_or(1)))
     }
+}
+
+/// Waits until a container stops, then prints and returns its exit code.
+async fn wait_for(
+    client: &Client,
+    project: &str,
+    container: &ContainerSummary,
+) -> Result<i64, CliError> {
+    let (path, name) = (
+        format!("/containers/{}/wait", container.id),
+        container.name(),
+    );
+    let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
+    let Some(response) = lines.next().await? else {
+        return Err(CliError::new(format!(
+            "the node closed the connection before container \"{name}\" stopped"
+        )));
+    };
+    check_has_run(client, project, container).await?;
+    let code = response.status_code;
+    output::line(format!(
+        "container \"{name}\" exited with status code {code}"
+    ));
+    Ok(code)
+}
+
+/// Sorts exited containers by the time at which they stopped.
+async fn in_order_of_exit<'a>(
+    client: &Client,
+    containers: &'a [ContainerSummary],
+) -> Result<Vec<&'a ContainerSummary>, CliError> {
+    let mut exits = Vec::new();
+    for container in containers {
+        let path = format!("/containers/{}/json", container.id);
+        let details: ContainerInspect = client.get(&path).await?;
+        let at = details.state.finished_at.parse::<jiff::Timestamp>();
+        let at = at.map_err(|error| {
+            CliError::new(format!(
+                "invalid exit time of container \"{}\": {error}",
+                container.name()
+            ))
+        })?;
+        exits.push((at, container));
+    }
+    exits.sort_by_key(|(at, _)| *at);
+    Ok(exits.into_iter().map(|(_, container)| container).collect())
 }
 
 /// Fails if a container is still only created. As in dockerd, waiting for it returns 0 at once.
@@ -86,15 +133,24 @@ async fn check_has_run(
     Ok(())
 }
 
-/// Leaves out the exited containers that have a successor, such as a migration's previous version.
-fn without_predecessors(containers: &[ContainerSummary]) -> Vec<ContainerSummary> {
-    let is_replaced = |old: &ContainerSummary| {
-        let is_successor =
-            |new: &ContainerSummary| new.name() == old.name() && new.created > old.created;
-        old.state == "exited" && containers.iter().any(is_successor)
+/// Selects the running containers, as Docker Compose does, and the created ones of services that
+/// have none. If nothing is running, a quick job may have just finished, so exited containers count.
+fn awaited(containers: &[ContainerSummary]) -> Vec<ContainerSummary> {
+    let active = || containers.iter().filter(|it| it.is_active());
+    let is_awaited = |container: &&ContainerSummary| {
+        if has_exited(container) {
+            // The previous version of a migration has the same name as its successor.
+            let is_successor = |new: &ContainerSummary| {
+                new.name() == container.name()
+                    && (new.created > container.created || !has_exited(new))
+            };
+            return active().next().is_none() && !containers.iter().any(is_successor);
+        }
+        container.is_active() || !active().any(|it| it.service() == container.service())
     };
-    let current = containers
-        .iter()
-        .filter(|container| !is_replaced(container));
-    current.cloned().collect()
+    containers.iter().filter(is_awaited).cloned().collect()
+}
+
+fn has_exited(container: &ContainerSummary) -> bool {
+    container.state == "exited"
 }
