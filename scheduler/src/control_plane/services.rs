@@ -292,11 +292,17 @@ pub(super) fn start(
 }
 
 /// Resumes the paused update of a migration that is retried, so that another failure fails the
-/// command. With [`RerunScope::Ended`], this includes an update that has no new container yet.
+/// command, and its dependents wait for the run. With [`RerunScope::Ended`], this includes an update
+/// that has no new container yet.
 fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope) {
     let state = draft.state();
+    // If no version has ever completed, the failed container is the only one.
+    let has_only_failed = service.rollout.is_paused()
+        && service.rollout.is_unfinished_update()
+        && slot::is_one_shot(state, service)
+        && (state.service_tasks(&service.id)).all(|task| task.version == service.version);
     // A resumed update would ignore the earlier failure of a dependency's update.
-    if !migrations::has_paused_update(state, service)
+    if !(has_only_failed || migrations::has_paused_update(state, service))
         || service.rollout.reason == PAUSED_BY_USER
         || wave::failure(state, service).is_some()
     {
