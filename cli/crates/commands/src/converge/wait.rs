@@ -90,6 +90,7 @@ impl Wait<'_> {
                 .retain(|container| container.state == TaskState::Running && !container.one_off);
             let exited = exits::exited(client, &unchecked).await?;
             let later = exits::status_after(client, stack, &exited).await?;
+            let later = status_diff.baseline().apply(later);
             let confirmed = reached(&later, self.scope, Goal::Healthy);
             if matches!(confirmed, Convergence::Failed(_)) {
                 return Ok((confirmed, later));
