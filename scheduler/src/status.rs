@@ -61,6 +61,9 @@ pub struct ServiceStatus {
     pub reason: String,
     /// Names of its dependencies.
     pub depends_on: Vec<String>,
+    /// Names of the required dependencies that must complete successfully.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependencies_to_complete: Vec<String>,
     pub has_healthcheck: bool,
     /// Whether `up` prints the service's output.
     pub attach: bool,

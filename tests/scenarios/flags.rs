@@ -442,3 +442,52 @@ fn scale_and_create_fail_only_if_a_failed_migration_holds_them_back() {
         host.wharfie("-p app down -t0").succeeds();
     }
 }
+
+#[test]
+fn start_and_restart_fail_only_if_a_migration_that_they_run_fails() {
+    // The version of the file, whether the migration fails, the command, its exit code and output.
+    type Step = (u32, bool, &'static str, i32, &'static str);
+    let (failed, paused) = ("service migrate failed", "service web is still paused");
+    let with_running_dependent: &[Step] = &[
+        (1, false, "up -d", 0, ""),
+        (1, true, "start", 1, failed),
+        (1, true, "start --wait", 1, failed),
+        (1, true, "start web", 1, failed),
+        (1, true, "start --wait web", 1, failed),
+        (1, true, "start --wait migrate", 1, failed),
+        (1, true, "restart", 1, failed),
+        (1, true, "restart web", 0, ""),
+        (1, false, "start web", 0, ""),
+        (1, true, "start migrate", 0, ""),
+    ];
+    let never_completed: &[Step] = &[
+        (1, true, "up -d", 1, failed),
+        (2, true, "up -d", 1, failed),
+        (2, true, "start", 1, "service migrate"),
+        (2, false, "start --wait", 0, "app-web-1 Started"),
+    ];
+    let with_paused_update: &[Step] = &[
+        (1, false, "up -d", 0, ""),
+        (2, true, "up -d", 1, "service migrate"),
+        (2, true, "start --wait web", 0, "migrate failed earlier"),
+        (2, false, "stop", 0, ""),
+        (2, false, "start --wait", 0, paused),
+        (2, false, "start --wait", 0, paused),
+    ];
+    let host = Host::new();
+    for steps in [with_running_dependent, never_completed, with_paused_update] {
+        for &(version, fails, command, code, output) in steps {
+            let file = format!(
+                "services:
+  migrate: {{image: busybox:1.35, init: true, command: sh -c 'sleep 1; exit $$(cat /project/code)', environment: [V={version}], volumes: ['.:/project']}}
+  web: {{{SLEEPS}, environment: [V={version}], depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+            );
+            host.project("app", &file);
+            std::fs::write(host.path("app/code"), u8::from(fails).to_string()).unwrap();
+            let ran = host.compose("app", &file, command);
+            assert_eq!(ran.code, code, "{ran}");
+            ran.says(output);
+        }
+        host.wharfie("-p app down -t0").succeeds();
+    }
+}

@@ -179,6 +179,13 @@ fn empty_status(service: &Service) -> ServiceStatus {
         phase: ServicePhase::Settled,
         reason: String::new(),
         depends_on: spec.depends_on.keys().cloned().collect(),
+        dependencies_to_complete: (spec.depends_on.iter())
+            .filter(|(_, dependency)| {
+                dependency.required
+                    && dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+            })
+            .map(|(name, _)| name.clone())
+            .collect(),
         has_healthcheck: check.is_some_and(|test| *test != HealthTest::Disabled),
         attach: spec.attach,
         containers: Vec::new(),

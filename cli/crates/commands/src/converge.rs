@@ -5,6 +5,7 @@ mod exits;
 mod migrations;
 pub(crate) mod overtaken;
 mod paused;
+mod prerequisites;
 mod versions;
 mod wait;
 
@@ -23,6 +24,7 @@ use crate::progress::{Progress, StatusDiff};
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
 pub(crate) use migrations::UnretriedMigrations;
 pub(crate) use paused::refuse_paused;
+pub(crate) use prerequisites::Prerequisites;
 pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;
 

@@ -19,7 +19,7 @@ use wharfie_model::task::{DesiredState, TaskState};
 use wharfie_output as output;
 
 use crate::converge;
-use crate::converge::{Convergence, Wait, overtaken, stack_path};
+use crate::converge::{Convergence, Goal, Prerequisites, Wait, overtaken, stack_path};
 use crate::error::{CliError, CommandResult, INTERRUPTED};
 use crate::log::{LogQuery, LogReader};
 use crate::progress::{Intent, StatusDiff};
@@ -142,6 +142,13 @@ impl ServiceAction {
             });
             status_diff = status_diff.only(&services).and_changes_of(neighbours);
         }
+        let prerequisites = match self.intent {
+            Intent::Up => Prerequisites::of_start(&before, &services, Goal::Started),
+            Intent::UpAndWait => Prerequisites::of_start(&before, &services, Goal::Healthy),
+            Intent::Restart => Prerequisites::of_restart(&before, &services),
+            Intent::Run | Intent::Stop | Intent::Kill => Prerequisites::none(&before),
+        };
+        status_diff.await_migrations(prerequisites.migrations.clone());
         let mut progress = context.progress(self.title);
         let wait = Wait {
             client: &client,
@@ -155,7 +162,7 @@ impl ServiceAction {
         let wanted = overtaken::WantedServices::default();
         let converging = wait.run(&mut status_diff, &mut progress, |stack| {
             wanted.observe(overtaken::wanted(stack, &services));
-            match goal(stack, &services) {
+            match prerequisites.judge(stack, goal(stack, &services)) {
                 convergence if only_stops => {
                     overtaken::fail_if_started(convergence, stack, &services)
                 }
@@ -173,6 +180,11 @@ impl ServiceAction {
                 &overtaken::wanted(&status, &services),
                 self.verb,
             )?;
+        }
+        if convergence == Convergence::Reached {
+            for warning in prerequisites.warnings(&status) {
+                output::note(format!("warning: {warning}"));
+            }
         }
         finish(&client, &convergence, &status).await
     }

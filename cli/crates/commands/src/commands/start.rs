@@ -4,7 +4,7 @@ use wharfie_api_types::x::stack::ServicesRequest;
 
 use super::CommandResult;
 use crate::converge;
-use crate::converge::{Convergence, Goal};
+use crate::converge::Goal;
 use crate::deploy::ServiceAction;
 use crate::progress::Intent;
 use crate::project::{Context, OrphanSelection};
@@ -42,11 +42,7 @@ impl Args {
             timeout: self.wait_timeout.filter(|_| self.wait),
         }
         .run(context, |stack, services| {
-            let started = converge::with_dependencies(stack, services);
-            match converge::reached(stack, &started, Goal::Started) {
-                Convergence::Reached => converge::reached(stack, services, target),
-                convergence => convergence,
-            }
+            converge::reached(stack, services, target)
         })
         .await
     }

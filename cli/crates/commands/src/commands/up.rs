@@ -578,9 +578,8 @@ impl Args {
         scales.check(&convergence, &status)?;
         if convergence == Convergence::Reached {
             for name in migrations.ignored(&status) {
-                output::note(format!(
-                    "warning: service {name} failed earlier and was not retried; updates that wait for it remain paused"
-                ));
+                let warning = converge::UnretriedMigrations::warning(&name);
+                output::note(format!("warning: {warning}"));
             }
         }
         deploy::finish(&deployment.client, &convergence, &status).await

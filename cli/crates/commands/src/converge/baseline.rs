@@ -58,7 +58,11 @@ pub(crate) struct Baseline {
     restarts: BTreeMap<ContainerId, u32>,
     /// Start times of the rollouts that had finished or were rolling back, by service.
     old_rollouts: BTreeMap<String, Timestamp>,
+    /// The runs that had ended.
+    ended: BTreeSet<TaskId>,
     crash_loops: CrashLoopScope,
+    /// The migrations that the command waits for, even if no service does.
+    migrations: BTreeSet<String>,
 }
 
 impl Baseline {
@@ -77,8 +81,18 @@ impl Baseline {
                 .map(|container| (container.id.clone(), container.restarts))
                 .collect(),
             old_rollouts: before.services.iter().filter_map(old_rollout).collect(),
+            ended: containers()
+                .filter(|container| container.state.is_terminal())
+                .map(|container| container.task.clone())
+                .collect(),
             crash_loops,
+            migrations: BTreeSet::new(),
         }
+    }
+
+    /// Makes a crash loop of these migrations a failure, because the command waits for them.
+    pub(crate) fn await_migrations(&mut self, names: BTreeSet<String>) {
+        self.migrations = names;
     }
 
     /// Removes pre-existing failures from a status, and adds crash-loop failures.
@@ -113,8 +127,13 @@ impl Baseline {
         let is_up = |container: &&ContainerStatus| {
             container.state == TaskState::Running && container.desired == DesiredState::Running
         };
+        let completed = service.containers.iter().filter(|container| {
+            let is_new = !container.one_off && !self.ended.contains(&container.task);
+            is_new && container.state == TaskState::Complete
+        });
         let slots: BTreeSet<u32> = live()
             .filter(is_up)
+            .chain(completed)
             .map(|container| container.slot)
             .collect();
         let is_changing = live().any(|container| !is_up(&container));
@@ -156,7 +175,8 @@ impl Baseline {
             .collect();
         let mut failed = BTreeSet::new();
         for service in &mut status.services {
-            let is_awaited = dependencies.contains(&service.name);
+            let is_awaited =
+                dependencies.contains(&service.name) || self.migrations.contains(&service.name);
             let is_watched = is_awaited || self.crash_loops == CrashLoopScope::All;
             let is_lost_owner = lost_owners.contains(&service.name);
             let looping = service.containers.iter().find(|container| {

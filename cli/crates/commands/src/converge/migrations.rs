@@ -1,5 +1,5 @@
-//! Finds the migrations that had failed before `scale` or `create`. These commands do not retry
-//! them, so their failure says nothing about the result.
+//! Finds the migrations that had failed before a command that does not retry them, such as `scale`
+//! or `create`. Their failure says nothing about its result.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,13 @@ impl UnretriedMigrations<'_> {
             .filter(|service| !self.is_needed_by_update(stack, service))
             .map(|service| service.name.clone())
             .collect()
+    }
+
+    /// Returns the warning about an [ignored](Self::ignored) migration.
+    pub(crate) fn warning(name: &str) -> String {
+        format!(
+            "service {name} failed earlier and was not retried; updates that wait for it remain paused"
+        )
     }
 
     fn has_old_failure(&self, migration: &ServiceStatus) -> bool {

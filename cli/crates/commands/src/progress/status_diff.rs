@@ -114,6 +114,11 @@ impl StatusDiff {
         &self.baseline
     }
 
+    /// See [`Baseline::await_migrations`].
+    pub(crate) fn await_migrations(&mut self, names: BTreeSet<String>) {
+        self.baseline.await_migrations(names);
+    }
+
     /// Hides pull events, for `--quiet-pull`.
     pub(crate) fn hide_pulls(&mut self) {
         self.pulls = Pulls::Hidden;

@@ -52,6 +52,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         } else {
             Vec::new()
         },
+        dependencies_to_complete: Vec::new(),
         has_healthcheck: container.ends_with(['!', '+']),
         attach: true,
         containers: vec![self::container(name, container)],
