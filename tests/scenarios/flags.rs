@@ -491,3 +491,19 @@ fn start_and_restart_fail_only_if_a_migration_that_they_run_fails() {
         host.wharfie("-p app down -t0").succeeds();
     }
 }
+
+#[test]
+fn up_fails_if_the_migration_of_a_running_service_keeps_restarting() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  migrate: {{image: busybox:1.35, restart: on-failure, command: test ! -e /project/broken, volumes: ['.:/project']}}
+  web: {{{SLEEPS}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    std::fs::write(host.path("app/broken"), "").unwrap();
+    host.compose("app", &file, "up -d")
+        .fails_with(1)
+        .says("keeps restarting");
+    host.wharfie("-p app down -t0").succeeds();
+}

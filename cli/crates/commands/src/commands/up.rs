@@ -521,6 +521,9 @@ impl Args {
             (Goal::Started, Intent::Up, "Running")
         };
         let mut status_diff = self.status_diff(deployment, intent);
+        if goal != Goal::Created {
+            status_diff.await_migrations(deployment.dependencies_to_complete.clone());
+        }
         let mut progress = context.progress(title);
         let exited: BTreeSet<_> = deploy::exited_one_offs(&deployment.before)
             .map(|container| &container.task)
