@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use wharfie_api_types::docker::container::{ContainerSummary, PROJECT_LABEL};
+use wharfie_api_types::docker::container::{ContainerSummary, PROJECT_LABEL, WaitResponse};
 use wharfie_api_types::docker::inspect::ContainerState;
-use wharfie_client::{ApiError, Client, url};
+use wharfie_client::{ApiError, Client, JsonLines, url};
 use wharfie_model::sorted_json;
 use wharfie_output::decimal_size;
 
@@ -34,6 +34,20 @@ pub(crate) fn container_label(project: &str, name: &str) -> String {
         .filter(|rest| !rest.is_empty())
         .unwrap_or(name)
         .to_owned()
+}
+
+/// Reads the exit code from the response to `POST /containers/{id}/wait`. Fails if the code is
+/// unknown, for example because the container's node is down.
+pub(crate) async fn awaited_exit_code(
+    mut response: JsonLines<WaitResponse>,
+) -> anyhow::Result<i64> {
+    let Some(exit) = response.next().await? else {
+        anyhow::bail!("the node closed the connection before the container stopped");
+    };
+    match exit.error {
+        Some(error) => Err(anyhow::Error::msg(error.message)),
+        None => Ok(exit.status_code),
+    }
 }
 
 /// Lists the containers of a project, stopped ones included, sorted by service and number.

@@ -4,7 +4,7 @@
 //! has received them.
 
 use scheduler::state::State;
-use wharfie_api_types::docker::container::WaitResponse;
+use wharfie_api_types::docker::container::{WaitError, WaitResponse};
 use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::task::Task;
 use wharfie_sys::tasks;
@@ -16,6 +16,13 @@ use crate::request::ApiRequest;
 use crate::response;
 use crate::response::ApiResult;
 use crate::sorted::Sorted;
+
+/// The code of a run whose end nobody has seen, for clients that ignore the error. dockerd uses it
+/// for containers that exited while it was down.
+const UNKNOWN_EXIT_CODE: i32 = 255;
+
+/// An exit code, or the reason why it is unknown.
+type Exit = Result<i32, String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
@@ -37,14 +44,17 @@ pub(crate) fn wait(context: &Context, request: &ApiRequest, id: &str) -> ApiResu
     let state = states.borrow_and_update().clone();
     let container = lookup::container(&state, id)?;
     let mut watcher = ExitWatcher::new(&state, &container.id, condition);
+    let name = container.task.name.clone();
     let (body_tx, response) = response::stream("application/json");
     tasks::spawn(async move {
         loop {
             let state = states.borrow_and_update().clone();
-            if let Some(code) = watcher.exit_code(&state) {
+            if let Some(exit) = watcher.exit(&state) {
                 let body = Sorted(WaitResponse {
-                    status_code: code.into(),
-                    error: None,
+                    status_code: exit.clone().unwrap_or(UNKNOWN_EXIT_CODE).into(),
+                    error: exit.err().map(|reason| WaitError {
+                        message: format!("the exit code of container {name} is unknown: {reason}"),
+                    }),
                 });
                 // Fails when the client has disconnected.
                 let _ = body_tx.send(response::json_line(&body)).await;
@@ -66,54 +76,78 @@ struct ExitWatcher {
     /// The last run that exited before the wait began. [`Condition::NextExit`] requires a later
     /// run.
     previous_run: Option<TaskId>,
-    /// Exit code of the last run that exited.
-    exit_code: i32,
+    /// The run that was in progress when the wait began. [`Condition::NotRunning`] waits for it, even
+    /// if a restart has already added the next one.
+    awaited_run: Option<TaskId>,
+    /// The result if the container is gone in the next state.
+    exit: Exit,
 }
 
 impl ExitWatcher {
     fn new(state: &State, container: &ContainerId, condition: Condition) -> Self {
-        let last_ended = state
-            .container_tasks(container)
-            .rfind(|task| task.status.state.is_terminal());
+        let runs = || state.container_tasks(container);
+        let last_ended = runs().rfind(|task| task.status.state.is_terminal());
         Self {
             container: container.clone(),
             condition,
             previous_run: last_ended.map(|task| task.id.clone()),
-            exit_code: last_ended.map_or(0, |task| exit_code(task)),
+            awaited_run: runs()
+                .find(|task| is_running(task))
+                .map(|task| task.id.clone()),
+            // A container that was only created has the exit code 0, as in Docker.
+            exit: Ok(0),
         }
     }
 
-    /// Returns the exit code once the condition is met.
-    fn exit_code(&mut self, state: &State) -> Option<i32> {
+    /// Returns the result once the condition is met.
+    fn exit(&mut self, state: &State) -> Option<Exit> {
         let mut has_exited = false;
         for task in state.container_tasks(&self.container) {
+            let is_awaited = self.condition == Condition::NotRunning
+                && self.awaited_run.as_ref() == Some(&task.id);
             if task.status.state.is_terminal() {
-                self.exit_code = exit_code(task);
-                has_exited |= self
-                    .previous_run
-                    .as_ref()
-                    .is_none_or(|previous| task.id > *previous);
+                self.exit = exit_of(task);
+                has_exited |=
+                    (self.previous_run.as_ref()).is_none_or(|previous| task.id > *previous);
+                if is_awaited {
+                    return Some(self.exit.clone());
+                }
+            } else if is_running(task) {
+                if self.condition == Condition::NextExit && has_exited {
+                    break;
+                }
+                self.exit = Err("it was removed".into());
+                if is_awaited {
+                    return None;
+                }
             }
         }
-        let task = state.container(&self.container);
+        let is_gone = state.container(&self.container).is_none();
         let is_met = match self.condition {
             // A container that was only created, or waits for its restart, is not running.
-            Condition::NotRunning => task.is_none_or(|task| {
-                task.status.started_at.is_none() || task.status.state.is_terminal()
-            }),
-            Condition::NextExit => has_exited || task.is_none(),
-            Condition::Removed => task.is_none(),
+            Condition::NotRunning => {
+                !(state.container_tasks(&self.container)).any(|task| is_running(task))
+            }
+            Condition::NextExit => has_exited || is_gone,
+            Condition::Removed => is_gone,
         };
-        is_met.then_some(self.exit_code)
+        is_met.then(|| self.exit.clone())
     }
 }
 
-/// Returns Docker's exit code. If the process could not start, the task already has a code from 125
-/// to 127.
-fn exit_code(task: &Task) -> i32 {
+fn is_running(task: &Task) -> bool {
+    task.status.started_at.is_some() && !task.status.state.is_terminal()
+}
+
+/// Returns Docker's exit code for a run that has ended. If the process could not start, the task
+/// already has a code from 125 to 127.
+fn exit_of(task: &Task) -> Exit {
     let status = &task.status;
-    let default = if status.started_at.is_some() { 0 } else { 125 };
-    status.exit_code.unwrap_or(default)
+    match status.exit_code {
+        Some(code) => Ok(code),
+        None if status.started_at.is_none() => Ok(125),
+        None => Err(status.reason.clone()),
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use futures::TryStreamExt as _;
 use futures::stream::FuturesUnordered;
-use wharfie_api_types::docker::container::{ContainerSummary, WaitResponse};
+use wharfie_api_types::docker::container::ContainerSummary;
 use wharfie_api_types::docker::inspect::ContainerInspect;
 use wharfie_client::Client;
 use wharfie_output as output;
@@ -78,14 +78,13 @@ async fn wait_for(
         format!("/containers/{}/wait", container.id),
         container.name(),
     );
-    let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
-    let Some(response) = lines.next().await? else {
-        return Err(CliError::new(format!(
-            "the node closed the connection before container \"{name}\" stopped"
-        )));
-    };
-    check_has_run(client, project, container).await?;
-    let code = response.status_code;
+    let wait = async || docker::awaited_exit_code(client.post_lines(&path, &[], None).await?).await;
+    let mut code = wait().await?;
+    if container.state == "created" {
+        check_has_run(client, project, container).await?;
+        // It may have started after the first answer.
+        code = wait().await?;
+    }
     output::line(format!(
         "container \"{name}\" exited with status code {code}"
     ));
@@ -121,9 +120,6 @@ async fn check_has_run(
     container: &ContainerSummary,
 ) -> Result<(), CliError> {
     let is_unstarted = |it: &ContainerSummary| it.id == container.id && it.state == "created";
-    if !is_unstarted(container) {
-        return Ok(());
-    }
     let current = docker::list_containers(client, project).await?;
     if current.iter().any(is_unstarted) {
         let name = container.name();

@@ -167,15 +167,14 @@ impl ContainerSession<'_> {
     async fn run(
         self,
         connection: Attached,
-        mut exit: JsonLines<WaitResponse>,
+        exit: JsonLines<WaitResponse>,
     ) -> Result<Option<ExitCode>, CliError> {
         let resize = self.path("/resize");
         let ended = super::run(self.client, connection, self.tty, self.stdin, &resize).await?;
         if ended == SessionEnd::Detached {
             return Ok(None);
         }
-        let response = exit.next().await?;
-        let code = response.map_or(1, |response| response.status_code);
+        let code = crate::docker::awaited_exit_code(exit).await?;
         Ok(Some(exit_code(i32::try_from(code).unwrap_or(1))))
     }
 }

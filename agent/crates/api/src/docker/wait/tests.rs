@@ -1,15 +1,16 @@
 use super::*;
 use scheduler::state::testing::draw;
 
-/// Checks the exit code after each shorthand state; `-` means still waiting.
+/// Checks the exit code after each shorthand state; `-` means still waiting, and `?` unknown.
 #[track_caller]
 fn check(condition: Condition, shorthands: &[&str], expected: &str) {
     let states: Vec<State> = shorthands.iter().map(|shorthand| draw(shorthand)).collect();
     let mut watcher = ExitWatcher::new(&states[0], &ContainerId::new("c"), condition);
     let codes: Vec<_> = states
         .iter()
-        .map(|state| match watcher.exit_code(state) {
-            Some(code) => code.to_string(),
+        .map(|state| match watcher.exit(state) {
+            Some(Ok(code)) => code.to_string(),
+            Some(Err(_)) => "?".to_owned(),
             None => "-".to_owned(),
         })
         .collect();
@@ -46,5 +47,30 @@ fn removed_has_the_exit_code_of_the_last_run() {
         Condition::Removed,
         &["c ready", "c running", "c failed exit=7", ""],
         "- - - 7",
+    );
+}
+
+#[test]
+fn a_restart_reports_the_run_that_it_stops() {
+    for condition in [Condition::NotRunning, Condition::NextExit] {
+        let states = [
+            "c running",
+            "c running\nc pending",
+            "c shutdown exit=7\nc running",
+        ];
+        check(condition, &states, "- - 7");
+    }
+}
+
+#[test]
+fn an_exit_that_nobody_has_seen_is_not_a_success() {
+    for condition in [Condition::NotRunning, Condition::NextExit] {
+        check(condition, &["c running", "c orphaned"], "- ?");
+        check(condition, &["c running", ""], "- ?");
+    }
+    check(
+        Condition::Removed,
+        &["c running", "c orphaned", ""],
+        "- - ?",
     );
 }

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use futures::StreamExt as _;
 use hyper::Method;
-use wharfie_api_types::docker::container::WaitResponse;
 use wharfie_api_types::docker::inspect::ContainerInspect;
 use wharfie_client::{ApiError, Client, escape, url};
 use wharfie_output as output;
@@ -183,18 +182,14 @@ impl Containers {
         let client = context.client().await?;
         let wait = async |container: &str| {
             let path = path(container, "/wait");
-            let mut lines = client.post_lines::<WaitResponse>(&path, &[], None).await?;
-            lines.next().await
+            crate::docker::awaited_exit_code(client.post_lines(&path, &[], None).await?).await
         };
         let mut errors = Vec::new();
         let waits = self.containers.iter().map(|container| wait(container));
         let mut codes = futures::stream::iter(waits).buffered(MAX_PARALLEL);
         while let Some(response) = codes.next().await {
             match response {
-                Ok(response) => {
-                    let code = response.map_or(1, |response| response.status_code);
-                    output::line(code.to_string());
-                }
+                Ok(code) => output::line(code.to_string()),
                 Err(error) => errors.push(error.to_string()),
             }
         }
