@@ -179,3 +179,33 @@ services:
     host.compose("app", file, "down -t 0").succeeds();
     host.leaves_nothing();
 }
+
+/// Docker Compose 5.5.1 keeps this order by running the migration again.
+#[test]
+fn a_service_waits_for_the_database_behind_its_completed_migration() {
+    let host = Host::new();
+    let file = "
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'sleep 1; exec httpd -f -h /etc'
+    healthcheck: {test: 'wget -qO- http://127.0.0.1/hostname', interval: 100ms, retries: 1000}
+  migrate:
+    image: busybox:1.35
+    command: 'true'
+    depends_on: {db: {condition: service_healthy}}
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'wget -qO- http://db/hostname && exec sleep 1000000'
+    depends_on: {migrate: {condition: service_completed_successfully}}
+";
+    host.compose("app", file, "up -d").succeeds();
+    for command in ["start web", "scale web=2"] {
+        host.compose("app", file, "stop").succeeds();
+        host.compose("app", file, command).succeeds();
+        host.exec("app", "web", "sleep 1").succeeds();
+    }
+    host.compose("app", file, "down").succeeds();
+}

@@ -211,11 +211,9 @@ pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
 /// other conditions, these do not change without user intervention.
 pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String> {
     wave::failure(state, service).or_else(|| {
-        let mut conditions = conditions(service, Needs::ALL).into_iter();
+        let mut conditions = conditions(service, WaitsFor::Dependencies).into_iter();
         conditions.find_map(|(name, dependency)| {
-            let is_migration =
-                dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
-            if !is_migration || wave::can_do_without(service, &dependency) {
+            if !is_migration(&dependency) || wave::can_do_without(service, &dependency) {
                 return None;
             }
             // With depth zero, any failure is the dependency's own.
@@ -293,8 +291,13 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         }
     }
     let mut waiting = None;
-    for (name, dependency) in conditions(service, needs) {
-        match check_dependency(state, service, name, dependency, depth) {
+    for (name, dependency) in conditions(service, needs.waits_for) {
+        let gate = if is_migration(&dependency) {
+            check_migration(state, service, (name, dependency), needs, depth)
+        } else {
+            check_dependency(state, service, name, dependency, depth)
+        };
+        match gate {
             Gate::Open => {}
             // An optional dependency, or a migration during a rollback, is waited for only until it fails.
             Gate::Failed(_) if wave::can_do_without(service, &dependency) => {}
@@ -308,6 +311,37 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
     waiting.map_or(Gate::Open, Gate::Waiting)
 }
 
+fn is_migration(dependency: &Dependency) -> bool {
+    dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
+}
+
+/// Checks a migration. One that does not have to run again passes on its own conditions, because a
+/// service often depends on its database only through the migration.
+fn check_migration(
+    state: &State,
+    dependent: &Service,
+    (name, dependency): (&str, Dependency),
+    needs: Needs,
+    depth: usize,
+) -> Gate {
+    if !needs.is_migrated {
+        let gate = check_dependency(state, dependent, name, dependency, depth);
+        if gate != Gate::Open {
+            return gate;
+        }
+    }
+    let stack = dependent.stack.as_deref().unwrap_or_default();
+    let (Some(migration), Some(depth)) = (state.service_named(stack, name), depth.checked_sub(1))
+    else {
+        return Gate::Open;
+    };
+    match check_dependencies(state, migration, needs, depth) {
+        // The migration may have a newer version, with dependencies that this run has never needed.
+        Gate::Failed(_) if needs.is_migrated => Gate::Open,
+        gate => gate,
+    }
+}
+
 /// Returns whether a service became unhealthy, even while it is being restarted because of that.
 fn is_unhealthy(state: &State, stack: &str, name: &str) -> bool {
     let service = state.service_named(stack, name);
@@ -319,8 +353,8 @@ fn is_unhealthy(state: &State, stack: &str, name: &str) -> bool {
 
 /// Returns the conditions of `depends_on`, and the conditions implied by shared namespaces and
 /// volumes. `--no-deps` suspends the former, but not for restarts by policy: after a reboot the
-/// stack starts in order. Restarts do not wait for migrations.
-fn conditions(service: &Service, needs: Needs) -> BTreeMap<&str, Dependency> {
+/// stack starts in order.
+fn conditions(service: &Service, waits_for: WaitsFor) -> BTreeMap<&str, Dependency> {
     let implied = Dependency {
         condition: DependencyCondition::ServiceStarted,
         restart: false,
@@ -328,18 +362,14 @@ fn conditions(service: &Service, needs: Needs) -> BTreeMap<&str, Dependency> {
     };
     let shared = dependency::shared_with(&service.spec).into_iter();
     let skipped = &service.rollout.skipped_dependencies;
-    let is_skipped = |name: &str, dependency: &Dependency| {
-        needs.waits_for == WaitsFor::Dependencies && skipped.contains(name)
-            || needs.is_migrated
-                && dependency.condition == DependencyCondition::ServiceCompletedSuccessfully
-    };
+    let is_skipped = |name: &str| waits_for == WaitsFor::Dependencies && skipped.contains(name);
     let declared = &service.spec.depends_on;
     shared
         .map(|(_, name)| (name, implied))
         .chain(
             declared
                 .iter()
-                .filter(|(name, dependency)| !is_skipped(name, dependency))
+                .filter(|(name, _)| !is_skipped(name))
                 .map(|(name, dependency)| (name.as_str(), *dependency)),
         )
         .collect()

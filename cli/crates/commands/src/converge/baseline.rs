@@ -163,12 +163,11 @@ impl Baseline {
 
     /// Marks crash-looping services as failed, along with the services that wait for them.
     fn fail_crash_loops(&self, status: &mut StackStatus) {
-        let dependencies: BTreeSet<String> = status
-            .services
-            .iter()
+        let awaited: BTreeMap<String, BTreeSet<String>> = (status.services.iter())
             .filter(|service| service.phase == ServicePhase::Waiting)
-            .flat_map(|service| service.depends_on.clone())
+            .map(|service| (service.name.clone(), awaited_by(status, service)))
             .collect();
+        let dependencies: BTreeSet<&String> = awaited.values().flatten().collect();
         let lost_owners: BTreeSet<String> = (status.services.iter())
             .filter(|service| service.containers.iter().any(has_lost_namespace))
             .flat_map(|service| service.depends_on.clone())
@@ -191,10 +190,8 @@ impl Baseline {
             }
         }
         for service in &mut status.services {
-            let dependency = service
-                .depends_on
-                .iter()
-                .find(|name| failed.contains(*name));
+            let mut dependencies = awaited.get(&service.name).into_iter().flatten();
+            let dependency = dependencies.find(|name| failed.contains(*name));
             if let (ServicePhase::Waiting, Some(name)) = (service.phase, dependency) {
                 service.phase = ServicePhase::Failed;
                 service.reason = format!("dependency {name} failed: it keeps restarting");
@@ -257,6 +254,20 @@ impl Baseline {
         let before = self.unhealthy.get(&container.id);
         before.is_some() && !container.is_paused() && before == unhealthy_run(container).as_ref()
     }
+}
+
+/// Returns the dependencies of a service, along with those that its migrations pass on.
+fn awaited_by(status: &StackStatus, service: &ServiceStatus) -> BTreeSet<String> {
+    let (mut awaited, mut visited) = (BTreeSet::new(), BTreeSet::new());
+    let mut pending = vec![service];
+    while let Some(service) = pending.pop() {
+        awaited.extend(service.depends_on.iter().cloned());
+        let is_migration =
+            |it: &&ServiceStatus| service.dependencies_to_complete.contains(&it.name);
+        let migrations = status.services.iter().filter(is_migration);
+        pending.extend(migrations.filter(|it| visited.insert(it.name.clone())));
+    }
+    awaited
 }
 
 fn ended_rollout(service: &ServiceStatus) -> Option<(String, Timestamp)> {
