@@ -57,6 +57,10 @@ impl Scene<'_> {
         if command == "down" && SERVICES.contains(&last_word.as_str()) {
             return differences.iter().all(is_kept_network) && intended("down-service");
         }
+        if self.we_said("they and the networks are kept") && differences.iter().all(is_kept_network)
+        {
+            return intended("down-stopped-orphans");
+        }
         let is_removed_network =
             |it: &Difference| it.name.starts_with("network ") && it.ours.is_none();
         if command == "down" && differences.iter().all(is_removed_network) {
@@ -79,6 +83,9 @@ impl Scene<'_> {
             && differences.iter().any(|it| self.is_former_dependent(it))
         {
             return intended("deployed-dependents");
+        }
+        if command == "restart" && differences.iter().any(|it| self.is_stopped_dependent(it)) {
+            return intended("stopped-dependents");
         }
         if self.mentions("volumes_from: ['db:ro']")
             && differences.iter().any(is_only_ours_read_only)
@@ -163,12 +170,11 @@ impl Scene<'_> {
     fn has_restarted_sharer_too_early(&self, differences: &[Difference]) -> bool {
         let is_cut_off = |it: &Difference| it.name.contains(": resolves ") && it.theirs.is_none();
         self.invocation.command() == "restart"
-            && self.invocation.has("--no-deps")
             && self.mentions("service:db")
             && self.ours.ran.code == 0
             && (self.they_said("cannot join network of a non running")
                 || self.they_said("/ns/net: no such file")
-                || differences.iter().all(is_cut_off))
+                || self.invocation.has("--no-deps") && differences.iter().all(is_cut_off))
     }
 
     /// Returns whether only Docker Compose has passed on a secret or config through `volumes_from`.
@@ -262,6 +268,25 @@ impl Scene<'_> {
             && !self.invocation.has("--no-deps")
             && self.history.iter().any(had_it)
             && !self.history.last().is_some_and(had_it)
+    }
+
+    /// Returns whether only Docker Compose has started a stopped container that `restart SERVICE`
+    /// does not name, because it has a dependency with `restart: true`.
+    fn is_stopped_dependent(&self, Difference { name, theirs, ours }: &Difference) -> bool {
+        let Some(container) = name.strip_suffix(": state") else {
+            return false;
+        };
+        let is_named = |service: &str| self.invocation.words.iter().any(|word| word == service);
+        let is_dependent = |service: &&str| {
+            self.is_of(container, service)
+                && !is_named(service)
+                && (self.history.last())
+                    .is_some_and(|(files, _)| files.has_restarting_dependency(service))
+        };
+        theirs.as_deref() == Some("running")
+            && ours.as_deref() == self.our_earlier.and_then(|it| fact(it, name))
+            && SERVICES.iter().any(|service| is_named(service))
+            && SERVICES.iter().any(is_dependent)
     }
 
     /// Returns whether only Docker Compose has started a paused container, after both sides stopped
