@@ -161,7 +161,8 @@ impl Scene<'_> {
             return intended("pre-stop-not-running");
         }
         // Docker Compose races to run the hook before a short-lived program exits.
-        let has_lost_race = self.they_said("hook exited") || self.they_said("is not running");
+        let signs = ["hook exited", "is not running", "unable to upgrade to tcp"];
+        let has_lost_race = signs.iter().any(|sign| self.they_said(sign));
         command == "run" && self.mentions("post_start") && has_lost_race
     }
 
