@@ -43,7 +43,9 @@ pub(crate) async fn download(
 
 async fn write_body(mut body: Incoming, mut out: impl AsyncWrite + Unpin) -> Result<(), CliError> {
     while let Some(frame) = body.frame().await {
-        if let Ok(bytes) = frame?.into_data() {
+        let frame =
+            frame.context("the connection to the node was lost: the output is incomplete")?;
+        if let Ok(bytes) = frame.into_data() {
             out.write_all(&bytes).await?;
         }
     }
