@@ -209,3 +209,29 @@ services:
     }
     host.compose("app", file, "down").succeeds();
 }
+
+/// The order is that of Docker Compose 5.5.1.
+#[test]
+fn a_service_stops_before_the_database_behind_its_migration() {
+    let host = Host::new();
+    fs::create_dir_all(host.path("events")).unwrap();
+    let needs = "    depends_on: {migrate: {condition: service_completed_successfully}}\n";
+    let file = [
+        "services:\n  migrate: {image: busybox:1.35, command: 'true', depends_on: [db]}\n"
+            .to_owned(),
+        witness("web", needs).replace("echo down", "sleep 1; echo down"),
+        witness("db", ""),
+    ]
+    .concat();
+    for command in ["stop", "stop db web", "down"] {
+        fs::write(host.path("events/log"), "").unwrap();
+        host.compose("app", &file, "up -d").succeeds();
+        eventually("both are up", || match events(&host).len() {
+            2 => Ok(()),
+            _ => Err(format!("{:?}", events(&host))),
+        });
+        host.compose("app", &file, command).succeeds();
+        assert_eq!(events(&host)[2..], ["down-web", "down-db"], "{command}");
+    }
+    host.leaves_nothing();
+}

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::dependency;
 use wharfie_model::deployment::Deployment;
 use wharfie_model::id::{NetworkId, ServiceId};
 use wharfie_model::network::Network;
@@ -18,7 +19,7 @@ use wharfie_model::task::{DesiredState, Fault, StopRequest, Task, TaskState};
 
 use super::allocate::lease;
 use super::data::host_paths;
-use super::{network_users, own_volumes, restart, rollout, slot};
+use super::{network_users, own_volumes, restart, rollout, slot, stop};
 use crate::control_plane::history;
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -164,10 +165,16 @@ fn services(draft: &mut Draft<'_>) {
         .filter(|service| service.removal.is_some() || service.is_standalone())
         .cloned()
         .collect();
+    let mut dependents = stop::Dependents::default();
     for service in leaving {
         let left = draft.state().service_tasks(&service.id).next().is_some();
         if service.removal.is_some() {
-            if !left {
+            // Its dependencies find their indirect dependents through this service.
+            let mut is_link = || {
+                !dependency::stopped_after(&service.spec).is_empty()
+                    && dependents.are_stopping(draft.state(), &service)
+            };
+            if !left && !is_link() {
                 lease::record_service(draft, &service);
                 draft.push(Change::RemoveService(service.id.clone()));
             }

@@ -5,9 +5,9 @@
 //! ```
 //!
 //! A service is stopped when no dependent that is to be stopped as well is still running. Dependents that
-//! keep running are not waited for.
+//! keep running are not waited for. Indirect dependents count, since a migration in between has exited.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::dependency::{self, DependencyGraph};
@@ -29,15 +29,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
     }
     let mut dependents = Dependents::default();
     for service in ending {
-        let waits = dependents
-            .of(draft.state(), &service)
-            .iter()
-            .any(|dependent| {
-                draft
-                    .state()
-                    .service_tasks(&dependent.id)
-                    .any(|task| is_ending(dependent, task) && is_running(task))
-            });
+        let waits = dependents.are_stopping(draft.state(), &service);
         let tasks: Vec<Arc<Task>> = draft.state().service_tasks(&service.id).cloned().collect();
         for task in tasks {
             if must_end(&service, &task) && !(waits && is_in_use(draft.state(), &task)) {
@@ -106,23 +98,31 @@ fn is_running(task: &Task) -> bool {
 
 /// The dependents of each service, by stack and name.
 #[derive(Default)]
-struct Dependents {
+pub(super) struct Dependents {
     stacks: BTreeMap<String, BTreeMap<String, Vec<Arc<Service>>>>,
 }
 
 impl Dependents {
-    fn of(&mut self, state: &State, service: &Service) -> &[Arc<Service>] {
+    /// Returns whether a direct or indirect dependent of the service has yet to stop.
+    pub(super) fn are_stopping(&mut self, state: &State, service: &Service) -> bool {
         let Some(stack) = &service.stack else {
-            return &[];
+            return false;
         };
-        if !self.stacks.contains_key(stack) {
-            self.stacks.insert(stack.clone(), Self::read(state, stack));
+        let by_name =
+            (self.stacks.entry(stack.clone())).or_insert_with(|| Self::read(state, stack));
+        let (mut unvisited, mut seen) = (vec![&service.spec.name], BTreeSet::new());
+        while let Some(name) = unvisited.pop() {
+            for dependent in by_name.get(name).into_iter().flatten() {
+                let mut tasks = state.service_tasks(&dependent.id);
+                if tasks.any(|task| is_ending(dependent, task) && is_running(task)) {
+                    return true;
+                }
+                if seen.insert(&dependent.spec.name) {
+                    unvisited.push(&dependent.spec.name);
+                }
+            }
         }
-        let dependents = self
-            .stacks
-            .get(stack)
-            .and_then(|stack| stack.get(&service.spec.name));
-        dependents.map_or(&[], Vec::as_slice)
+        false
     }
 
     /// Reads a stack's dependents. Returns an empty map if partial deployments have created a

@@ -56,7 +56,8 @@ impl<H: Host> NodeLoop<H> {
 /// their dependents.
 fn next_assignment(assignment: &Assignment, active: &BTreeSet<ContainerId>) -> Option<Assignment> {
     let active_tasks = || (assignment.tasks.iter()).filter(|task| active.contains(&task.container));
-    let is_needed = |task: &AssignedTask| active_tasks().any(|other| depends_on(other, task));
+    let dependents = with_links(assignment, active);
+    let is_needed = |task: &AssignedTask| dependents.iter().any(|other| depends_on(other, task));
     // Partial deployments can leave a cycle of dependencies.
     let is_deadlocked = active_tasks().all(|task| is_needed(task));
     let is_due = |task: &AssignedTask| {
@@ -73,6 +74,23 @@ fn next_assignment(assignment: &Assignment, active: &BTreeSet<ContainerId>) -> O
     Some(next)
 }
 
+/// Returns the active tasks, along with the exited ones through which they depend on others, such as
+/// a migration.
+fn with_links<'a>(
+    assignment: &'a Assignment,
+    active: &BTreeSet<ContainerId>,
+) -> Vec<&'a AssignedTask> {
+    let tasks = assignment.tasks.iter().map(|task| &**task);
+    let (mut found, mut exited): (Vec<_>, Vec<_>) =
+        tasks.partition(|task| active.contains(&task.container));
+    let mut next = 0;
+    while let Some(&dependent) = found.get(next) {
+        found.extend(exited.extract_if(.., |task| depends_on(dependent, task)));
+        next += 1;
+    }
+    found
+}
+
 fn depends_on(dependent: &AssignedTask, task: &AssignedTask) -> bool {
     dependent.stack == task.stack && dependent.depends_on.contains(&task.service)
         || dependent
@@ -87,7 +105,7 @@ mod tests {
     use crate::plan::shorthand;
 
     /// Checks which containers stop together, step by step. `app>db` denotes a container with a
-    /// dependency.
+    /// dependency. The container `exited` is not running.
     #[track_caller]
     fn check(containers: &str, expected: &str) {
         let task = |word: &str| {
@@ -102,6 +120,7 @@ mod tests {
         };
         let containers = assignment.tasks.iter().map(|task| task.container.clone());
         let mut active: BTreeSet<ContainerId> = containers.collect();
+        active.retain(|container| !container.as_str().contains("exited"));
         let mut steps = Vec::new();
         while let Some(next) = next_assignment(&assignment, &active) {
             assert_eq!(next_assignment(&next, &active), None);
@@ -124,5 +143,6 @@ mod tests {
         check("db app>db web>app>db cron", "web cron | app | db");
         check("app>elsewhere", "app");
         check("a>b b>a c>a", "c | a b");
+        check("db exited>db app>exited", "app | db");
     }
 }
