@@ -235,3 +235,30 @@ fn a_service_stops_before_the_database_behind_its_migration() {
     }
     host.leaves_nothing();
 }
+
+/// The order is that of Docker Compose 5.5.1.
+#[test]
+fn a_dependent_with_restart_true_waits_even_if_the_command_names_it() {
+    let host = Host::new();
+    let file = "
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'sleep 1; exec httpd -f -h /etc'
+    healthcheck: {test: 'wget -qO- http://127.0.0.1/hostname', interval: 100ms, retries: 1000}
+  app:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'wget -qO- http://db/hostname && exec sleep 1000000'
+    depends_on: {db: {condition: service_healthy, restart: true}}
+";
+    host.compose("app", file, "up -d").succeeds();
+    for commands in [&["restart"][..], &["restart app db"], &["stop", "restart"]] {
+        for command in commands {
+            host.compose("app", file, command).succeeds();
+        }
+        host.exec("app", "app", "sleep 1").succeeds();
+    }
+    host.compose("app", file, "down").succeeds();
+}

@@ -433,7 +433,15 @@ pub(super) fn restart(
             }
             None => {
                 resume_migration(draft, &service, RerunScope::Ended);
-                restart_service(draft, &service, &request, WaitsFor::Nothing);
+                // As in Docker Compose, only a dependency with `restart: true` is waited for.
+                let mut dependencies = service.spec.depends_on.iter();
+                let waits_for =
+                    if dependencies.any(|(name, how)| how.restart && done.contains(name)) {
+                        wait_of_dependent(draft.state(), stack, &service)
+                    } else {
+                        WaitsFor::Nothing
+                    };
+                restart_service(draft, &service, &request, waits_for);
             }
         }
     }
@@ -552,27 +560,28 @@ pub(super) fn restart_dependents(
         let services = dependents_to_restart(draft.state(), stack, &restarted, &done);
         restarted.clear();
         for service in services {
-            let is_stopped = |name: &String| {
-                let dependency = draft.state().service_named(stack, name);
-                dependency.is_none_or(|dependency| !dependency.stopped_slots.is_empty())
-            };
-            // The service has been running without that dependency, and must not stay down because
-            // of it now.
-            let mut required = service
-                .spec
-                .depends_on
-                .iter()
-                .filter(|(_, how)| how.required);
-            let waits_for = if required.any(|(name, _)| is_stopped(name)) {
-                WaitsFor::UnfailedDependencies
-            } else {
-                WaitsFor::Dependencies
-            };
+            let waits_for = wait_of_dependent(draft.state(), stack, &service);
             await_dependencies(draft, &service);
             restart_service(draft, &service, &StopRequest::default(), waits_for);
             restarted.insert(service.spec.name.clone());
         }
         done.extend(restarted.iter().cloned());
+    }
+}
+
+/// Returns what a service waits for when it restarts because of a dependency.
+fn wait_of_dependent(state: &State, stack: &str, service: &Service) -> WaitsFor {
+    let is_stopped = |name: &String| {
+        let dependency = state.service_named(stack, name);
+        dependency.is_none_or(|dependency| !dependency.stopped_slots.is_empty())
+    };
+    // The service has been running without that dependency, and must not stay down because of it
+    // now.
+    let mut dependencies = service.spec.depends_on.iter();
+    if dependencies.any(|(name, how)| how.required && is_stopped(name)) {
+        WaitsFor::UnfailedDependencies
+    } else {
+        WaitsFor::Dependencies
     }
 }
 
