@@ -75,6 +75,12 @@ impl Scene<'_> {
         if self.mentions("pre_stop") && differences.iter().any(is_left_paused) {
             return command == "stop" && intended("pre-stop-paused");
         }
+        if self.invocation.has("--no-deps")
+            && self.invocation.has("--scale")
+            && self.we_said("no such service")
+        {
+            return intended("scale-skipped-dependency");
+        }
         if self.has_restarted_sharer_too_early(differences) {
             return intended("restart-sharers-in-order");
         }
