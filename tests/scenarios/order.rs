@@ -223,7 +223,7 @@ fn a_service_stops_before_the_database_behind_its_migration() {
         witness("db", ""),
     ]
     .concat();
-    for command in ["stop", "stop db web", "down"] {
+    for command in ["stop", "stop db web", "rm -sf", "down"] {
         fs::write(host.path("events/log"), "").unwrap();
         host.compose("app", &file, "up -d").succeeds();
         eventually("both are up", || match events(&host).len() {

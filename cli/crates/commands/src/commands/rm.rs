@@ -90,6 +90,14 @@ impl Args {
         let ids: Vec<ContainerId> = (containers.iter())
             .map(|container| container.id.clone())
             .collect();
+        // A removal signals all containers at once, whereas `stop` keeps the dependency order.
+        let dependents = running_dependents(before, &ids);
+        if !dependents.is_empty() {
+            let code = super::stop::Args::of(dependents).run(context).await?;
+            if code != ExitCode::SUCCESS {
+                return Ok(code);
+            }
+        }
         let request = ServicesRequest {
             services: deploy::existing(&self.services, before),
             volumes: self.volumes,
@@ -145,6 +153,27 @@ impl Args {
             .filter(|container| !container.one_off)
             .collect()
     }
+}
+
+/// Returns the services with a running container to remove that depend on another such service.
+/// Scheduled services are left out, because `stop` would suspend their schedules.
+fn running_dependents(stack: &StackStatus, removed: &[ContainerId]) -> Vec<String> {
+    let is_stopped_now = |container: &ContainerStatus| {
+        removed.contains(&container.id)
+            && container.state == TaskState::Running
+            && !container.is_stale
+    };
+    let running: Vec<&ServiceStatus> = (stack.services.iter())
+        .filter(|service| service.containers.iter().any(is_stopped_now))
+        .collect();
+    let is_dependent = |service: &ServiceStatus| {
+        let needed = converge::with_dependencies(stack, &service.depends_on);
+        running.iter().any(|other| needed.contains(&other.name))
+    };
+    (running.iter())
+        .filter(|service| service.job.is_none() && is_dependent(service))
+        .map(|service| service.name.clone())
+        .collect()
 }
 
 /// Returns whether a container has exited, or was only created. The successor that an update has

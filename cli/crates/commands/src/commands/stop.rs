@@ -19,6 +19,14 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the arguments for `stop SERVICES`.
+    pub(super) fn of(services: Vec<String>) -> Self {
+        Self {
+            timeout: None,
+            services,
+        }
+    }
+
     pub(crate) async fn run(self, context: &Context) -> CommandResult {
         let request = ServicesRequest {
             services: self.services,
