@@ -262,3 +262,19 @@ services:
     }
     host.compose("app", file, "down").succeeds();
 }
+
+#[test]
+fn a_command_fails_if_a_dependency_that_it_waits_for_fits_on_no_node() {
+    let host = Host::new();
+    let file = "
+services:
+  db: {image: busybox:1.35, command: sleep 1000000, deploy: {resources: {reservations: {memory: 9000g}}}}
+  web: {image: busybox:1.35, command: sleep 1000000, depends_on: [db]}
+";
+    for command in ["up -d", "start web", "restart web"] {
+        host.compose("app", file, command)
+            .fails_with(1)
+            .says("service db");
+    }
+    host.compose("app", file, "down").succeeds();
+}

@@ -147,7 +147,8 @@ fn unplaced_timeout(stack: &StackStatus) -> Duration {
 }
 
 /// Returns the services with a container that no node can run, unless another service is still
-/// changing and could free capacity. Limited to `scope`, unless it is empty.
+/// changing and could free capacity. Limited to `scope` and the dependencies that it waits for,
+/// unless it is empty.
 fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
     let is_unplaced = |service: &ServiceStatus| {
         wanted_containers(service).any(|container| {
@@ -167,10 +168,20 @@ fn unplaced_services(stack: &StackStatus, scope: &[String]) -> Vec<String> {
     if stack.services.iter().any(is_changing) {
         return Vec::new();
     }
+    let waiting: Vec<String> = (stack.services.iter())
+        .filter(|service| service.phase == ServicePhase::Waiting && scope.contains(&service.name))
+        .map(|service| service.name.clone())
+        .collect();
+    let awaited = if waiting.is_empty() {
+        waiting
+    } else {
+        with_dependencies(stack, &waiting)
+    };
+    let is_in_scope = |name| scope.is_empty() || scope.contains(name) || awaited.contains(name);
     stack
         .services
         .iter()
-        .filter(|service| scope.is_empty() || scope.contains(&service.name))
+        .filter(|service| is_in_scope(&service.name))
         .filter(|service| is_unplaced(service))
         .map(|service| service.name.clone())
         .collect()
