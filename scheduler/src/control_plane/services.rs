@@ -426,6 +426,11 @@ pub(super) fn restart(
             container::check_network_owner(draft.state(), service)?;
         }
     }
+    let mut restarted = done.clone();
+    if dependents == Dependents::Restart {
+        let follow = |name: &String| self::dependents(draft.state(), stack, name, &done);
+        restarted.extend(done.iter().flat_map(follow));
+    }
     for service in services {
         match standalone_container(draft.state(), &service) {
             Some(container) => {
@@ -436,7 +441,7 @@ pub(super) fn restart(
                 // As in Docker Compose, only a dependency with `restart: true` is waited for.
                 let mut dependencies = service.spec.depends_on.iter();
                 let waits_for =
-                    if dependencies.any(|(name, how)| how.restart && done.contains(name)) {
+                    if dependencies.any(|(name, how)| how.restart && restarted.contains(name)) {
                         wait_of_dependent(draft.state(), stack, &service)
                     } else {
                         WaitsFor::Nothing

@@ -487,7 +487,8 @@ fn gate_of_dependency(
         return Gate::Failed(format!("dependency {name} failed: {}", task.status.reason));
     }
     let words = waiting_reason(name, condition);
-    if depth == 0 {
+    // A failure further down does not hold back a run that was restarted.
+    if depth == 0 || task.waits_for != WaitsFor::Dependencies {
         return Gate::Waiting(words);
     }
     let conditions = check_dependencies(state, service, Needs::ALL, depth - 1);
