@@ -260,6 +260,9 @@ services:
         }
         host.exec("app", "app", "sleep 1").succeeds();
     }
+    host.compose("app", file, "down db")
+        .succeeds()
+        .says("dependent services (app) are kept");
     host.compose("app", file, "down").succeeds();
 }
 

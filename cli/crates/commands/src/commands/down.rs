@@ -165,6 +165,9 @@ impl Args {
             .await;
             return Ok(ExitCode::SUCCESS);
         }
+        if is_partial {
+            warn_of_dependents(&before, &services);
+        }
         let request = DownRequest {
             services,
             volumes: self.volumes,
@@ -583,6 +586,23 @@ fn warn_of_orphans(project: &ProjectNames, stack: &StackStatus) {
              remove them with `--remove-orphans`",
             orphans.join(", "),
             project.name
+        ));
+    }
+}
+
+/// Warns about the services that keep running without a dependency. Docker Compose 5.5.1 removes
+/// them if `-p` is given without `-f`.
+fn warn_of_dependents(stack: &StackStatus, removed: &[String]) {
+    let dependents: Vec<&str> = (stack.services.iter())
+        .filter(|service| {
+            service.wanted > 0 && converge::is_dependent(stack, &service.name, removed)
+        })
+        .map(|service| service.name.as_str())
+        .collect();
+    if !dependents.is_empty() {
+        output::note(format!(
+            "warning: dependent services ({}) are kept: name them to remove them as well",
+            dependents.join(", ")
         ));
     }
 }
