@@ -567,6 +567,13 @@ impl Scene<'_> {
                 let has_stopped = (self.history.iter()).any(|(_, it)| it.command() == "stop");
                 has_stopped && self.mentions("service:db") && intended("stopped-owner-hosts")
             }
+            ("resolves linked", None, Some(_))
+                if container == "once" || container.contains("-run-") =>
+            {
+                let skips =
+                    |(_, it): &(Files, &Invocation)| it.command() == "run" && it.has("--no-deps");
+                self.history.iter().any(skips) && intended("late-links")
+            }
             ("resolves worker", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
                 (self.mentions("replicas") || self.history.iter().any(scales))
