@@ -81,6 +81,18 @@ impl Scene<'_> {
         {
             return intended("scale-skipped-dependency");
         }
+        let has_run_hook = |it: &Difference| {
+            let mentions =
+                |files: &Option<String>| files.as_ref().is_some_and(|it| it.contains("stopping"));
+            it.name.ends_with(": files /tmp") && mentions(&it.ours) && !mentions(&it.theirs)
+        };
+        if self.mentions("restart: true")
+            && self.they_said(" Stopped")
+            && self.they_said(" Recreated")
+            && differences.iter().all(has_run_hook)
+        {
+            return intended("pre-stop-dependent");
+        }
         if self.has_restarted_sharer_too_early(differences) {
             return intended("restart-sharers-in-order");
         }
