@@ -41,7 +41,7 @@ fn five_managers_tolerate_two_failures_and_report_no_quorum_after_three() {
         let ran = cluster
             .host(0)
             .wharfie("node update --label-add three=gone node0");
-        let said = ran.stderr.contains("majority") || ran.stderr.contains("managers");
+        let said = ran.stderr.contains("no quorum") || ran.stderr.contains("managers");
         (ran.code != 0 && said)
             .then_some(())
             .ok_or_else(|| ran.to_string())

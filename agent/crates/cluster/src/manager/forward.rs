@@ -185,7 +185,8 @@ fn next_step(attempt: &Attempt, own: &NodeId, redirects: u32) -> NextStep {
 /// Returns the error to report when the deadline has passed.
 fn timeout_error(last_attempt: Attempt) -> CommandError {
     match last_attempt {
-        Attempt::Answered(Err(CommandError::NotLeader { leader: None })) => CommandError::NoQuorum,
+        // An earlier attempt may have reached the log of a leader that has since stepped down.
+        Attempt::Answered(Err(CommandError::NotLeader { .. })) => CommandError::CommitTimeout,
         Attempt::Answered(Err(error)) => error,
         Attempt::Answered(Ok(_)) | Attempt::Lost => CommandError::CommitTimeout,
     }

@@ -84,3 +84,12 @@ fn answers_and_errors_keep_their_type_as_json() {
         assert_eq!(read, result);
     }
 }
+
+#[test]
+fn a_timeout_without_a_leader_does_not_claim_that_nothing_was_changed() {
+    let attempt = Attempt::Answered(Err(CommandError::NotLeader { leader: None }));
+    assert!(matches!(
+        timeout_error(attempt),
+        CommandError::CommitTimeout
+    ));
+}
