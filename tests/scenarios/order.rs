@@ -210,7 +210,7 @@ services:
     host.compose("app", file, "down").succeeds();
 }
 
-/// The order is that of Docker Compose 5.5.1.
+/// Docker Compose 5.5.1 uses the same order.
 #[test]
 fn a_service_stops_before_the_database_behind_its_migration() {
     let host = Host::new();
@@ -236,7 +236,7 @@ fn a_service_stops_before_the_database_behind_its_migration() {
     host.leaves_nothing();
 }
 
-/// The order is that of Docker Compose 5.5.1.
+/// Docker Compose 5.5.1 uses the same order.
 #[test]
 fn a_dependent_with_restart_true_waits_even_if_the_command_names_it() {
     let host = Host::new();

@@ -1,4 +1,5 @@
-//! `POST /containers/{id}/wait`: responds with the exit code once a container has exited.
+//! `POST /containers/{id}/wait`: responds with the exit code once a container has exited, or with
+//! an error if the code is unknown.
 //!
 //! The headers are sent immediately, because the docker CLI does not start the container until it
 //! has received them.

@@ -1,4 +1,5 @@
-//! A TCP stream that can be closed from outside, however many layers wrap it.
+//! A TCP stream that can be closed from outside, however many layers wrap it. If it carries a user's
+//! streams, it also detects a dead peer while a write is blocked.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
