@@ -27,7 +27,7 @@ use super::data_checks;
 use super::inspect::{self, View};
 use super::lifecycle;
 use super::lookup::{self, ContainerRef};
-use super::phase::{Phase, known_health};
+use super::phase::{Phase, known_health, shown_exit_code};
 use super::service_name::ServiceName;
 use super::volumes;
 use crate::Context;
@@ -192,8 +192,7 @@ fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
     let task = &container.task;
     let exit_code = container
         .last_ended_run(state)
-        .and_then(|run| run.status.exit_code)
-        .unwrap_or_default();
+        .map_or(0, |run| shown_exit_code(run));
     let health = known_health(state, task).unwrap_or("none");
     let is_on_network = |filter: &str| {
         task.attachments

@@ -28,7 +28,7 @@ use self::host_config::host_config;
 use self::network_settings::{describe_networks, network_settings};
 use self::view::{container_spec, create_request};
 use super::lookup::ContainerRef;
-use super::phase::{Phase, known_health};
+use super::phase::{Phase, known_health, shown_exit_code};
 use super::swarm_labels::task_labels;
 use super::{mounts, ports};
 
@@ -217,7 +217,7 @@ fn state(view: &View<'_>) -> ContainerState {
             .pid
             .filter(|_| view.phase.has_processes())
             .unwrap_or(0),
-        exit_code: run.status.exit_code.unwrap_or_default(),
+        exit_code: shown_exit_code(run),
         error: if has_failed_to_start {
             run.status.reason.clone()
         } else {

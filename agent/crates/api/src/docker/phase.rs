@@ -119,9 +119,7 @@ impl Phase {
         let elapsed =
             |at: Option<Timestamp>| human::duration(at.map_or(Duration::ZERO, |at| now.since(at)));
         let uptime = || elapsed(task.status.started_at);
-        let exit_code = last_ended_run
-            .and_then(|run| run.status.exit_code)
-            .unwrap_or_default();
+        let exit_code = last_ended_run.map_or(0, shown_exit_code);
         let since_exit = || elapsed(last_ended_run.and_then(|run| run.status.finished_at));
         match self {
             Self::Created => "Created".to_owned(),
@@ -135,6 +133,19 @@ impl Phase {
             Self::Restarting => format!("Restarting ({exit_code}) {} ago", since_exit()),
             Self::Exited => format!("Exited ({exit_code}) {} ago", since_exit()),
         }
+    }
+}
+
+/// Returns the exit code for the fields of the Engine API that cannot say "unknown".
+///
+/// It is 0 until the run has ended. If nobody saw the end, because the node was lost, it is 255,
+/// which dockerd reports for a container that it finds dead.
+pub(crate) fn shown_exit_code(run: &Task) -> i32 {
+    let status = &run.status;
+    match status.exit_code {
+        Some(code) => code,
+        None if status.started_at.is_some() && status.state.is_terminal() => 255,
+        None => 0,
     }
 }
 
@@ -176,5 +187,19 @@ mod tests {
             assert_eq!(phase(&[&unstarted]), Phase::Created);
             assert_eq!(phase(&[&ran, &unstarted]), Phase::Exited);
         }
+    }
+
+    #[test]
+    fn a_container_that_was_lost_with_its_node_has_not_succeeded() {
+        let state = draw("c shutdown");
+        let mut run = Task::clone(state.tasks.values().next().unwrap());
+        run.status.exit_code = None;
+        run.status.state = TaskState::Running;
+        assert_eq!(shown_exit_code(&run), 0);
+        run.status.state = TaskState::Orphaned;
+        let text = Phase::Exited.status_text(&run, Some(&run), state.at);
+        assert!(text.starts_with("Exited (255)"), "{text}");
+        run.status.exit_code = Some(0);
+        assert_eq!(shown_exit_code(&run), 0);
     }
 }

@@ -19,6 +19,8 @@ use wharfie_model::task::{HealthStatus, Task, TaskState};
 use wharfie_model::time::Timestamp;
 use wharfie_runtime::spec::parse_signal;
 
+use crate::docker::phase::shown_exit_code;
+
 /// Returns the events between two states, in chronological order.
 pub(super) fn diff(before: &State, after: &State) -> Vec<Event> {
     let mut events = Vec::new();
@@ -197,7 +199,7 @@ impl Run<'_> {
         if status.oom_killed {
             events.push(self.event(at, "oom", []));
         }
-        let code = status.exit_code.unwrap_or_default();
+        let code = shown_exit_code(self.task);
         let was_stopped = self.was_stopped();
         let was_killed = was_stopped && self.stop_signal() == SIGKILL;
         if was_stopped && !was_killed && code == 128 + SIGKILL {

@@ -23,6 +23,7 @@ use super::task_state::swarm_state;
 use super::{describe, services};
 use crate::Context;
 use crate::docker::object_version::version_of;
+use crate::docker::phase::shown_exit_code;
 use crate::docker::service_name::ServiceName;
 use crate::docker::swarm_labels::labels_with_stack;
 use crate::error::EngineError;
@@ -236,7 +237,7 @@ fn task_status(found: &ServiceTask<'_>) -> TaskStatus {
         container_status: found.task.node.is_some().then(|| TaskContainerStatus {
             container_id: found.task.container.to_string(),
             pid: status.pid.unwrap_or_default(),
-            exit_code: status.exit_code.unwrap_or_default(),
+            exit_code: shown_exit_code(found.task),
         }),
         port_status: PortStatus {
             ports: host_ports(found),
