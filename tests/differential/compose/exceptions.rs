@@ -225,8 +225,11 @@ impl Scene<'_> {
             it.name.strip_suffix(": created").filter(|_| is_kept)
         });
         let replaced: Vec<&str> = only_theirs_replaced.collect();
-        // If no service is named, none counts as a dependency.
-        let forces_dependencies = has("--always-recreate-deps") && SERVICES.into_iter().any(has);
+        // A named service does not count as a dependency, and without names none does.
+        let named = || SERVICES.into_iter().filter(|service| has(service));
+        let forces_dependencies = has("--always-recreate-deps")
+            && named().next().is_some()
+            && (replaced.iter()).any(|it| !named().any(|service| self.is_of(it, service)));
         let is_forced = has("--force-recreate") || forces_dependencies || has("-V");
         if !replaced.is_empty() && !is_forced && replaced.iter().all(|it| before(it) == after(it)) {
             return intended("unchanged-container");
