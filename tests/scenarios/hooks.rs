@@ -66,6 +66,18 @@ fn commands_run_after_each_start_and_before_each_stop() {
 }
 
 #[test]
+fn a_one_off_container_runs_the_hooks_of_its_service() {
+    let host = Host::new();
+    host.compose("app", DIARY, "run -d web").succeeds();
+    eventually("the hooks have run", || {
+        reads(&host, "started 0 /tmp\nprivileged\n")
+    });
+    host.compose("app", DIARY, "down --remove-orphans")
+        .succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn post_start_hooks_are_not_lost_when_the_node_dies_meanwhile() {
     let mut host = Host::new();
     let text = DIARY.replace(

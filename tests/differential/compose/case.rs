@@ -66,6 +66,12 @@ impl Files {
         self.render().values().any(|file| file.contains(text))
     }
 
+    /// Returns whether any file has a `post_start` hook for a service.
+    pub(super) fn has_start_hook(&self, service: &str) -> bool {
+        let prefix = ["services", service, "post_start"].map(str::to_owned);
+        (self.0.values().flatten()).any(|(key, _)| key.starts_with(&prefix))
+    }
+
     /// Returns whether a service has `restart: true` under `depends_on`.
     pub(super) fn has_restarting_dependency(&self, service: &str) -> bool {
         let prefix = ["services", service, "depends_on"].map(str::to_owned);

@@ -1,6 +1,6 @@
 //! Generates cases: a project, and commands with flags, with edits of the files between them.
 
-use super::case::{Invocation, Step};
+use super::case::{Files, Invocation, Step};
 use super::project::{Project, Purpose};
 use crate::support::random::Random;
 
@@ -150,9 +150,19 @@ pub(super) fn session(random: &mut Random) -> Vec<Step> {
             words,
             ..shell.clone()
         };
-        project.steps.push(Step::Run(invocation));
+        if is_comparable(&invocation, &project) {
+            project.steps.push(Step::Run(invocation));
+        }
     }
     project.steps
+}
+
+/// Returns whether Docker Compose has a reliable result for the command. It has none for the hooks
+/// of a one-off container, which race with its program.
+fn is_comparable(invocation: &Invocation, project: &Project) -> bool {
+    let files = Files::after(&project.steps);
+    let has_hook = |name: &&str| invocation.has(name) && files.has_start_hook(name);
+    invocation.command() != "run" || !project.names().iter().any(has_hook)
 }
 
 /// Generates a larger project, and one `config` command.

@@ -175,13 +175,10 @@ impl Scene<'_> {
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
-        if command != "run" && self.mentions("pre_stop") && self.they_said("is not running") {
-            return intended("pre-stop-not-running");
-        }
-        // Docker Compose races to run the hook before a short-lived program exits.
-        let signs = ["hook exited", "is not running", "unable to upgrade to tcp"];
-        let has_lost_race = signs.iter().any(|sign| self.they_said(sign));
-        command == "run" && self.mentions("post_start") && has_lost_race
+        command != "run"
+            && self.mentions("pre_stop")
+            && self.they_said("is not running")
+            && intended("pre-stop-not-running")
     }
 
     /// Returns whether Docker Compose has restarted a container before the one whose network it
