@@ -239,14 +239,15 @@ impl Scene<'_> {
         if has("scale") && (is_renamed || !replaced.is_empty()) {
             return intended("scale-only");
         }
-        // The service was deployed earlier, and all of its containers have been removed since.
+        // The service was deployed earlier, but has no containers.
         let returns = |it: &Difference| {
             let container = it.name.split_once(": ").map(|it| it.0);
             container.is_some_and(|name| before(name).is_none() && after(name).is_some())
         };
         let has_removed = (self.history.iter())
             .any(|(_, it)| ["rm", "down"].contains(&it.command()) || it.has("worker=0"));
-        if has("scale") && has_removed && differences.iter().all(returns) {
+        let was_empty = has_removed || self.mentions("replicas: 0");
+        if has("scale") && was_empty && differences.iter().all(returns) {
             return intended("scale-only");
         }
         let is_added = before("shop-worker-1").is_some() && before("shop-worker-2").is_none();
