@@ -96,11 +96,20 @@ impl Scene<'_> {
         if self.has_restarted_sharer_too_early(differences) {
             return intended("restart-sharers-in-order");
         }
-        if command == "restart"
+        let only_we_started = self.only_we_started(differences);
+        if command.ends_with("start")
             && SERVICES.contains(&last_word.as_str())
-            && differences.iter().any(|it| self.is_former_dependent(it))
+            && !self.invocation.has("--no-deps")
+            && self.has_lost_a_dependency()
+            && only_we_started.iter().any(|it| !self.is_of(it, last_word))
         {
-            return intended("deployed-dependents");
+            return intended("deployed-dependencies");
+        }
+        if command == "start"
+            && self.mentions("replicas: 0")
+            && only_we_started.iter().any(|it| self.is_of(it, "worker"))
+        {
+            return intended("start-zero-replicas");
         }
         if command == "restart" && differences.iter().any(|it| self.is_stopped_dependent(it)) {
             return intended("stopped-dependents");
@@ -273,21 +282,22 @@ impl Scene<'_> {
             && self.mentions("mem_swappiness: 0")
     }
 
-    /// Returns whether only wharfie has restarted a container whose service was deployed with
-    /// `restart: true`, but no longer has it.
-    fn is_former_dependent(&self, difference: &Difference) -> bool {
-        let Some(container) = difference.name.strip_suffix(": started") else {
-            return false;
+    /// Returns the containers that only wharfie has started or restarted with this command.
+    fn only_we_started<'a>(&self, differences: &'a [Difference]) -> Vec<&'a str> {
+        let now = Some(self.history.len().to_string());
+        let started = differences.iter().filter(|it| it.ours == now);
+        (started.filter_map(|it| it.name.strip_suffix(": started"))).collect()
+    }
+
+    /// Returns whether an edit has removed a dependency from the files.
+    fn has_lost_a_dependency(&self) -> bool {
+        let dependencies = |(files, _): &(Files, &Invocation)| -> usize {
+            let text: String = files.render().into_values().collect();
+            let signs = ["{condition: ", "links", "volumes_from", "service:db"];
+            signs.iter().map(|sign| text.matches(sign).count()).sum()
         };
-        let mut services = SERVICES.iter();
-        let service = services.find(|name| self.is_of(container, name));
-        let had_it = |(files, _): &(Files, &Invocation)| {
-            service.is_some_and(|name| files.has_restarting_dependency(name))
-        };
-        difference.ours == Some(self.history.len().to_string())
-            && !self.invocation.has("--no-deps")
-            && self.history.iter().any(had_it)
-            && !self.history.last().is_some_and(had_it)
+        let mut pairs = self.history.windows(2);
+        pairs.any(|pair| dependencies(&pair[1]) < dependencies(&pair[0]))
     }
 
     /// Returns whether only Docker Compose has started a stopped container that `restart SERVICE`
