@@ -48,6 +48,32 @@ fn a_stack_comes_up_in_dependency_order_and_goes_down_in_reverse() {
     host.leaves_nothing();
 }
 
+/// Docker Compose 5.5.1 creates containers in dependency order, whether or not it starts them.
+#[test]
+fn a_shared_volume_is_filled_from_the_image_of_the_dependency() {
+    let file = "
+services:
+  app: {image: 'busybox:1.35', command: sleep 1000000, init: true, volumes: ['files:/etc']}
+  between: {image: 'busybox:1.35', command: sleep 1000000, init: true, depends_on: [app]}
+  a-proxy:
+    image: busybox:1.35
+    command: sleep 1000000
+    init: true
+    depends_on: [between]
+    volumes: ['files:/var']
+volumes: {files: }
+";
+    let host = Host::new();
+    for command in ["create", "up --no-start", "up -d --no-deps", "up -d"] {
+        host.compose("app", file, command).succeeds();
+        host.compose("app", file, "start").succeeds();
+        host.compose("app", file, "exec a-proxy test -e /var/passwd")
+            .succeeds();
+        host.compose("app", file, "down -v").succeeds();
+    }
+    host.leaves_nothing();
+}
+
 #[test]
 fn a_service_waits_for_health_and_for_completion() {
     let host = Host::new();

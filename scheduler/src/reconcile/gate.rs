@@ -7,6 +7,7 @@
 //! update also waits for the updates of its dependencies ([`wave`]); until then it creates no
 //! successor for a running container ([`of_update`]).
 
+mod creation;
 pub(crate) mod wave;
 
 use std::collections::BTreeMap;
@@ -100,7 +101,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             continue;
         }
         if is_exempt(&service, &task) {
-            open.push(task.clone());
+            match creation::earlier_user_of_volume(draft.state(), &service, &task) {
+                Some(reason) => draft.set_pending_reason(&task, reason),
+                None => open.push(task.clone()),
+            }
             continue;
         }
         let needs = Needs::of(&service, &task);
@@ -182,7 +186,7 @@ fn is_former(removed: &Service, service: &Service) -> bool {
 }
 
 /// Returns whether the task is exempt from waiting: containers that are only created, not started,
-/// wait for no dependency.
+/// wait for no condition.
 fn is_exempt(service: &Service, task: &Task) -> bool {
     task.waits_for == WaitsFor::Nothing || service.stopped_slots.contains(&task.slot)
 }

@@ -144,7 +144,7 @@ impl<'a> DependencyGraph<'a> {
 }
 
 /// Returns the names of the services that a service depends on. They may not exist.
-pub(crate) fn dependencies_of(spec: &ServiceSpec) -> BTreeSet<&str> {
+pub fn dependencies_of(spec: &ServiceSpec) -> BTreeSet<&str> {
     let shared = shared_with(spec).into_iter().map(|(_, service)| service);
     let declared = spec.depends_on.keys().map(String::as_str);
     declared.chain(shared).collect()
