@@ -133,6 +133,35 @@ fn up_fails_for_a_failed_start_but_not_for_an_error_exit() {
     host.leaves_nothing();
 }
 
+/// Docker Compose 5.5.1 skips such a service, and acts on the others.
+#[test]
+fn a_service_with_only_a_one_off_container_can_be_named() {
+    let file = "
+services:
+  web: {image: 'busybox:1.35', command: sleep 1000000, init: true}
+  tool: {image: 'busybox:1.35', command: sleep 1000000, init: true, profiles: [debug]}
+";
+    let host = Host::new();
+    for (command, running) in [
+        ("run -d tool", "tool web"),
+        ("restart tool", "tool web"),
+        ("restart web tool", "tool web"),
+        ("stop web tool", "tool"),
+        ("rm -fs web tool", "tool"),
+        ("kill web tool", ""),
+    ] {
+        host.compose("app", file, "up -d").succeeds();
+        host.compose("app", file, command).succeeds();
+        let list = "--profile debug ps --all --status running --format {{.Service}}";
+        let listed = host.compose("app", file, list).succeeds();
+        let mut names: Vec<&str> = listed.stdout.split_whitespace().collect();
+        names.sort_unstable();
+        assert_eq!(names.join(" "), running, "{command}");
+    }
+    host.compose("app", file, "--profile debug down").succeeds();
+    host.leaves_nothing();
+}
+
 #[test]
 fn the_exit_code_of_a_program_is_kept() {
     let host = Host::new();

@@ -97,7 +97,7 @@ impl ServiceAction {
             before.services.iter().any(|service| service.name == name)
         })?;
         if self.stops_containers() && !self.request.services.is_empty() {
-            self.request.services = existing(&self.request.services, &before);
+            self.request.services = deployed(&self.request.services, &before);
             if self.request.services.is_empty() {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -306,6 +306,18 @@ pub(crate) fn with_containers_or_schedule(stack: &StackStatus) -> impl Iterator<
 /// started.
 pub(crate) fn existing(services: &[String], stack: &StackStatus) -> Vec<String> {
     let exists = |name: &&String| stack.services.iter().any(|service| service.name == **name);
+    services.iter().filter(exists).cloned().collect()
+}
+
+/// Like [`existing`], but without the services of which there are only `run` containers.
+pub(crate) fn deployed(services: &[String], stack: &StackStatus) -> Vec<String> {
+    let changeable = targets(Intent::Stop, stack);
+    let is_deployed = |service: &ServiceStatus| {
+        service.containers.is_empty() || changeable.contains(service.name.as_str())
+    };
+    let exists = |name: &&String| {
+        (stack.services.iter()).any(|service| service.name == **name && is_deployed(service))
+    };
     services.iter().filter(exists).cloned().collect()
 }
 

@@ -99,7 +99,7 @@ impl Args {
             }
         }
         let request = ServicesRequest {
-            services: deploy::existing(&self.services, before),
+            services: deploy::deployed(&self.services, before),
             volumes: self.volumes,
             stop: self.stop,
             ..ServicesRequest::default()
