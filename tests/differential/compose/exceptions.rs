@@ -156,6 +156,14 @@ impl Scene<'_> {
         if command.ends_with("start") && self.we_said("starts as soon as its dependencies") {
             return self.lacks_a_dependency() && intended("missing-dependency");
         }
+        let is_left_created = |it: &Difference| it.ours.as_deref() == Some("created");
+        if command == "restart"
+            && self.we_said("failed: dependency ")
+            && self.we_said(" is stopped")
+            && differences.iter().any(is_left_created)
+        {
+            return intended("restart-created");
+        }
         if command == "start" && self.we_said("has no container to start") {
             let named = self.invocation.words.last().unwrap();
             return !self.has_container(named) && intended("start-nothing");
