@@ -19,6 +19,7 @@ mod tree;
 use self::case::Case;
 use self::judge::Check;
 use self::lab::{Built, Cache, Lab};
+use crate::intended::intended;
 use crate::probe::Difference;
 use crate::support::soak;
 
@@ -77,10 +78,19 @@ fn run(lab: &Lab, case: &Case, only: Option<Check>) -> Result<(), Fault> {
                 built = lab.build(case, round, Cache::Unused);
             }
             let theirs = lab.build_with_dockerd(case, round);
-            compare(Check::Dockerd, round, &theirs, &built)?;
+            if !has_misread_wildcard(&theirs) {
+                compare(Check::Dockerd, round, &theirs, &built)?;
+            }
         }
     }
     Ok(())
+}
+
+/// Returns whether Docker's client has tried to list a file of the context as a directory.
+fn has_misread_wildcard(theirs: &Built) -> bool {
+    let is_misread =
+        |error: &String| error.contains("sender: readdir") && error.contains("not a directory");
+    theirs.as_ref().is_err_and(is_misread) && intended("build-wildcard-file")
 }
 
 fn compare(check: Check, round: usize, expected: &Built, found: &Built) -> Result<(), Fault> {
