@@ -284,9 +284,15 @@ impl Scene<'_> {
         let setting = format!("{container}: cgroup memory/memory.swappiness");
         let before = self.our_earlier.and_then(|it| fact(it, &setting));
         let values = before.zip(fact(self.ours, &setting));
+        // Only a running container shows its value.
+        let is_edited = self
+            .counts("mem_swappiness: 0")
+            .any(|(old, new)| old != new);
         theirs.is_some()
             && *ours == Some(self.history.len().to_string())
-            && values.is_some_and(|(before, after)| (before == "0") != (after == "0"))
+            && values.map_or(is_edited, |(before, after)| {
+                (before == "0") != (after == "0")
+            })
             && self.mentions("mem_swappiness: 0")
     }
 
@@ -299,13 +305,8 @@ impl Scene<'_> {
 
     /// Returns whether an edit has removed a dependency from the files.
     fn has_lost_a_dependency(&self) -> bool {
-        let dependencies = |(files, _): &(Files, &Invocation)| -> usize {
-            let text: String = files.render().into_values().collect();
-            let signs = ["{condition: ", "links", "volumes_from", "service:db"];
-            signs.iter().map(|sign| text.matches(sign).count()).sum()
-        };
-        let mut pairs = self.history.windows(2);
-        pairs.any(|pair| dependencies(&pair[1]) < dependencies(&pair[0]))
+        let signs = ["{condition: ", "links", "volumes_from", "service:db"];
+        signs.iter().any(|sign| self.has_lost(sign))
     }
 
     /// Returns whether only Docker Compose has started a stopped container that `restart SERVICE`
@@ -386,14 +387,7 @@ impl Scene<'_> {
                 is_anonymous(own) && all.any(|((other, _), name)| other != container && name == own)
             })
         };
-        let borrowings = |(files, _): &(Files, &Invocation)| {
-            let text: String = files.render().into_values().collect();
-            text.matches("volumes_from").count()
-        };
-        let mut pairs = self.history.windows(2);
-        is_shared(self.theirs)
-            && !is_shared(self.ours)
-            && pairs.any(|pair| borrowings(&pair[1]) < borrowings(&pair[0]))
+        is_shared(self.theirs) && !is_shared(self.ours) && self.has_lost("volumes_from")
     }
 
     /// Returns whether only wharfie still has a completed migration whose successor has another name.
@@ -633,6 +627,20 @@ impl Scene<'_> {
         };
         let mut pairs = self.history.windows(2);
         pairs.any(|pair| hooks(&pair[0]) != hooks(&pair[1]))
+    }
+
+    /// Returns how often the files contain the text, for each pair of consecutive commands.
+    fn counts(&self, text: &str) -> impl Iterator<Item = (usize, usize)> {
+        let count = move |(files, _): &(Files, &Invocation)| -> usize {
+            let rendered = files.render().into_values();
+            rendered.map(|file| file.matches(text).count()).sum()
+        };
+        (self.history.windows(2)).map(move |pair| (count(&pair[0]), count(&pair[1])))
+    }
+
+    /// Returns whether an edit has removed the text from a file.
+    fn has_lost(&self, text: &str) -> bool {
+        self.counts(text).any(|(old, new)| new < old)
     }
 
     fn mentions(&self, text: &str) -> bool {
