@@ -415,6 +415,13 @@ impl Scene<'_> {
             .any(|name| self.we_said(&format!("dependency {name} ")) && !self.has_container(name))
     }
 
+    fn is_running(&self, service: &str) -> bool {
+        (self.ours.definitions.keys()).any(|name| {
+            self.is_of(name, service)
+                && fact(self.ours, &format!("{name}: state")) == Some("running")
+        })
+    }
+
     fn has_container(&self, service: &str) -> bool {
         self.theirs.definitions.keys().any(|name| {
             let one_off = fact(
@@ -591,6 +598,13 @@ impl Scene<'_> {
             ("hosts ID private", None, Some(_)) => {
                 let has_stopped = (self.history.iter()).any(|(_, it)| it.command() == "stop");
                 has_stopped && self.mentions("service:db") && intended("stopped-owner-hosts")
+            }
+            // The resolver belongs to the owner of the network namespace. Docker has none here.
+            ("resolver", None, Some("does not answer")) => {
+                self.mentions("service:db")
+                    && self.mentions("network_mode: none")
+                    && !self.is_running("db")
+                    && intended("container-resolver")
             }
             ("resolves linked", None, Some(_))
                 if container == "once" || container.contains("-run-") =>
