@@ -116,14 +116,11 @@ impl Selection {
                 !path.as_os_str().is_empty() && ignored.excludes(&path.to_string_lossy())
             };
             let absolute = Path::new("/").join(&path);
-            let exists = || {
-                root.open(&absolute, OFlag::O_PATH | OFlag::O_NOFOLLOW)
-                    .is_ok()
-            };
+            let unfollowed = || root.open(&absolute, OFlag::O_PATH | OFlag::O_NOFOLLOW);
             let file = match root.open(&absolute, OFlag::O_PATH) {
                 Ok(file) => file,
                 Err(errno) if self.is_required => return Err(errno),
-                Err(_) if !is_ignored(&path) && exists() => return Err(Errno::ENOLINK),
+                Err(_) if !is_ignored(&path) && unfollowed().is_ok() => return Err(Errno::ENOLINK),
                 Err(_) => continue,
             };
             let resolved = match root.path_of(&file) {
@@ -145,6 +142,12 @@ impl Selection {
             };
             if is_sure || without_excludes.finds_any(root, &selected, ignored) {
                 all.push(selected);
+            } else if !self.is_required
+                && self.unwanted.is_empty()
+                && file_type(&fstat(&unfollowed()?)?) == SFlag::S_IFLNK
+            {
+                // To a build, an ignored target does not exist.
+                return Err(Errno::ENOLINK);
             }
         }
         if all.is_empty() && self.is_required {
@@ -455,6 +458,12 @@ mod tests {
         assert_eq!(selected(root.path(), "", "da*"), Err(Errno::ENOLINK));
         assert_eq!(selected(root.path(), "dangling", "da*").unwrap(), "data:");
         assert_eq!(selected(root.path(), "", "*/x").unwrap(), "");
+        fs::write(root.path().join("nowhere"), "").unwrap();
+        assert_eq!(selected(root.path(), "nowhere", "da*"), Err(Errno::ENOLINK));
+        assert_eq!(
+            selected(root.path(), "nowhere dangling", "da*").unwrap(),
+            "data:"
+        );
     }
 
     #[test]

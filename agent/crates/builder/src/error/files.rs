@@ -15,7 +15,7 @@ pub enum FileError {
     #[error("failed to compute cache key: {0:?}: not found")]
     NotFound(String),
     #[error(
-        "{0:?} matches a symbolic link whose target does not exist: remove the link, or add it to .dockerignore"
+        "{0:?} matches a symbolic link whose target is missing or ignored: remove the link, or add it to .dockerignore"
     )]
     DanglingLink(String),
     #[error("cannot read {path}: {cause}")]
