@@ -606,12 +606,12 @@ impl Scene<'_> {
                     && !self.is_running("db")
                     && intended("container-resolver")
             }
-            ("resolves linked", None, Some(_))
-                if container == "once" || container.contains("-run-") =>
-            {
-                let skips =
-                    |(_, it): &(Files, &Invocation)| it.command() == "run" && it.has("--no-deps");
-                self.history.iter().any(skips) && intended("late-links")
+            ("resolves linked", None, Some(_)) => {
+                let created = self::fact(self.theirs, &format!("{container}: created"));
+                let skips = |(number, (_, it)): (usize, &(Files, &Invocation))| {
+                    it.has("--no-deps") && created == Some(&*number.to_string())
+                };
+                (1..).zip(self.history).any(skips) && intended("late-links")
             }
             ("resolves worker", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
