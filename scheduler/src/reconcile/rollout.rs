@@ -390,17 +390,22 @@ fn advance(
     }
     // A drained container is stopped even if its successor has no node yet, which amounts to
     // stop-first. This does not apply while the successor is waiting for a dependency.
-    let unplaced = new.status.state == TaskState::Pending
-        && new.node.is_none()
+    let is_pending = new.status.state == TaskState::Pending
         && gate::gate_of_task(draft.state(), service, new) == Gate::Open;
     let order = order::of_slot(draft.state(), service, slot);
-    if unplaced && order == UpdateOrder::StopFirst {
+    if is_pending && new.node.is_none() && order == UpdateOrder::StopFirst {
         let displaced = Displaced::of(draft.state(), service);
         let is_drained = |task: &&Arc<Task>| {
             displaced.ineligible_reason(task) == Some(IneligibleReason::Drained)
         };
         let leaving: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
         stop(draft, service, &leaving);
+    }
+    // The successor of a container with data has to wait for the same node.
+    if is_pending {
+        let is_drained = |task: &&Arc<Task>| data::drained_node(draft.state(), task).is_some();
+        let staying: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
+        stop(draft, service, &staying);
     }
     if new.desired == DesiredState::Ready {
         if slot.old.is_empty() {

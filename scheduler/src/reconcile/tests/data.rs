@@ -44,6 +44,20 @@ fn try_up(
     services: &str,
     files: &str,
 ) -> Result<(), CommandError> {
+    deploy(fleet, name, directory, services, files)?;
+    fleet.settle();
+    fleet.run(30);
+    Ok(())
+}
+
+/// Sends the command, but lets nothing happen yet.
+fn deploy(
+    fleet: &mut Fleet,
+    name: &str,
+    directory: &str,
+    services: &str,
+    files: &str,
+) -> Result<(), CommandError> {
     let mut stack = stack(name, &services.replace("anonymous", ""));
     stack.working_dir = directory.to_owned();
     if let Some(volume) = stack.volumes.get_mut("disk") {
@@ -68,10 +82,7 @@ fn try_up(
         host_paths: Some(survey),
         ..DeployOptions::default()
     };
-    fleet.command(Command::Deploy { stack, options })?;
-    fleet.settle();
-    fleet.run(30);
-    Ok(())
+    fleet.command(Command::Deploy { stack, options })
 }
 
 /// Sets up two nodes after `down` of a stack that wrote to `/shop/data` on `n2`.
@@ -240,6 +251,31 @@ fn a_container_with_data_waits_for_a_node_that_is_down_or_drained() {
         fleet.settle();
         assert_eq!(fleet.shown(), "n1: db.1 | n2: | n3:", "{kind}");
         assert_eq!(db(&fleet).container, container);
+    }
+}
+
+#[test]
+fn a_drain_stops_a_container_with_data_at_every_step_of_its_update() {
+    for (kind, turns) in KINDS
+        .iter()
+        .flat_map(|kind| (0..8).map(move |it| (kind, it)))
+    {
+        let mut fleet = with_db(kind);
+        deploy(&mut fleet, "shop", "/shop", &format!("db v2 {kind}"), "").unwrap();
+        for _ in 0..turns {
+            fleet.turn();
+        }
+        fleet.drain("n1");
+        fleet.settle();
+        fleet.run(60);
+        let is_running = |task: &Arc<Task>| task.status.state == TaskState::Running;
+        let shown = format!("{kind} after {turns} turns: {}", fleet.shown());
+        assert!(!fleet.state.tasks.values().any(is_running), "{shown}");
+        fleet.node("n1", |node| node.availability = Availability::Active);
+        fleet.settle();
+        fleet.run(60);
+        // The update may have failed meanwhile, so either version can serve.
+        assert!(["1:v1", "1:v2"].contains(&&*fleet.serving("db")), "{shown}");
     }
 }
 
