@@ -26,6 +26,7 @@
 mod action;
 mod check;
 mod clients;
+mod expired_copy;
 mod fault;
 mod history;
 mod observe;

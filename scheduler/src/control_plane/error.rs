@@ -288,7 +288,9 @@ pub enum CommandError {
     ReplicaNotAdded { service: String },
     #[error("cannot adopt `{name}`: {reason}")]
     DataNotAdopted { name: String, reason: StaticText },
-    #[error("the copy of volume `{volume}` expired, because it was not renewed in time")]
+    #[error(
+        "the copy of volume `{volume}` expired, because it was not renewed in time or the leader's clock has jumped"
+    )]
     CopyExpired { volume: String },
     #[error("{kind} `{name}` is used by {}", join(.users))]
     ContentInUse {

@@ -95,35 +95,20 @@ impl CopyLease {
         let beginning = tasks::spawn(async move {
             let begin = lease.command(CopyStep::Begin { to });
             let answer = lease.context.manager.command(begin).await;
-            answer.map(|_| lease)
+            answer.map(|answer| (lease, answer.revision))
         });
-        let lease = beginning
+        let (lease, revision) = beginning
             .await
             .map_err(|error| EngineError::internal(&error))??;
         let has_stopped = wait_for_state(context, |state| {
-            let users = volume_copies::affected(state, volume);
-            let is_used = users
-                .iter()
-                .any(|task| volume_copies::delays_copy(state, task));
-            let row = state.volumes.get(volume);
-            let is_unreachable = row.is_some_and(|row| volume_copies::is_unreachable(state, row));
-            (!is_used || is_unreachable).then_some(!is_used)
+            (state.version >= revision).then(|| readiness(state, volume, &lease.copy))?
         });
-        match timeout(STOP_TIMEOUT, has_stopped).await {
-            Ok(stopped) => {
-                if !stopped? {
-                    let text = format!("the node with volume {volume} is not responding");
-                    return Err(EngineError::Unavailable(text));
-                }
-            }
-            Err(_) => {
-                let text = format!(
-                    "the containers that use volume {volume} did not stop within {} minutes",
-                    STOP_TIMEOUT.as_secs() / 60
-                );
-                return Err(EngineError::Conflict(text));
-            }
-        }
+        timeout(STOP_TIMEOUT, has_stopped).await.map_err(|_| {
+            EngineError::Conflict(format!(
+                "the containers that use volume {volume} did not stop within {} minutes",
+                STOP_TIMEOUT.as_secs() / 60
+            ))
+        })???;
         Ok(lease)
     }
 
@@ -153,14 +138,22 @@ impl CopyLease {
     }
 
     /// Forwards data like [`Self::watch`]. The stream ends once the containers are running again;
-    /// they also start if it is dropped.
+    /// they also start if it is dropped. It fails if they may have run during the copy.
     pub(super) fn until_end_of(self, chunks: Chunks, users: VolumeUsers) -> Chunks {
-        let state = (self.watch(chunks), self, users);
+        let state = (self.watch(chunks).fuse().boxed(), self, users);
         let next = |(mut chunks, lease, users): (Chunks, Self, VolumeUsers)| async move {
             if let Some(chunk) = chunks.next().await {
                 return Some((chunk, (chunks, lease, users)));
             }
             let context = lease.context.clone();
+            // If the leader's clock has jumped, the lease may have expired since its last renewal.
+            if let Err(error) = context
+                .manager
+                .command(lease.command(CopyStep::Renew))
+                .await
+            {
+                return Some((Err(io::Error::other(error)), (chunks, lease, users)));
+            }
             lease.abort().await;
             users.resume(&context).await;
             None
@@ -209,6 +202,25 @@ impl Drop for CopyLease {
             let _ = manager.command(abort).await;
         });
     }
+}
+
+/// Returns whether a copy that has begun can read the data, or `None` while its containers stop.
+fn readiness(state: &State, volume: &str, copy: &str) -> Option<Result<(), EngineError>> {
+    let row = state.volumes.get(volume);
+    let users = volume_copies::affected(state, volume);
+    let is_used = (users.iter()).any(|task| volume_copies::delays_copy(state, task));
+    if is_used && row.is_some_and(|row| volume_copies::is_unreachable(state, row)) {
+        let text = format!("the node with volume {volume} is not responding");
+        return Some(Err(EngineError::Unavailable(text)));
+    }
+    if row
+        .and_then(|row| row.copy.as_ref())
+        .is_none_or(|it| it.id != copy)
+    {
+        let volume = volume.to_owned();
+        return Some(Err(CommandError::CopyExpired { volume }.into()));
+    }
+    (!is_used).then_some(Ok(()))
 }
 
 fn random_id() -> String {
