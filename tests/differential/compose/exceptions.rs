@@ -596,7 +596,9 @@ impl Scene<'_> {
                     && intended("container-exec-root")
             }
             ("hosts ID private", None, Some(_)) => {
-                let has_stopped = (self.history.iter()).any(|(_, it)| it.command() == "stop");
+                let stops = ["stop", "kill", "rm", "down"];
+                let has_stopped =
+                    (self.history.iter()).any(|(_, it)| stops.contains(&it.command()));
                 has_stopped && self.mentions("service:db") && intended("stopped-owner-hosts")
             }
             // The resolver belongs to the owner of the network namespace. Docker has none here.
