@@ -280,6 +280,26 @@ fn a_drain_stops_a_container_with_data_at_every_step_of_its_update() {
 }
 
 #[test]
+fn create_lets_the_dependency_fill_a_shared_volume() {
+    let mut fleet = Fleet::new("n1");
+    let services =
+        "db v1 volume data\napi v1 needs db:healthy\nweb v1 volume data needs api:healthy";
+    let options = DeployOptions {
+        start: Start::Later,
+        ..DeployOptions::default()
+    };
+    let stack = stack("shop", services);
+    fleet.command(Command::Deploy { stack, options }).unwrap();
+    fleet.decide();
+    assert_eq!(
+        fleet.shown(),
+        "n1: api.1 db.1 | ?: web.1 (waiting for dependency db to be created)"
+    );
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: api.1 db.1 web.1");
+}
+
+#[test]
 fn a_crash_loop_does_not_move_a_container_away_from_its_data() {
     for kind in KINDS {
         let mut fleet = with_db(&format!("{kind} restart always"));
