@@ -78,7 +78,7 @@ fn run(lab: &Lab, case: &Case, only: Option<Check>) -> Result<(), Fault> {
                 built = lab.build(case, round, Cache::Unused);
             }
             let theirs = lab.build_with_dockerd(case, round);
-            if !has_misread_wildcard(&theirs) {
+            if !has_misread_wildcard(&theirs) && !has_refused_link(case, &built) {
                 compare(Check::Dockerd, round, &theirs, &built)?;
             }
         }
@@ -91,6 +91,15 @@ fn has_misread_wildcard(theirs: &Built) -> bool {
     let is_misread =
         |error: &String| error.contains("sender: readdir") && error.contains("not a directory");
     theirs.as_ref().is_err_and(is_misread) && intended("build-wildcard-file")
+}
+
+/// Returns whether wharfie has refused to copy a link to a file whose target ends with a slash.
+fn has_refused_link(case: &Case, ours: &Built) -> bool {
+    let is_refusal =
+        |error: &String| error.contains("cannot read") && error.contains("Not a directory");
+    ours.as_ref().is_err_and(is_refusal)
+        && case.to_string().contains("ln -s './/")
+        && intended("build-link-slash")
 }
 
 fn compare(check: Check, round: usize, expected: &Built, found: &Built) -> Result<(), Fault> {

@@ -75,6 +75,9 @@ impl Scene<'_> {
         if self.mentions("pre_stop") && differences.iter().any(is_left_paused) {
             return command == "stop" && intended("pre-stop-paused");
         }
+        if self.mentions("pre_stop") && self.they_said("unpause the container before exec") {
+            return command == "restart" && intended("pre-stop-paused");
+        }
         if self.invocation.has("--no-deps")
             && self.invocation.has("--scale")
             && self.we_said("no such service")
