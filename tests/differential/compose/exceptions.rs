@@ -192,6 +192,9 @@ impl Scene<'_> {
         if self.ours.ran.code == 1 && differences.iter().all(is_failed_first_start) {
             return intended("failed-first-start");
         }
+        if self.they_said("get: no such volume") && self.mentions("type: tmpfs") {
+            return self.mentions("volumes_from") && intended("volumes-from-tmpfs");
+        }
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
