@@ -73,7 +73,7 @@ impl Scene<'_> {
             return intended("sharers-restart");
         }
         if self.mentions("pre_stop") && differences.iter().any(is_left_paused) {
-            return command == "stop" && intended("pre-stop-paused");
+            return ["stop", "rm", "down"].contains(&command) && intended("pre-stop-paused");
         }
         if self.mentions("pre_stop") && self.they_said("unpause the container before exec") {
             return command == "restart" && intended("pre-stop-paused");
@@ -696,7 +696,7 @@ fn is_failed_first_start(Difference { name, theirs, ours }: &Difference) -> bool
 
 fn is_left_paused(Difference { name, theirs, ours }: &Difference) -> bool {
     let values = (theirs.as_deref(), ours.as_deref());
-    name.ends_with(": state") && values == (Some("paused"), Some("exited"))
+    name.ends_with(": state") && matches!(values, (Some("paused"), Some("exited") | None))
 }
 
 /// Returns whether only Docker Compose has this network or volume.
