@@ -29,7 +29,9 @@ pub(super) fn of(described: &Value) -> String {
     let networks = described["NetworkSettings"]["Networks"].as_object();
     let networks = networks.into_iter().flatten().map(|(name, network)| {
         let mut aliases = items(&network["Aliases"]);
-        aliases.retain(|alias| alias != "\"ID\"");
+        // dockerd adds these two when it starts the container.
+        let hostname = described["Config"]["Hostname"].to_string();
+        aliases.retain(|alias| alias != "\"ID\"" && *alias != hostname);
         json!([name, aliases, network["Links"]])
     });
     let (mounts, networks) = (items(&mounts.collect()), items(&networks.collect()));
