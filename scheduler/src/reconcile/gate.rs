@@ -5,7 +5,8 @@
 //! dependents. Restarts by policy wait as well, so that stacks start in order after a reboot, but
 //! only for dependencies that can still start. A task that is held back has no address yet. An
 //! update also waits for the updates of its dependencies ([`wave`]); until then it creates no
-//! successor for a running container ([`of_update`]).
+//! successor for a running container ([`of_update`]). A task that waits for no condition is still
+//! created after the dependencies that share a volume with it (`creation`).
 
 mod creation;
 pub(crate) mod wave;

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! If this process dies, the next process on this node aborts the copy ([`abort_leftovers`]), or
-//! the leader does after [`COPY_LEASE`].
+//! the leader does after [`COPY_LEASE`]. A jump of the leader's clock can end the lease early, so a
+//! backup renews it once more after its last byte.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
