@@ -143,7 +143,7 @@ impl Selection {
             if is_sure || without_excludes.finds_any(root, &selected, ignored) {
                 all.push(selected);
             } else if !self.is_required
-                && self.unwanted.is_empty()
+                && is_ignored(&selected.resolved)
                 && file_type(&fstat(&unfollowed()?)?) == SFlag::S_IFLNK
             {
                 // To a build, an ignored target does not exist.
@@ -460,6 +460,8 @@ mod tests {
         assert_eq!(selected(root.path(), "", "*/x").unwrap(), "");
         fs::write(root.path().join("nowhere"), "").unwrap();
         assert_eq!(selected(root.path(), "nowhere", "da*"), Err(Errno::ENOLINK));
+        let parents = selected(root.path(), "nowhere", "--parents da*/./x");
+        assert_eq!(parents, Err(Errno::ENOLINK));
         assert_eq!(
             selected(root.path(), "nowhere dangling", "da*").unwrap(),
             "data:"
