@@ -400,6 +400,11 @@ impl StatusDiff {
                 (_, Some(waits_for_node)) => {
                     report("Waiting", EventStatus::Working, waits_for_node)
                 }
+                (TaskState::Ready, None)
+                    if before.is_some_and(|it| it.task == now.task && it.state == now.state) =>
+                {
+                    None
+                }
                 (TaskState::Ready, None) => report("Created", EventStatus::Done, ""),
                 (_, None) => report("Creating", EventStatus::Working, ""),
             },

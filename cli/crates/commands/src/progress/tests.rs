@@ -203,6 +203,16 @@ fn an_unchanged_container_is_running() {
 }
 
 #[test]
+fn a_container_is_reported_as_created_only_by_the_command_that_creates_it() {
+    let created = [with_containers("web:ready", |it| {
+        it.desired = DesiredState::Ready
+    })];
+    let first = printed("-", Intent::Up, &created, "");
+    assert_eq!(first, [" Container shop-web-1 Created"]);
+    assert!(printed("web:ready", Intent::Restart, &created, "").is_empty());
+}
+
+#[test]
 fn an_unchanged_status_has_no_events() {
     check(
         Intent::Up,
