@@ -6,7 +6,7 @@
 //!                              └─► side: wharfie ────────► observe ─┘
 //! ```
 //!
-//! Only `side` and `observe` act. One dockerd and one node serve all cases of a test.
+//! `side` runs the commands, and `judge` is pure. One dockerd and one node serve all cases of a test.
 
 mod attributes;
 mod case;
@@ -17,6 +17,7 @@ mod help;
 mod included;
 mod judge;
 mod observe;
+mod order;
 mod project;
 mod reach;
 mod side;
@@ -62,15 +63,18 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
             let found = ours.play(case);
             (expected.join().unwrap(), found)
         });
-        (judge::faults(case, &expected, &found), found)
+        (judge::compare(case, &expected, &found), found)
     };
-    let find_faults = |case: &[Step]| play(case).0;
-    let mut forgiven = 0;
+    let find_faults = |case: &[Step]| play(case).0.faults;
+    let (mut forgiven, mut compared, mut commands) = (0, 0, 0);
     soak::run(name, slice, |seed| {
         let case = generate(&mut Random::new(seed));
         let played = catch_unwind(AssertUnwindSafe(|| play(&case)));
         let panicked = |_| format!("{}The test panicked.", case::recipe(&case));
-        let (faults, found) = played.map_err(panicked)?;
+        let (verdict, found) = played.map_err(panicked)?;
+        compared += verdict.compared;
+        commands += found.len();
+        let faults = verdict.faults;
         // Only Docker gets a second run. If that run panics, the faults stand.
         let ask_again = || judge::is_oracle_unstable(&case, &faults, &theirs.play(&case), &found);
         if !faults.is_empty() && catch_unwind(AssertUnwindSafe(ask_again)).unwrap_or(false) {
@@ -97,7 +101,8 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
         Err(report)
     });
     soak::report(&format!(
-        "{name}: {forgiven} forgiven because Docker was unstable"
+        "{name}: {compared} of {commands} commands compared, \
+         {forgiven} cases forgiven because Docker was unstable"
     ));
     node.leaves_nothing();
 }

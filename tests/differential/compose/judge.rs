@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::case::{Files, Step};
 use super::exceptions::Scene;
 use super::observe::Outcome;
+use super::order;
 use crate::probe::Difference;
 
 /// The differences after one command.
@@ -16,10 +17,11 @@ pub(super) struct Fault {
     messages: [String; 2],
 }
 
-/// Returns the unintended differences, each at the first command after which it shows. It goes on
-/// after a fault, so that one that every container has does not hide the others.
-pub(super) fn faults(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Vec<Fault> {
-    compare(case, theirs, ours).0
+pub(super) struct Verdict {
+    /// The unintended differences, each at the first command after which it shows.
+    pub(super) faults: Vec<Fault>,
+    /// The number of commands that ran before the two sides were in different states.
+    pub(super) compared: usize,
 }
 
 /// Returns whether the `faults` of a first run were Docker's own: run `again`, Docker has changed
@@ -30,20 +32,21 @@ pub(super) fn is_oracle_unstable(
     again: &[Outcome],
     ours: &[Outcome],
 ) -> bool {
-    let (remaining, compared) = compare(case, again, ours);
+    let second = compare(case, again, ours);
     let is_withdrawn = |fault: &Fault| {
         let earlier = case[..fault.step].iter();
         let command = earlier.filter(|it| matches!(it, Step::Run(_))).count();
         let has_changed =
             |it: &Difference| again[command].facts.0.get(&it.name) != it.theirs.as_ref();
         // An intended difference may have ended the comparison before this command.
-        command < compared && fault.differences.iter().all(has_changed)
+        command < second.compared && fault.differences.iter().all(has_changed)
     };
-    remaining.is_empty() && faults.iter().all(is_withdrawn)
+    second.faults.is_empty() && faults.iter().all(is_withdrawn)
 }
 
-/// Returns the [`faults`], and the number of commands that could be compared.
-fn compare(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> (Vec<Fault>, usize) {
+/// Compares the outcomes of each command. It goes on after a fault, so that one that every
+/// container has does not hide the others.
+pub(super) fn compare(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> Verdict {
     let commands = (case.iter().enumerate()).filter_map(|(position, step)| match step {
         Step::Run(invocation) => Some((position, invocation)),
         Step::Edit { .. } | Step::Tag(_) => None,
@@ -68,6 +71,12 @@ fn compare(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> (Vec<Fault>, 
         }
         compared += 1;
         let mut differences = without_consequences(differences);
+        let command = invocation.command();
+        differences.extend(order::differences(
+            command,
+            &theirs.timeline,
+            &ours.timeline,
+        ));
         let is_last = differences.iter().any(changes_later_commands);
         differences.retain(|it| reported.insert(it.name.clone()));
         if !differences.is_empty() {
@@ -82,7 +91,7 @@ fn compare(case: &[Step], theirs: &[Outcome], ours: &[Outcome]) -> (Vec<Fault>, 
             break;
         }
     }
-    (faults, compared)
+    Verdict { faults, compared }
 }
 
 fn changes_later_commands(difference: &Difference) -> bool {
@@ -155,6 +164,7 @@ mod tests {
             facts,
             definitions: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            timeline: order::Timeline::default(),
         }
     }
 
@@ -168,7 +178,7 @@ mod tests {
         };
         let case = [Step::Tag(1), run("down"), run("create")];
         let ours = ["", "volume a"].map(outcome);
-        let found = faults(&case, &["", "volume b"].map(outcome), &ours);
+        let found = compare(&case, &["", "volume b"].map(outcome), &ours).faults;
         assert_eq!(found.len(), 1);
         for (again, expected, why) in [
             (["", "volume a"], true, "Docker now agrees"),

@@ -17,11 +17,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
 use super::case::Invocation;
+use super::order::Timeline;
 use super::{definition, reach};
 use crate::engine::Engine;
 use crate::probe::{Facts, without_ids};
@@ -46,6 +47,7 @@ pub(super) struct Outcome {
     pub(super) definitions: BTreeMap<String, String>,
     /// The name of each mounted volume, by container name and mount point.
     pub(super) volumes: BTreeMap<(String, String), String>,
+    pub(super) timeline: Timeline,
 }
 
 pub(super) struct Observer<'a> {
@@ -53,6 +55,8 @@ pub(super) struct Observer<'a> {
     engine: &'a Engine,
     /// The number of the current command, from 1.
     command: usize,
+    /// When the previous command had been observed.
+    since: SystemTime,
     /// The history of each container, by ID.
     known: BTreeMap<String, History>,
 }
@@ -76,6 +80,7 @@ impl<'a> Observer<'a> {
             host,
             engine,
             command: 0,
+            since: SystemTime::now(),
             known: BTreeMap::new(),
         }
     }
@@ -118,11 +123,14 @@ impl<'a> Observer<'a> {
         let definitions = (containers.into_iter())
             .map(|(name, container)| (name, definition::of(&container.described)))
             .collect();
+        let timeline = Timeline::read(self.engine, self.since);
+        self.since = SystemTime::now();
         Outcome {
             ran,
             facts,
             definitions,
             volumes,
+            timeline,
         }
     }
 
