@@ -47,6 +47,51 @@ fn a_backup_does_not_run_a_one_off_command_a_second_time() {
         .succeeds();
 }
 
+/// Starts a backup that cannot finish until the returned function reads the rest of its archive.
+fn stalled_backup(host: &Host, options: &[&str]) -> impl FnOnce() -> Result<(), String> + use<> {
+    let mut backup = host.command(binary());
+    backup
+        .args(["volume", "backup", "app_data", "-"])
+        .args(options);
+    backup.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut backup = backup.spawn().unwrap();
+    let archive = backup.stdout.as_mut().unwrap();
+    archive.read_exact(&mut [0; 4096]).unwrap();
+    move || {
+        let output = backup.wait_with_output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        output.status.success().then_some(()).ok_or(error)
+    }
+}
+
+#[test]
+fn a_paused_backup_fails_if_a_container_runs_meanwhile() {
+    let host = Host::new();
+    let file = with_volume("");
+    host.compose("app", &file, "up -d").succeeds();
+    let fill = "touch /data/a; dd if=/dev/urandom of=/data/blob bs=1M count=32";
+    host.exec("app", "db", fill).succeeds();
+    for (command, reason) in [
+        ("unpause", "did not stay paused"),
+        ("restart -t 0", "did not stay paused"),
+        ("up -d -t 0 --force-recreate", "did not stay paused"),
+        ("run --rm db truncate -s 1 /data/a", "/a changed"),
+    ] {
+        let finish = stalled_backup(&host, &["--pause"]);
+        host.compose("app", &file, command).succeeds();
+        let error = finish().expect_err(command);
+        assert!(error.contains(reason), "{command}: {error}");
+    }
+    // The second backup finds the container paused, and the first one resumes it.
+    let finish_first = stalled_backup(&host, &["--pause"]);
+    let finish_second = stalled_backup(&host, &[]);
+    finish_first().unwrap();
+    let error = finish_second().unwrap_err();
+    assert!(error.contains("did not stay paused"), "{error}");
+    host.exec("app", "db", "true").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
 #[test]
 fn an_archive_with_zeroed_blocks_is_not_restored() {
     let host = Host::new();

@@ -21,6 +21,7 @@ use tar::{EntryType, Header};
 use wharfie_sys::proc::descriptor_path;
 use wharfie_sys::xattrs::{CAPABILITY, belongs_to_volume, escape_name, if_supported};
 
+pub use self::journal::Appends;
 use self::journal::Journal;
 use super::OwnerMap;
 use super::Root;
@@ -114,10 +115,15 @@ pub fn pack_exactly(root: &Root, name: &str, output: impl Write) -> io::Result<(
     pack_root(root, name, None, output)
 }
 
-/// Like [`pack_exactly`], but while programs keep running. Fails if they make any change other than
-/// appending to a file.
-pub fn pack_while_in_use(root: &Root, name: &str, output: impl Write) -> io::Result<()> {
-    pack_root(root, name, Some(Journal::new(name)?), output)
+/// Like [`pack_exactly`], but while programs may be running. Fails if they change a file that is
+/// already in the archive.
+pub fn pack_while_in_use(
+    root: &Root,
+    name: &str,
+    appends: Appends,
+    output: impl Write,
+) -> io::Result<()> {
+    pack_root(root, name, Some(Journal::new(name, appends)?), output)
 }
 
 fn pack_root(

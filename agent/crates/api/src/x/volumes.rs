@@ -146,11 +146,12 @@ pub(super) async fn open(
         request.hooks = hooks.collect();
     }
     let must_pause = quiescence == Quiescence::Paused
+        || users.are_paused()
         || request.hooks.is_empty() && volume_copies::would_interrupt_job(&state, name);
     if must_pause {
         request.pause = running.map(|task| task.container.clone()).collect();
     }
-    if must_pause || !request.hooks.is_empty() || users.are_paused() {
+    if must_pause || !request.hooks.is_empty() {
         return read_from(context, node, name, request).await;
     }
     users.check_restartable(&state, name, node)?;
@@ -161,6 +162,7 @@ pub(super) async fn open(
         volume_copies::must_finish(&state, task) && task.node.as_ref() == Some(node)
     });
     request.pause = unstopped.map(|task| task.container.clone()).collect();
+    request.is_exclusive = request.pause.is_empty();
     let chunks = read_from(context, node, name, request).await?;
     Ok(lease.until_end_of(chunks, users))
 }
@@ -298,6 +300,7 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
     let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
     let request = ReadRequest {
         root: ".".to_owned(),
+        is_exclusive: true,
         ..ReadRequest::default()
     };
     let chunks = read_from(context, from, name, request).await?;

@@ -1,10 +1,10 @@
-//! Checks that a directory did not change while it was packed, although its programs kept running.
+//! Checks that a directory did not change while it was packed, although programs could write to it.
 //!
 //! ```text
 //! each entry is recorded as it is packed ─► at the end, all entries are compared with the directory
 //! ```
 //!
-//! Only appending to a file is accepted: the archive then has a shorter log, as after a power cut. Any other change may have
+//! Only appending to a file can be allowed: the archive then has a shorter log, as after a power cut. Any other change may have
 //! mixed files from before and after it.
 
 use std::ffi::{OsStr, OsString};
@@ -28,8 +28,18 @@ use super::{children, reopen};
 /// unchanged.
 const CLOCK_MARGIN_SECONDS: i64 = 2;
 
+/// Whether a file may grow after it has been packed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Appends {
+    /// The archive may have only the beginning of a log.
+    Allowed,
+    /// The archive must show one point in time.
+    Refused,
+}
+
 /// The packed entries.
 pub(super) struct Journal {
+    appends: Appends,
     /// The length of the root's name in the archive.
     prefix_len: usize,
     /// A file that was last changed before this time has not changed since it was packed.
@@ -46,10 +56,11 @@ struct Entry {
 }
 
 impl Journal {
-    pub(super) fn new(root_name: &str) -> io::Result<Self> {
+    pub(super) fn new(root_name: &str, appends: Appends) -> io::Result<Self> {
         let now = SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)?;
         let now = i64::try_from(now.as_secs()).map_err(io::Error::other)?;
         Ok(Self {
+            appends,
             prefix_len: root_name.len(),
             unchanged_before: now - CLOCK_MARGIN_SECONDS,
             entries: Vec::new(),
@@ -85,9 +96,12 @@ impl Journal {
 
     fn is_unchanged(&self, entry: &Entry, file: &OwnedFd) -> io::Result<bool> {
         let stat = fstat(file)?;
-        let is_shorter = file_type(&stat) == SFlag::S_IFREG
-            && u64::try_from(stat.st_size).is_ok_and(|size| size < entry.size);
-        if stat.st_ino != entry.inode || is_shorter {
+        let is_resized = file_type(&stat) == SFlag::S_IFREG
+            && u64::try_from(stat.st_size).is_ok_and(|size| match self.appends {
+                Appends::Allowed => size < entry.size,
+                Appends::Refused => size != entry.size,
+            });
+        if stat.st_ino != entry.inode || is_resized {
             return Ok(false);
         }
         let is_recent = stat.st_ctime >= self.unchanged_before;
@@ -139,7 +153,7 @@ pub(super) fn copy_parts(
 /// Returns the error for an entry that changed while it was being read.
 pub(super) fn changed(path: &Path) -> io::Error {
     io::Error::other(format!(
-        "{} changed while the volume was read, so the copy may be inconsistent: pause or stop the containers that write to it (`volume backup --pause`, or no `x-wharfie.backup`)",
+        "{} changed while the volume was read, so the copy may be inconsistent: pause or stop the containers that write to it (`volume backup --pause`, or no `x-wharfie.backup`), and do not start any during the copy",
         path.display()
     ))
 }
@@ -190,13 +204,18 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, expected: &str) {
+        check_with(Appends::Allowed, line, expected);
+    }
+
+    #[track_caller]
+    fn check_with(appends: Appends, line: &str, expected: &str) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         for (name, size) in [("a", 10), ("big", 1 << 20), ("z", 10)] {
             fs::write(path.join(name), vec![b'x'; size]).unwrap();
         }
         let root = Root::of_host(path).unwrap();
-        let packed = pack_while_in_use(&root, ".", Interfering(Some((path, line))));
+        let packed = pack_while_in_use(&root, ".", appends, Interfering(Some((path, line))));
         let error = packed.err().map(|error| error.to_string());
         let named = error
             .as_deref()
@@ -215,6 +234,12 @@ mod tests {
         check("echo y | dd of=a conv=notrunc 2>/dev/null; echo >>a", "/a");
         check(": >a", "/a");
         check(": >big", "./big");
+    }
+
+    #[test]
+    fn a_backup_of_one_point_in_time_fails_if_a_log_grows() {
+        check_with(Appends::Refused, "true", "");
+        check_with(Appends::Refused, "echo more >>a; echo more >>z", "/a");
     }
 
     #[test]

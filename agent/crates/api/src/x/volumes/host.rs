@@ -4,6 +4,9 @@
 //! backup.before, pause ─► directory ─► archive ─► resume, backup.after
 //! ```
 //!
+//! A pause is not a lock: an update, an `unpause` or the end of another backup can let a program
+//! write again. The archive then ends with an error.
+//!
 //! Each paused container and each pending `after` command is recorded in a file on disk. If this
 //! process dies, the next one finishes the work ([`resume_paused`]).
 
@@ -23,7 +26,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use tracing::warn;
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
-use wharfie_archive::pack::{pack_exactly, pack_while_in_use};
+use wharfie_archive::pack::{Appends, pack_exactly, pack_while_in_use};
 use wharfie_backup::format;
 use wharfie_host::run_hook;
 use wharfie_model::container::Hook;
@@ -62,7 +65,12 @@ pub(super) async fn read(
 ) -> Result<Chunks, EngineError> {
     let directory = context.volumes.attach(name, None).await?;
     let root = request.root.clone();
-    let is_in_use = !request.hooks.is_empty();
+    let is_exclusive = request.is_exclusive;
+    let appends = if request.hooks.is_empty() {
+        Appends::Refused
+    } else {
+        Appends::Allowed
+    };
     // Run in a separate task, so that `after` still waits for `before` to finish if the client
     // disconnects.
     let quiet = tasks::spawn(Quiet::begin(context.clone(), request)).await;
@@ -72,10 +80,10 @@ pub(super) async fn read(
     tasks::spawn(async move {
         let output = ChannelWriter(chunk_tx.clone());
         let packed = with_host_directory(directory, move |files| {
-            if is_in_use {
-                pack_while_in_use(files, &root, output)
-            } else {
+            if is_exclusive {
                 pack_exactly(files, &root, output)
+            } else {
+                pack_while_in_use(files, &root, appends, output)
             }
         });
         let mut error = match packed.await {
@@ -83,6 +91,8 @@ pub(super) async fn read(
             Ok(Err(error)) => Some(error),
             Err(error) => Some(io::Error::other(error)),
         };
+        // A resumed container is the better explanation of a changed file.
+        error = quiet.check_still_paused().err().or(error);
         if let Some(resumed) = quiet.end()
             && let Ok(Ok(Some(reason))) = timeout(RESUME_TIMEOUT, resumed).await
         {
@@ -118,7 +128,10 @@ pub(super) async fn write(context: &Context, name: &str, data: Body) -> Result<(
 /// Containers that are quiesced for a copy. They resume on drop.
 struct Quiet {
     context: Arc<Context>,
+    /// The containers that this copy has paused.
     paused: Vec<ContainerId>,
+    /// The containers that must stay paused, whoever has paused them.
+    watched: Vec<ContainerId>,
     hooks: Vec<ContainerHooks>,
 }
 
@@ -127,6 +140,7 @@ impl Quiet {
         let mut quiet = Self {
             context: context.clone(),
             paused: Vec::new(),
+            watched: Vec::new(),
             hooks: Vec::new(),
         };
         for hooks in request.hooks {
@@ -142,17 +156,34 @@ impl Quiet {
         for container in request.pause {
             // A container that the user paused stays paused.
             if context.containers.is_paused(&container)? {
+                quiet.watched.push(container);
                 continue;
             }
             remember(&paused_file(&context, &container), b"")?;
             quiet.paused.push(container.clone());
             match context.containers.pause(&container).await {
                 // The container has exited in the meantime.
-                Err(ContainerError::NotRunning { .. }) => {}
+                Err(ContainerError::NotRunning { .. }) => continue,
                 paused => paused?,
             }
+            quiet.watched.push(container);
         }
         Ok(quiet)
+    }
+
+    /// Fails if a container has left its pause. The files alone may not show that: a write through
+    /// mmap(2) to a page that is already dirty changes no timestamp.
+    fn check_still_paused(&self) -> io::Result<()> {
+        for container in &self.watched {
+            let is_paused = self.context.containers.is_paused(container);
+            if !is_paused.map_err(io::Error::other)? {
+                return Err(io::Error::other(format!(
+                    "container {:.12} did not stay paused, so the copy may be inconsistent: try again when no update, restart or other backup is in progress",
+                    container.as_str()
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Resumes the containers in a task that outlives the client. Returns `None` if there is
