@@ -1,5 +1,6 @@
 //! Restart policies, and the exit codes that are kept.
 
+use crate::support::cluster::Cluster;
 use crate::support::{Host, eventually};
 
 /// Returns a service whose container exits on its own.
@@ -188,4 +189,20 @@ fn start_and_restart_return_when_a_sidecar_is_in_the_new_namespace() {
     }
     host.wharfie("-p app down -t 0").succeeds();
     host.leaves_nothing();
+}
+
+/// This happens to a node that runs in a container: its `/run` is new, but the boot ID is not.
+/// Source: dockerd 20.10 shows such a container as `Exited (255)`.
+#[test]
+fn a_container_does_not_run_again_if_the_exec_root_is_lost_without_a_reboot() {
+    let mut cluster = Cluster::of(1, 0);
+    let file = service("sleep 1000", "no");
+    cluster.host(0).compose("app", &file, "up -d").succeeds();
+    // A test host keeps the machine's boot ID.
+    cluster.power_off(0);
+    cluster.power_on(0);
+    becomes(cluster.host(0), "the container has exited", |it| {
+        it["State"]["Status"] == "exited" && it["State"]["ExitCode"] == 255
+    });
+    cluster.host(0).wharfie("-p app down -t 0").succeeds();
 }

@@ -178,13 +178,18 @@ impl Containers {
             .map_err(io_error("write", &directory.join(record::EXIT)))
     }
 
-    /// Returns whether the run ended before its program was started. After a reboot this is
-    /// unknown, so the result is `false`.
+    /// Returns whether the run ended before its program was started. This is unknown after a reboot
+    /// or the loss of the exec root, so the result is then `false`.
     fn never_started(&self, id: &ContainerId, run: &RunRecord) -> Result<bool, ContainerError> {
         let started = (self.state(id)?)
             .filter(|state| state.task == run.task)
             .is_some_and(|state| state.started_at.is_some());
-        Ok(run.boot == boot_id()? && !started)
+        // The directory is created before the run record.
+        let directory = self.exec_directory(id);
+        let is_known = directory
+            .try_exists()
+            .map_err(io_error("read", &directory))?;
+        Ok(run.boot == boot_id()? && is_known && !started)
     }
 }
 
