@@ -307,3 +307,23 @@ services:
     }
     host.compose("app", file, "down").succeeds();
 }
+
+/// Source: Docker Compose 5.5.1 exits with 1, and does not start the service.
+#[test]
+fn start_refuses_a_service_whose_dependency_is_paused() {
+    let host = Host::new();
+    let file = "
+services:
+  db: {image: 'busybox:1.35', command: sleep 1000, init: true}
+  web: {image: 'busybox:1.35', command: sleep 1000, init: true, depends_on: [db]}
+";
+    for command in ["up -d", "stop web", "pause db"] {
+        host.compose("app", file, command).succeeds();
+    }
+    let refused = host.compose("app", file, "start web");
+    refused.fails_with(1).says("wharfie unpause db");
+    assert_eq!(host.inspect("app-web-1")["State"]["Status"], "exited");
+    for command in ["unpause db", "start web", "down -t 0"] {
+        host.compose("app", file, command).succeeds();
+    }
+}

@@ -23,7 +23,7 @@ use crate::progress::{Progress, StatusDiff};
 
 pub(crate) use baseline::{Baseline, CrashLoopScope, has_lost_namespace};
 pub(crate) use migrations::UnretriedMigrations;
-pub(crate) use paused::refuse_paused;
+pub(crate) use paused::{refuse_paused, refuse_paused_dependencies};
 pub(crate) use prerequisites::Prerequisites;
 pub(crate) use versions::DeployedVersions;
 pub(crate) use wait::Wait;

@@ -123,6 +123,10 @@ impl ServiceAction {
         if context.global.dry_run {
             return self.preview(&client, &before).await;
         }
+        let starts = matches!(self.intent, Intent::Up | Intent::UpAndWait);
+        if starts {
+            converge::refuse_paused_dependencies(&client, &before, &services).await?;
+        }
         let only_stops = matches!(self.intent, Intent::Stop | Intent::Kill);
         if !only_stops {
             let paths = before
@@ -155,7 +159,7 @@ impl ServiceAction {
             before: &before,
             revision: accepted.revision,
             scope: &services,
-            starts: matches!(self.intent, Intent::Up | Intent::UpAndWait),
+            starts,
             confirms: self.intent == Intent::UpAndWait,
             timeout: self.timeout,
         };

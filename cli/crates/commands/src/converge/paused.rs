@@ -53,17 +53,35 @@ pub(crate) async fn refuse_paused(
     let (convergence, status) = converged?;
     // The command may have replaced a paused container, and another container may have been paused
     // in the meantime.
-    if convergence == Convergence::Reached
-        && (!had_none || listed_at.elapsed() > MAX_LIST_AGE)
-        && let Some(paused) = find(client, before, scope).await?
-    {
-        let (service, name) = (paused.service(), paused.name());
-        let error = CliError::new(format!(
-            "service {service} failed: container {name} is paused"
-        ));
-        return Err(error.hint(format!("Resume it with `wharfie unpause {service}`.")));
+    if convergence == Convergence::Reached && (!had_none || listed_at.elapsed() > MAX_LIST_AGE) {
+        check(client, before, scope).await?;
     }
     Ok((convergence, status))
+}
+
+/// Fails if one of the other services that these depend on has a paused container.
+pub(crate) async fn refuse_paused_dependencies(
+    client: &Client,
+    stack: &StackStatus,
+    services: &[String],
+) -> Result<(), CliError> {
+    let all = super::with_dependencies(stack, services).into_iter();
+    let others: Vec<String> = all.filter(|name| !services.contains(name)).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    check(client, stack, &others).await
+}
+
+async fn check(client: &Client, stack: &StackStatus, scope: &[String]) -> Result<(), CliError> {
+    let Some(paused) = find(client, stack, scope).await? else {
+        return Ok(());
+    };
+    let (service, name) = (paused.service(), paused.name());
+    let error = CliError::new(format!(
+        "service {service} failed: container {name} is paused"
+    ));
+    Err(error.hint(format!("Resume it with `wharfie unpause {service}`.")))
 }
 
 async fn find(
