@@ -105,7 +105,9 @@ impl Image {
             ("user.x", Check::Export) => theirs.as_deref() == Some("") && ours.is_none(),
             // dockerd sets a default ACL before it unpacks the directory's files, which inherit it.
             (ACCESS_ACL | DEFAULT_ACL, Check::Export) => {
-                theirs.is_none() && self.is_below_default_acl(path)
+                // A hard link shares the ACL that the file has inherited under its first name.
+                let first_name = self.facts.0.get(&format!("{path} link"));
+                theirs.is_none() && self.is_below_default_acl(first_name.map_or(path, |it| it))
             }
             ("time", Check::Dockerd) if is_directory && seconds(theirs) == Some(CLOCK_SECONDS) => {
                 intended("build-directory-time")

@@ -34,6 +34,10 @@ impl Scene<'_> {
         if self.they_said("get: no such volume") && self.mentions("type: tmpfs") {
             return self.mentions("volumes_from") && intended("volumes-from-tmpfs");
         }
+        // Docker has kept the ID of the replaced container whose network another one shares.
+        if self.they_said("No such container: ") && self.mentions("service:db") {
+            return self.ours.ran.code == 0 && intended("sharers-restart");
+        }
         if self.they_said("is missing dependency") {
             return intended("missing-dependency");
         }
