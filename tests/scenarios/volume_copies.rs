@@ -47,6 +47,9 @@ fn a_backup_does_not_run_a_one_off_command_a_second_time() {
         .succeeds();
 }
 
+/// Writes a small file, followed by more data than a backup can buffer.
+const FILL: &str = "touch /data/a; dd if=/dev/urandom of=/data/blob bs=1M count=32";
+
 /// Starts a backup that cannot finish until the returned function reads the rest of its archive.
 fn stalled_backup(host: &Host, options: &[&str]) -> impl FnOnce() -> Result<(), String> + use<> {
     let mut backup = host.command(binary());
@@ -69,8 +72,7 @@ fn a_paused_backup_fails_if_a_container_runs_meanwhile() {
     let host = Host::new();
     let file = with_volume("");
     host.compose("app", &file, "up -d").succeeds();
-    let fill = "touch /data/a; dd if=/dev/urandom of=/data/blob bs=1M count=32";
-    host.exec("app", "db", fill).succeeds();
+    host.exec("app", "db", FILL).succeeds();
     for (command, reason) in [
         ("unpause", "did not stay paused"),
         ("restart -t 0", "did not stay paused"),
@@ -89,6 +91,19 @@ fn a_paused_backup_fails_if_a_container_runs_meanwhile() {
     let error = finish_second().unwrap_err();
     assert!(error.contains("did not stay paused"), "{error}");
     host.exec("app", "db", "true").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_backup_fails_if_files_are_copied_into_a_stopped_container() {
+    let host = Host::new();
+    host.compose("app", &with_volume(""), "up -d").succeeds();
+    host.exec("app", "db", FILL).succeeds();
+    let finish = stalled_backup(&host, &[]);
+    host.wharfie("container cp /etc/group app-db-1:/data/a")
+        .succeeds();
+    let error = finish().unwrap_err();
+    assert!(error.contains("/a changed"), "{error}");
     host.wharfie("-p app down -v -t 0").succeeds();
 }
 

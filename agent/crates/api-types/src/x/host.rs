@@ -25,8 +25,6 @@ pub struct ReadRequest {
     /// Containers that are paused while the data is read.
     pub pause: Vec<ContainerId>,
     pub hooks: Vec<ContainerHooks>,
-    /// Whether a lease keeps all containers stopped. Otherwise, the files are checked for changes.
-    pub is_exclusive: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

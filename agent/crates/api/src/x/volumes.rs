@@ -162,7 +162,6 @@ pub(super) async fn open(
         volume_copies::must_finish(&state, task) && task.node.as_ref() == Some(node)
     });
     request.pause = unstopped.map(|task| task.container.clone()).collect();
-    request.is_exclusive = request.pause.is_empty();
     let chunks = read_from(context, node, name, request).await?;
     Ok(lease.until_end_of(chunks, users))
 }
@@ -300,7 +299,6 @@ async fn move_volume(context: &Arc<Context>, name: &str, to: &NodeId) -> Result<
     let lease = CopyLease::begin(context, name, Some(to.clone())).await?;
     let request = ReadRequest {
         root: ".".to_owned(),
-        is_exclusive: true,
         ..ReadRequest::default()
     };
     let chunks = read_from(context, from, name, request).await?;

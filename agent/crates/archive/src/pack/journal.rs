@@ -153,7 +153,7 @@ pub(super) fn copy_parts(
 /// Returns the error for an entry that changed while it was being read.
 pub(super) fn changed(path: &Path) -> io::Error {
     io::Error::other(format!(
-        "{} changed while the volume was read, so the copy may be inconsistent: pause or stop the containers that write to it (`volume backup --pause`, or no `x-wharfie.backup`), and do not start any during the copy",
+        "{} changed while the volume was read, so the copy may be inconsistent: try again when nothing writes to the volume (containers with `x-wharfie.backup` keep running, unless you use `volume backup --pause`)",
         path.display()
     ))
 }

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A pause is not a lock: an update, an `unpause` or the end of another backup can let a program
-//! write again. The archive then ends with an error.
+//! write again. `cp` and programs on the host can write even while the containers are stopped. The
+//! archive then ends with an error.
 //!
 //! Each paused container and each pending `after` command is recorded in a file on disk. If this
 //! process dies, the next one finishes the work ([`resume_paused`]).
@@ -26,7 +27,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use tracing::warn;
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
-use wharfie_archive::pack::{Appends, pack_exactly, pack_while_in_use};
+use wharfie_archive::pack::{Appends, pack_while_in_use};
 use wharfie_backup::format;
 use wharfie_host::run_hook;
 use wharfie_model::container::Hook;
@@ -65,7 +66,6 @@ pub(super) async fn read(
 ) -> Result<Chunks, EngineError> {
     let directory = context.volumes.attach(name, None).await?;
     let root = request.root.clone();
-    let is_exclusive = request.is_exclusive;
     let appends = if request.hooks.is_empty() {
         Appends::Refused
     } else {
@@ -80,11 +80,7 @@ pub(super) async fn read(
     tasks::spawn(async move {
         let output = ChannelWriter(chunk_tx.clone());
         let packed = with_host_directory(directory, move |files| {
-            if is_exclusive {
-                pack_exactly(files, &root, output)
-            } else {
-                pack_while_in_use(files, &root, appends, output)
-            }
+            pack_while_in_use(files, &root, appends, output)
         });
         let mut error = match packed.await {
             Ok(Ok(())) => None,
