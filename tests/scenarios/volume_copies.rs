@@ -108,6 +108,23 @@ fn a_backup_fails_if_files_are_copied_into_a_stopped_container() {
 }
 
 #[test]
+fn a_move_does_not_take_over_the_pause_of_a_backup() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    host.wharfie("node update --availability pause node1")
+        .succeeds();
+    host.compose("app", &with_volume(""), "up -d").succeeds();
+    host.wharfie("node update --availability active node1")
+        .succeeds();
+    host.exec("app", "db", FILL).succeeds();
+    let finish = stalled_backup(host, &["--pause"]);
+    host.wharfie("volume move app_data node1").succeeds();
+    finish().unwrap_err();
+    host.exec("app", "db", "test -e /data/a").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
 fn an_archive_with_zeroed_blocks_is_not_restored() {
     let host = Host::new();
     host.compose("app", &with_volume(""), "up -d").succeeds();

@@ -54,6 +54,7 @@ mod frame;
 mod hijack;
 mod listen;
 pub mod locked;
+mod paused_for_copy;
 pub mod proxy;
 mod query;
 mod quorum_backoff;

@@ -13,6 +13,8 @@ use wharfie_model::task::ProbeResult;
 #[serde(default)]
 pub struct ContainerDetails {
     pub freezer: FreezerState,
+    /// Whether a backup has paused the container, and will resume it.
+    pub is_paused_for_copy: bool,
     /// `None` if the image has been removed.
     pub image: Option<ImageDetails>,
     /// The container's directory; empty if it does not exist yet.

@@ -24,7 +24,7 @@ use super::phase::Phase;
 use crate::endpoint::body::Json;
 use crate::request::ApiRequest;
 use crate::response::ApiResult;
-use crate::{Context, proxy};
+use crate::{Context, paused_for_copy, proxy};
 
 /// Timeout for other nodes' responses. They respond from memory, within milliseconds.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -222,6 +222,7 @@ async fn without_size(
             FreezerState::Thawed
         },
         image: image(context, container),
+        is_paused_for_copy: is_paused && paused_for_copy::file(&context.data_root, id).exists(),
         directory: context.containers.directory(id).display().to_string(),
         writable_layer: (context.containers.writable_layer(id).display()).to_string(),
         log_path: context.containers.log_path(id).display().to_string(),

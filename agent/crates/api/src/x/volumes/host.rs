@@ -42,13 +42,12 @@ use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
 
-use crate::Context;
 use crate::docker::archive::ChannelWriter;
 use crate::error::{EngineError, bad_request};
 use crate::upload::Upload;
+use crate::{Context, paused_for_copy};
 
-/// Directories in the data root, with a file for each container.
-const PAUSED: &str = "paused-for-copy";
+/// A directory in the data root, with a file for each container.
 const DUE_HOOKS: &str = "due-after-copy";
 /// Number of chunks buffered for a slow client.
 const CHUNK_QUEUE_LEN: usize = 16;
@@ -155,7 +154,7 @@ impl Quiet {
                 quiet.watched.push(container);
                 continue;
             }
-            remember(&paused_file(&context, &container), b"")?;
+            remember(&paused_for_copy::file(&context.data_root, &container), b"")?;
             quiet.paused.push(container.clone());
             match context.containers.pause(&container).await {
                 // The container has exited in the meantime.
@@ -255,11 +254,7 @@ async fn resume(context: &Context, container: &ContainerId) {
         tracing::debug!(%container, %error, "a container that was paused for a copy has exited");
     }
     // If the file remains, the next startup resumes a container that is already running.
-    let _ = std::fs::remove_file(paused_file(context, container));
-}
-
-fn paused_file(context: &Context, container: &ContainerId) -> PathBuf {
-    context.data_root.join(PAUSED).join(container.as_str())
+    let _ = std::fs::remove_file(paused_for_copy::file(&context.data_root, container));
 }
 
 fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
@@ -269,7 +264,7 @@ fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
 /// Resumes the containers that were quiesced for a copy when the previous process died.
 pub(crate) async fn resume_paused(context: &Context) {
     let files = |directory: &str| if_exists::entries_or_warn(context.data_root.join(directory));
-    for file in files(PAUSED) {
+    for file in files(paused_for_copy::DIRECTORY) {
         let id = ContainerId::new(&*file.file_name().to_string_lossy());
         resume(context, &id).await;
     }

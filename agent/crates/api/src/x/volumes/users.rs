@@ -10,14 +10,14 @@ use scheduler::reconcile::{slot, volume_copies};
 use scheduler::state::State;
 use tokio::time::timeout;
 use tracing::warn;
+use wharfie_api_types::x::container::{ContainerDetails, FreezerState};
 use wharfie_model::id::{ContainerId, NodeId, TaskId};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use crate::Context;
-use crate::docker::container_details::phase;
+use crate::docker::container_details::{Sizes, of_one};
 use crate::docker::lifecycle::{self, wait_for_state};
 use crate::docker::lookup;
-use crate::docker::phase::Phase;
 use crate::error::EngineError;
 
 /// Timeout for containers to restart. A container that takes longer or cannot be placed starts in
@@ -32,6 +32,8 @@ pub(super) struct VolumeUsers {
 struct User {
     run: TaskId,
     is_paused: bool,
+    /// The pause of another backup is not restored, because nothing would end it.
+    stays_paused: bool,
 }
 
 impl VolumeUsers {
@@ -62,12 +64,18 @@ impl VolumeUsers {
             if !slot::is_live(&task) || task.desired != DesiredState::Running {
                 continue;
             }
-            let is_paused = match lookup::container(&state, task.container.as_str()) {
-                Ok(container) => phase(context, &state, &container).await == Phase::Paused,
-                Err(_) => false,
+            let details = match lookup::container(&state, task.container.as_str()) {
+                Ok(container) => of_one(context, &state, &container, Sizes::Skipped).await,
+                // The container has been removed in the meantime.
+                Err(_) => ContainerDetails::default(),
             };
-            let run = task.id.clone();
-            users.insert(task.container.clone(), User { run, is_paused });
+            let is_paused = details.freezer == FreezerState::Frozen;
+            let user = User {
+                run: task.id.clone(),
+                is_paused,
+                stays_paused: is_paused && !details.is_paused_for_copy,
+            };
+            users.insert(task.container.clone(), user);
         }
         Self {
             volumes: volumes.to_vec(),
@@ -124,7 +132,7 @@ impl VolumeUsers {
         let _ = timeout(RESTART_TIMEOUT, have_started).await;
         let state = context.state();
         for (id, user) in &self.users {
-            if !user.is_paused {
+            if !user.stays_paused {
                 continue;
             }
             let Ok(container) = lookup::container(&state, id.as_str()) else {
