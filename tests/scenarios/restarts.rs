@@ -198,11 +198,6 @@ fn a_container_does_not_run_again_if_the_exec_root_is_lost_without_a_reboot() {
     let mut cluster = Cluster::of(1, 0);
     let file = service("sleep 1000", "no");
     cluster.host(0).compose("app", &file, "up -d").succeeds();
-    // Neither the node nor the shim may see the exit.
-    let pid = &state(cluster.host(0))["State"]["Pid"];
-    cluster.host_mut(0).kill_agent();
-    let kill_shim = format!("kill -KILL $(ps -o ppid= -p {pid})");
-    cluster.host(0).shell(&kill_shim).succeeds();
     // A test host keeps the machine's boot ID.
     cluster.power_off(0);
     cluster.power_on(0);

@@ -509,6 +509,7 @@ impl Host {
                 .collect::<Vec<_>>()
         };
         eventually("the containers have ended", || {
+            // The shims come first, so that they record no exit.
             let mut left: Vec<i32> = self.shim_pids();
             for group in ids.iter().flat_map(|id| held(id)) {
                 let text = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
@@ -520,6 +521,10 @@ impl Host {
             for pid in &left {
                 let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
             }
+            // With cgroup v1, a frozen process dies only when it is thawed.
+            for group in ids.iter().flat_map(|id| held(id)) {
+                let _ = fs::write(group.join("freezer.state"), "THAWED");
+            }
             if left.is_empty() {
                 Ok(())
             } else {
@@ -529,7 +534,7 @@ impl Host {
     }
 
     fn shim_pids(&self) -> Vec<i32> {
-        let pid = |line: &str| line.split(' ').next()?.strip_prefix("/proc/")?.parse().ok();
+        let pid = |line: &str| line.split(' ').next()?.parse().ok();
         self.shims().lines().filter_map(pid).collect()
     }
 }
