@@ -188,10 +188,15 @@ impl Selection {
     }
 }
 
-/// Expands a path with wildcards. The resulting paths need not exist.
+/// Expands a path with wildcards. The resulting paths need not exist. Symlinks to directories are
+/// followed only before the first wildcard.
 fn expand(root: &Root, path: &str, ignored: &Patterns) -> nix::Result<Vec<PathBuf>> {
     let mut found = vec![PathBuf::new()];
+    let mut follows_links = true;
     for part in path.split('/') {
+        if !follows_links && !matches!(part, "" | "." | "..") {
+            found.retain(|path| !is_link(root, path));
+        }
         match part {
             "" | "." => {}
             ".." => found.iter_mut().for_each(|path| {
@@ -213,11 +218,20 @@ fn expand(root: &Root, path: &str, ignored: &Patterns) -> nix::Result<Vec<PathBu
                     matches_name(part, &name)
                 });
                 found = matching.collect();
+                follows_links = false;
             }
             part => found.iter_mut().for_each(|path| path.push(part)),
         }
     }
     Ok(found)
+}
+
+fn is_link(root: &Root, path: &Path) -> bool {
+    let file = root.open(
+        &Path::new("/").join(path),
+        OFlag::O_PATH | OFlag::O_NOFOLLOW,
+    );
+    (file.and_then(|file| fstat(&file))).is_ok_and(|stat| file_type(&stat) == SFlag::S_IFLNK)
 }
 
 fn children(root: &Root, path: &Path) -> nix::Result<Vec<PathBuf>> {
@@ -466,6 +480,18 @@ mod tests {
             selected(root.path(), "nowhere dangling", "da*").unwrap(),
             "data:"
         );
+    }
+
+    /// Source: the BuildKit of dockerd 20.10.
+    #[test]
+    fn links_to_directories_are_followed_only_before_a_wildcard() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("d")).unwrap();
+        fs::write(root.path().join("d/file"), "").unwrap();
+        std::os::unix::fs::symlink("d", root.path().join("link")).unwrap();
+        assert_eq!(selected(root.path(), "", "*/file").unwrap(), "d/file:");
+        assert_eq!(selected(root.path(), "", "link/*").unwrap(), "link/file:");
+        assert_eq!(selected(root.path(), "", "l*/").unwrap(), "link: file");
     }
 
     #[test]
