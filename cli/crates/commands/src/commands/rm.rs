@@ -74,6 +74,9 @@ impl Args {
         before: &StackStatus,
     ) -> CommandResult {
         let containers = self.containers_to_remove(before);
+        if !self.stop {
+            self.warn_about_waiting(before);
+        }
         if containers.is_empty() {
             return Ok(nothing_to_remove());
         }
@@ -139,13 +142,26 @@ impl Args {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Explains why containers that `ps` lists as created are kept.
+    fn warn_about_waiting(&self, stack: &StackStatus) {
+        let containers = self.selected(stack).flat_map(|service| &service.containers);
+        for container in containers.filter(|container| is_waiting(container)) {
+            output::note(format!(
+                "warning: container {} is waiting to start: use --stop to remove it",
+                container.name
+            ));
+        }
+    }
+
+    fn selected<'a>(&self, stack: &'a StackStatus) -> impl Iterator<Item = &'a ServiceStatus> {
+        (stack.services.iter())
+            .filter(|service| self.services.is_empty() || self.services.contains(&service.name))
+    }
+
     /// Returns the containers to remove. As in Docker Compose, containers created by `run` are
     /// kept.
     fn containers_to_remove<'a>(&self, stack: &'a StackStatus) -> Vec<&'a ContainerStatus> {
-        stack
-            .services
-            .iter()
-            .filter(|service| self.services.is_empty() || self.services.contains(&service.name))
+        self.selected(stack)
             .flat_map(|service| {
                 let containers = service.containers.iter();
                 containers.filter(move |container| self.stop || is_stopped(service, container))
@@ -185,6 +201,13 @@ fn is_stopped(service: &ServiceStatus, container: &ContainerStatus) -> bool {
     container.state.is_terminal()
         || container.desired == DesiredState::Ready
             && !service.containers.iter().any(is_running_predecessor)
+}
+
+/// Returns whether a container starts as soon as its dependencies are ready and it has a node.
+fn is_waiting(container: &ContainerStatus) -> bool {
+    container.desired == DesiredState::Running
+        && container.state < TaskState::Assigned
+        && !container.one_off
 }
 
 fn nothing_to_remove() -> ExitCode {
