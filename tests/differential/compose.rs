@@ -67,7 +67,7 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
     };
     let find_faults = |case: &[Step]| play(case).0.faults;
     let (mut forgiven, mut compared, mut commands) = (0, 0, 0);
-    soak::run(name, slice, |seed| {
+    let failed = soak::failures(name, slice, |seed| {
         let case = generate(&mut Random::new(seed));
         let played = catch_unwind(AssertUnwindSafe(|| play(&case)));
         let panicked = |_| format!("{}The test panicked.", case::recipe(&case));
@@ -104,6 +104,7 @@ fn compare(name: &str, slice: Range<u64>, generate: fn(&mut Random) -> Vec<Step>
         "{name}: {compared} of {commands} commands compared, \
          {forgiven} cases forgiven because Docker was unstable"
     ));
+    assert!(failed.is_empty(), "{name}: seeds {failed:?} failed");
     node.leaves_nothing();
 }
 

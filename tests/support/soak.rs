@@ -33,7 +33,17 @@ pub(crate) fn seeds(slice: Range<u64>) -> impl Iterator<Item = u64> {
 /// A failure does not stop the run, so that one fault does not hide the others. `name` is the
 /// suite's name in `cargo xtask soak --only`.
 #[track_caller]
-pub(crate) fn run(name: &str, slice: Range<u64>, mut case: impl FnMut(u64) -> Result<(), String>) {
+pub(crate) fn run(name: &str, slice: Range<u64>, case: impl FnMut(u64) -> Result<(), String>) {
+    let failed = failures(name, slice, case);
+    assert!(failed.is_empty(), "{name}: seeds {failed:?} failed");
+}
+
+/// Like [`run`], but returns the seeds that failed.
+pub(crate) fn failures(
+    name: &str,
+    slice: Range<u64>,
+    mut case: impl FnMut(u64) -> Result<(), String>,
+) -> Vec<u64> {
     let start = Instant::now();
     let (mut count, mut failed) = (0, Vec::new());
     for seed in seeds(slice) {
@@ -54,7 +64,7 @@ pub(crate) fn run(name: &str, slice: Range<u64>, mut case: impl FnMut(u64) -> Re
         start.elapsed().as_secs(),
         failed.len()
     ));
-    assert!(failed.is_empty(), "{name}: seeds {failed:?} failed");
+    failed
 }
 
 /// Removes parts of a failing case for as long as it still `fails`, and returns the rest.

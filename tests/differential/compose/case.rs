@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+/// The name of the project's directory, and therefore of the project.
+pub(super) const PROJECT: &str = "shop";
+
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     /// Sets or removes a key. In a YAML file, `/` separates the keys of nested mappings, and the
@@ -74,9 +77,18 @@ impl Files {
 
     /// Returns whether a service has `restart: true` under `depends_on`.
     pub(super) fn has_restarting_dependency(&self, service: &str) -> bool {
+        (self.dependencies(service)).any(|(_, options)| options.contains("restart: true"))
+    }
+
+    /// Returns the names and the unparsed options under a service's `depends_on`.
+    pub(super) fn dependencies(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
         let prefix = ["services", service, "depends_on"].map(str::to_owned);
-        let mut entries = self.0.values().flatten();
-        entries.any(|(key, value)| key.starts_with(&prefix) && value.contains("restart: true"))
+        (self.0.values().flatten()).filter_map(move |(key, options)| {
+            Some((
+                key.strip_prefix(&prefix)?.first()?.as_str(),
+                options.as_str(),
+            ))
+        })
     }
 
     /// Returns the names and the unparsed values in an env file.

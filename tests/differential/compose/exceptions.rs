@@ -7,6 +7,7 @@ mod down;
 mod facts;
 mod failures;
 mod lifecycle;
+mod migrations;
 mod replacement;
 mod volumes;
 
@@ -33,6 +34,7 @@ impl Scene<'_> {
         self.has_removed_differently(differences)
             || self.has_mounted_differently(differences)
             || self.has_replaced_differently(differences)
+            || self.has_handled_migration_differently(differences)
             || self.has_started_or_stopped_differently(differences)
             || self.has_failed_differently(differences)
     }

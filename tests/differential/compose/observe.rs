@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
-use super::case::Invocation;
+use super::case::{Invocation, PROJECT};
 use super::order::Timeline;
 use super::{definition, reach};
 use crate::engine::Engine;
@@ -135,6 +135,17 @@ impl<'a> Observer<'a> {
     }
 
     fn settled(&self, ran: &Ran) -> Result<Vec<Settled>, String> {
+        if !ran.stderr.contains(" job failed") {
+            return self.settled_containers(ran);
+        }
+        self.check_stack_is_idle()?;
+        // A health check that passes may let further containers start.
+        self.settled_containers(ran)?;
+        self.check_stack_is_idle()?;
+        self.settled_containers(ran)
+    }
+
+    fn settled_containers(&self, ran: &Ran) -> Result<Vec<Settled>, String> {
         let listed = self.engine.get("/containers/json?all=1")?;
         let mut summaries = listed.as_array().into_iter().flatten();
         let is_any_paused = summaries.any(|summary| summary["State"] == "paused");
@@ -154,6 +165,14 @@ impl<'a> Observer<'a> {
             Ok(Settled { described, probe })
         };
         listed.as_array().unwrap().iter().map(settle).collect()
+    }
+
+    /// wharfie reports a failed migration at once, and keeps deploying the other services.
+    fn check_stack_is_idle(&self) -> Result<(), String> {
+        let stack = self.engine.get(&format!("/x/stacks/{PROJECT}"))?;
+        let mut services = stack["services"].as_array().into_iter().flatten();
+        let busy = services.find(|it| it["phase"] == "progressing" || it["phase"] == "removing");
+        busy.map_or(Ok(()), |service| Err(service.to_string()))
     }
 
     /// Updates a container's history, and returns a name for it that is the same on both sides.

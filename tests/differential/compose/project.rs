@@ -151,7 +151,11 @@ impl Project {
             files.extend([EXTENDED; 2]);
         }
         self.set(home, &key("image"), random.pick(&["app", "app:1", "app:2"]));
-        let mode = if name == "job" { "exit 0" } else { "serve" };
+        let mode = match name {
+            "job" if self.purpose == Purpose::Run && random.happens(150) => "exit 3",
+            "job" => "exit 0",
+            _ => "serve",
+        };
         self.set(home, &key("command"), format!("program {mode}"));
         if name == "tool" {
             let profiles = ["[debug]", "[debug, test]", "[test]"];

@@ -6,15 +6,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::case::{Files, Invocation, Step};
+use super::case::{Files, Invocation, PROJECT, Step};
 use super::observe::{Observer, Outcome};
 use crate::engine::Engine;
 use crate::probe;
 use crate::support::docker::SHORT_LIVED;
 use crate::support::{Host, Ran, eventually, finish, image};
-
-/// The name of the project's directory, and therefore of the project.
-pub(super) const PROJECT: &str = "shop";
 
 /// The configuration of `app:1` and `app:2`, as a query of `POST /images/create`.
 const IMAGES: [&str; 2] = [

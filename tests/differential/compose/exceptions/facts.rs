@@ -66,8 +66,8 @@ impl Scene<'_> {
             ("pause" | "unpause", 1, 0) => intended("pause-twice"),
             ("port", 0, 1) => self.theirs.ran.stdout == "invalid IP:0\n" && intended("port-output"),
             ("run", 1, 125) => intended("run-exit-code"),
-            ("start", 0, 1) => self.we_said("no container found") && intended("start-nothing"),
-            _ => false,
+            ("start", 0, 1) if self.we_said("no container found") => intended("start-nothing"),
+            _ => self.accepts_exit_code_of_migration(),
         }
     }
 
@@ -131,6 +131,11 @@ impl Scene<'_> {
             return theirs.is_none()
                 && self.is_of(container, "tool")
                 && self.is_skipped_label(name);
+        }
+        if let (Some(name), None) = (fact.strip_prefix("resolves "), theirs)
+            && self.is_held_back_name(name)
+        {
+            return intended("held-back");
         }
         match (fact, theirs, ours) {
             ("started", Some(_), Some(_)) if self.is_of(container, "job") => {
