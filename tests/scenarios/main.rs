@@ -21,6 +21,7 @@ mod clients;
 mod commands;
 mod complete_output;
 mod container;
+mod container_files;
 mod crash;
 mod cycles;
 mod damage;

@@ -125,6 +125,44 @@ fn a_move_does_not_take_over_the_pause_of_a_backup() {
 }
 
 #[test]
+fn no_file_is_copied_into_a_container_that_is_moving() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data', 'more:/more']}}}}\n\
+         volumes: {{data: , more: }}"
+    );
+    host.wharfie("node update --availability pause node1")
+        .succeeds();
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("node update --availability active node1")
+        .succeeds();
+    host.exec("app", "db", FILL).succeeds();
+    let (mut copied, mut refused) = (Vec::new(), 0);
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| host.wharfie("volume move app_data app_more node1"));
+        for number in (0..10_000).take_while(|_| !moving.is_finished()) {
+            let path = format!("/data/{number}");
+            let ran = host.wharfie(&format!("container cp /etc/group app-db-1:{path}"));
+            copied.extend((ran.code == 0).then_some(path));
+            refused += usize::from(ran.stderr.contains("is moving to another node"));
+        }
+        // A copy that is under way when the move begins can make it fail.
+        let moved = moving.join().unwrap();
+        assert!(
+            moved.code == 0 || moved.stderr.contains("changed"),
+            "{}",
+            moved.stderr
+        );
+    });
+    assert_ne!(refused, 0);
+    host.compose("app", &file, "up -d").succeeds();
+    host.exec("app", "db", &format!("ls {}", copied.join(" ")))
+        .succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
 fn an_archive_with_zeroed_blocks_is_not_restored() {
     let host = Host::new();
     host.compose("app", &with_volume(""), "up -d").succeeds();

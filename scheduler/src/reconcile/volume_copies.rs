@@ -419,7 +419,7 @@ pub fn users(state: &State, volume: &str) -> Vec<Arc<Task>> {
 /// Returns whether a task's container mounts the volume, directly or through another container's
 /// volumes. The definitions tell what it mounts from its next start on, and its node tells what it
 /// has borrowed, even from a container that no longer exists.
-pub(super) fn mounts(state: &State, task: &Task, volume: &str) -> bool {
+pub fn mounts(state: &State, task: &Task, volume: &str) -> bool {
     borrows(state, task, volume) || mounts_within(state, task, volume, MAX_SHARING_DEPTH)
 }
 

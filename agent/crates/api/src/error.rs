@@ -170,6 +170,9 @@ impl From<ContainerError> for EngineError {
             ContainerError::Unknown { id } => Self::NoSuchContainer(id.to_string()),
             ContainerError::NotRunning { id } => Self::NotRunning(id.to_string()),
             ContainerError::AlreadyRunning { .. } => Self::NotModified,
+            ContainerError::FilesBusy { .. } | ContainerError::StartedDuringCopy { .. } => {
+                Self::Conflict(error.to_string())
+            }
             ContainerError::Start { .. } => Self::BadRequest(ErrorChain(&error).to_string()),
             _ => Self::Internal(ErrorChain(&error).to_string()),
         }

@@ -25,6 +25,14 @@ pub(super) async fn route(
     request: ApiRequest,
     endpoint: Endpoint,
 ) -> ApiResult {
+    if let Endpoint::Container(ContainerEndpoint::PutArchive { id }) = &endpoint {
+        let upload = Box::pin(dispatch(context.clone(), request, endpoint.clone()));
+        return archive::unless_moving(&context, id, upload).await;
+    }
+    dispatch(context, request, endpoint).await
+}
+
+async fn dispatch(context: Arc<Context>, request: ApiRequest, endpoint: Endpoint) -> ApiResult {
     let node = endpoint.policy().node;
     if node == ServedBy::Manager {
         require_manager(&context, request.dialect)?;

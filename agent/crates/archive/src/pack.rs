@@ -79,7 +79,23 @@ struct Packer<W: Write> {
     journal: Option<Journal>,
 }
 
+/// Two blocks of zeros end an archive.
+pub const ARCHIVE_END: &[u8] = &[0; 1024];
+
 pub fn pack(
+    root: &Root,
+    path: &ContainerPath,
+    names: EntryNames,
+    mounts: MountContents,
+    mut output: impl Write,
+) -> io::Result<()> {
+    pack_entries(root, path, names, mounts, &mut output)?;
+    output.write_all(ARCHIVE_END)?;
+    output.flush()
+}
+
+/// Like [`pack`], but without [`ARCHIVE_END`], after which a reader would not notice an error.
+pub fn pack_entries(
     root: &Root,
     path: &ContainerPath,
     names: EntryNames,
@@ -103,8 +119,6 @@ pub fn pack(
         journal: None,
     };
     packer.pack_entry(&file, &name, 0)?;
-    // Two blocks of zeros end an archive.
-    packer.out.write_all(&[0; 1024])?;
     packer.out.flush()
 }
 

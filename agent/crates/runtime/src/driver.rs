@@ -28,6 +28,7 @@ use wharfie_sys::tasks::blocking;
 use super::cgroup::{Cgroup, FreezerState, UsageReader};
 use super::health::HealthRecord;
 use super::log::FormerLogs;
+use super::mount_lock::MountLocks;
 use super::overlay::Purpose;
 use super::protocol::{Reply, Request};
 use super::record::{self, BundleRecord, ExitRecord, RunRecord, StateRecord};
@@ -65,6 +66,7 @@ pub struct Containers {
     freezer_tx: tokio::sync::watch::Sender<()>,
     /// Containers with a run record whose shim has not written its state yet.
     creating: Mutex<BTreeSet<ContainerId>>,
+    pub(super) mount_locks: MountLocks,
     /// The clients that wait for a container to start.
     reserved: Mutex<Vec<attach::Reserved>>,
     /// Durability of exit codes and writable layers.
@@ -129,6 +131,7 @@ impl Containers {
                 exit_tx,
                 freezer_tx: tokio::sync::watch::Sender::new(()),
                 creating: Mutex::default(),
+                mount_locks: MountLocks::default(),
                 reserved: Mutex::default(),
                 durability: match purpose {
                     Purpose::Run => Durability::Synced,
@@ -520,7 +523,10 @@ impl Containers {
                 cgroup.remove()?;
             }
             remove_all(&this.exec_directory(&id))?;
-            remove_all(&this.directory(&id))
+            // This record goes first, so that a copy can tell that files may be missing.
+            let directory = this.directory(&id);
+            record::delete(&directory, record::CONFIG).map_err(io_error("delete", &directory))?;
+            remove_all(&directory)
         })
         .await
     }
@@ -566,7 +572,7 @@ impl Containers {
 
     /// Returns the task of the latest run, from the run record or else from one of the shim's
     /// records.
-    fn latest_task(&self, id: &ContainerId) -> Result<Option<TaskId>, ReadError> {
+    pub(super) fn latest_task(&self, id: &ContainerId) -> Result<Option<TaskId>, ReadError> {
         let directory = self.directory(id);
         if let Some(run) = record::salvage::<RunRecord>(&directory, record::RUN)? {
             return Ok(Some(run.task));
@@ -599,6 +605,13 @@ impl Containers {
             Some(state) if state.shim.is_alive()? => Ok(Some(state)),
             _ => Ok(None),
         }
+    }
+
+    /// Returns whether a run has begun whose program has not been started yet.
+    pub(super) fn is_starting(&self, id: &ContainerId) -> Result<bool, ReadError> {
+        // In this order, because the state is written before `create` returns.
+        let is_creating = self.creating().contains(id);
+        Ok(is_creating || (self.live_state(id)?).is_some_and(|state| state.started_at.is_none()))
     }
 
     /// Opens a pidfd for a container's shim, if the shim is running.

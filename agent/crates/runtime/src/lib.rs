@@ -55,6 +55,7 @@ mod hook;
 mod init;
 mod kernel;
 mod memfd_exe;
+mod mount_lock;
 mod overlay;
 mod process;
 mod program;
@@ -261,6 +262,12 @@ pub enum ContainerError {
     NotRunning { id: ContainerId },
     #[error("container {id} is already running")]
     AlreadyRunning { id: ContainerId },
+    #[error("container {id} is still starting, or receiving other files: try again later")]
+    FilesBusy { id: ContainerId },
+    #[error(
+        "container {id} was started during the copy, and may not see all files: copy them again"
+    )]
+    StartedDuringCopy { id: ContainerId },
     #[error("the process has no terminal")]
     NoTerminal,
     /// A program could not be started. `code` is the exit code that Docker would use, 125 to 127.

@@ -254,6 +254,12 @@ fn bind(
     attach_clone(&clone, &target_fd, options).context("bind mount on", target)
 }
 
+/// Covers a directory with a read-only mount of itself.
+pub(super) fn bind_read_only(directory: &OwnedFd) -> nix::Result<()> {
+    let options = ["rbind", "ro"].map(str::to_owned);
+    bind_source(directory, directory, &MountOptions::parse(&options))
+}
+
 /// Mounts a clone of the mount at `source` on `target`. The options are set before it is attached.
 fn bind_source(source: &OwnedFd, target: &OwnedFd, options: &MountOptions) -> nix::Result<()> {
     attach_clone(

@@ -3,7 +3,9 @@
 //!
 //! The files themselves are read and written by [`files`](wharfie_runtime::files).
 
+mod moves;
 mod stat;
+mod volumes;
 
 use std::io;
 
@@ -12,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use nix::errno::Errno;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
@@ -35,6 +38,9 @@ use crate::response::ApiResult;
 use crate::sorted::Sorted;
 use crate::upload::Upload;
 
+pub(crate) use moves::unless_moving;
+use volumes::AttachedVolumes;
+
 /// Number of archive chunks buffered for a slow client.
 const CHUNK_QUEUE_LEN: usize = 16;
 const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
@@ -42,6 +48,7 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 /// `HEAD /containers/{id}/archive?path=`
 pub(crate) async fn head(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
+    AttachedVolumes::of(context, &container.id).await?;
     let stat = path_stat(context, &container.id, path_param(request)?).await?;
     let mut response = Response::new(Body::empty());
     set_stat(&mut response, &stat)?;
@@ -52,10 +59,16 @@ pub(crate) async fn head(context: &Context, request: &ApiRequest, id: &str) -> A
 pub(crate) async fn get(context: &Context, request: &ApiRequest, id: &str) -> ApiResult {
     let container = lookup::container(&context.state(), id)?;
     let path = path_param(request)?;
+    let volumes = AttachedVolumes::of(context, &container.id).await?;
     let stat = path_stat(context, &container.id, path.clone()).await?;
     check_packable(context, &container.id, path.clone()).await?;
-    let mut response =
-        archive_response(context, container.id.clone(), path, MountContents::Included);
+    let mut response = archive_response(
+        context,
+        container.id.clone(),
+        path,
+        MountContents::Included,
+        volumes,
+    );
     set_stat(&mut response, &stat)?;
     context
         .events
@@ -75,6 +88,7 @@ pub(crate) fn export(context: &Context, id: &str) -> ApiResult {
         container.id,
         root,
         MountContents::Excluded,
+        AttachedVolumes::default(),
     ))
 }
 
@@ -86,11 +100,15 @@ pub(crate) async fn put(context: &Context, mut request: ApiRequest, id: &str) ->
     let container = lookup::container(&context.state(), id)?;
     let path = path_param(&request)?;
     let is_for_user = request.params.flag("copyUIDGID");
-    let body = SyncIoBridge::new(Upload::new(request.take_body()));
+    let mut body = BufReader::new(Upload::new(request.take_body()));
+    // The archive may come from the same container, whose readers wait for a writer.
+    (body.fill_buf().await).map_err(|error| EngineError::internal(&error))?;
+    let body = SyncIoBridge::new(body);
+    let volumes = AttachedVolumes::of(context, &container.id).await?;
     let original_path = path.original.clone();
     context
         .containers
-        .with_root(&container.id, move |root| {
+        .change_root(&container.id, move |root| {
             let content = decompress(body).map_err(UnpackError::Read)?;
             if is_for_user {
                 unpack::unpack_as_user(root, &path, content)
@@ -100,6 +118,7 @@ pub(crate) async fn put(context: &Context, mut request: ApiRequest, id: &str) ->
         })
         .await?
         .map_err(|error| unpack_error(error, &original_path, &container.id))?;
+    volumes.check_unchanged().await?;
     context
         .events
         .container(&context.state(), &container, "extract-to-dir");
@@ -202,6 +221,7 @@ fn archive_response(
     id: ContainerId,
     path: ContainerPath,
     mounts: MountContents,
+    volumes: AttachedVolumes,
 ) -> Response<Body> {
     let (chunk_tx, chunk_rx) = mpsc::channel::<io::Result<Bytes>>(CHUNK_QUEUE_LEN);
     let containers = context.containers.clone();
@@ -213,17 +233,20 @@ fn archive_response(
         };
         let packed = containers
             .with_root(&id, move |root| {
-                pack::pack(root, &path, names, mounts, output)
+                pack::pack_entries(root, &path, names, mounts, output)
             })
             .await;
-        let error = match packed {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error,
-            Err(error) => io::Error::other(error),
+        let checked = match packed {
+            Ok(Ok(())) => volumes.check_unchanged().await.map_err(io::Error::other),
+            Ok(Err(error)) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
         };
-        tracing::warn!(%error, container = %id, "cannot complete an archive of container files");
+        if let Err(error) = &checked {
+            tracing::warn!(%error, container = %id, "cannot complete an archive of container files");
+        }
+        let end = checked.map(|()| Bytes::from_static(pack::ARCHIVE_END));
         // Fails when the client has disconnected.
-        let _ = chunk_tx.send(Err(error)).await;
+        let _ = chunk_tx.send(end).await;
     });
     let mut response = Response::new(Body::from_stream(ReceiverStream::new(chunk_rx)));
     response::set_content_type(&mut response, "application/x-tar");

@@ -25,6 +25,7 @@ use scheduler::reconcile::volume_copies;
 use scheduler::state::State;
 use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
 use wharfie_api_types::x::volume::{AdoptRequest, DiscardRequest, MoveRequest};
+use wharfie_archive::pack::ARCHIVE_END;
 use wharfie_model::data::Contents;
 use wharfie_model::data::Data;
 use wharfie_model::id::NodeId;
@@ -52,8 +53,6 @@ pub(crate) use self::lease::abort_leftovers;
 
 /// A node deletes an old copy as soon as it gets the assignment.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Two blocks of zeros end an archive.
-const ARCHIVE_END: &[u8] = &[0; 1024];
 
 /// How files are kept consistent during a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::oci::Spec;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -22,6 +23,9 @@ use crate::record;
 use crate::record::RunRecord;
 use crate::shim_connection::ShimConnection;
 use crate::{ContainerError, Created, kernel, shim};
+
+/// How long a start waits for an upload to the stopped container. A slower upload fails.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Containers {
     /// Creates the namespaces for a new run, and the process that waits in them.
@@ -61,6 +65,8 @@ impl Containers {
         task: &TaskId,
         secret_env: Vec<String>,
     ) -> Result<Created, ContainerError> {
+        // No further mount begins while the container is starting.
+        drop(tokio::time::timeout(UPLOAD_TIMEOUT, self.mount_locks.lock(id)).await);
         let (this, owned_id, owned_task) = (self.clone(), id.clone(), task.clone());
         let (connection, shim, request) =
             blocking(move || this.spawn_shim(&owned_id, &owned_task, secret_env)).await?;
@@ -137,7 +143,7 @@ impl Containers {
     /// and on a busy host the cleanup can outlast the first restart delay.
     fn wait_for_previous_run(&self, id: &ContainerId) -> Result<(), ContainerError> {
         const ATTEMPTS: u32 = 100;
-        const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+        const PAUSE: Duration = Duration::from_millis(20);
         for _ in 0..ATTEMPTS {
             if self.live_state(id)?.is_none() {
                 return Ok(());
