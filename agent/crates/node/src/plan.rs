@@ -405,7 +405,27 @@ impl Planner<'_> {
         }
     }
 
+    /// Returns whether a source in `volumes_from` is about to get its mounts.
+    fn waits_for_volume_source(&self, task: &AssignedTask) -> bool {
+        let mut sources = task
+            .joins
+            .iter()
+            .filter(|(join, _)| join.namespace().is_none());
+        sources.any(|(_, id)| {
+            let is_due = (self.wanted.task(id))
+                .is_some_and(|it| it.desired <= DesiredState::Running && !it.is_held);
+            let current = self.observed.containers.get(id);
+            is_due
+                && *id != task.container
+                && current.is_none_or(|it| matches!(it.phase, ContainerPhase::Unprepared))
+        })
+    }
+
     fn prepare(&mut self, task: &Arc<AssignedTask>, because: &str) {
+        // A start looks up the borrowed mounts again, but a created container keeps these.
+        if task.desired == DesiredState::Ready && self.waits_for_volume_source(task) {
+            return;
+        }
         let mut run = self.wanted.run(task);
         // A volume is not created without its definition, so the container fails instead of
         // starting without its data.
