@@ -85,7 +85,7 @@ async fn engine(
         E::Events => events::events(context, &request),
         E::Metrics => Ok(system::metrics(&context, &request).await),
         E::DiskUsage => usage::df(&context, &request).await,
-        E::Commit => commit::commit(&context, request).await,
+        E::Commit => commit::commit(context, request).await,
         E::Build => build::build(context, request).await,
         E::CancelBuild => build::cancel(&context, &request),
         E::PruneBuildCache => build::prune(&context, &request).await,

@@ -2,6 +2,8 @@
 //!
 //! Source: Docker Engine API 1.43, `ImageCommit`.
 
+use std::sync::Arc;
+
 use http::StatusCode;
 use serde_json::{Map, Value};
 use wharfie_api_types::docker::IdResponse;
@@ -10,6 +12,7 @@ use wharfie_dockerfile::image::{HistoryEntry, ImageDocument};
 use wharfie_dockerfile::plan::change_settings;
 use wharfie_image::{ImageError, Reference};
 use wharfie_sys::go_json::Document;
+use wharfie_sys::tasks;
 
 use super::containers;
 use crate::Context;
@@ -17,7 +20,15 @@ use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
 
-pub(crate) async fn commit(context: &Context, mut request: ApiRequest) -> ApiResult {
+pub(crate) async fn commit(context: Arc<Context>, request: ApiRequest) -> ApiResult {
+    // A client that disconnects must not leave the container paused.
+    let creating = tasks::spawn(async move { create_image(&context, request).await });
+    creating
+        .await
+        .map_err(|error| EngineError::internal(&error))?
+}
+
+async fn create_image(context: &Context, mut request: ApiRequest) -> ApiResult {
     // Settings in the body override the container's settings.
     let replaced: Option<Map<String, Value>> = request
         .json_with(Document::match_fields::<Option<Config>>)
