@@ -6,7 +6,7 @@
 //! | `NAME: created`, `NAME: started` | The number of the command that last did this. |
 //! | `NAME: predecessor` | The state of an older container that still has the same name. |
 //! | `NAME: env A`, … | What the container's program printed when it started. |
-//! | `NAME: files /data` | The marker files in a directory. |
+//! | `NAME: files /data` | The marker files in a directory. Unless the container is running, `cp` reads them. |
 //! | `NAME: resolves db`, `NAME: reached at …` | See [`reach`]. |
 //! | `volume NAME`, `network NAME` | The object exists. |
 //!
@@ -220,8 +220,26 @@ impl<'a> Observer<'a> {
             }
             reach::add_names(&mut facts, pid);
             reach::add_ports(&mut facts, self.host, described);
+        } else {
+            self.add_copied_files(&mut facts, text(&described["Id"]));
         }
         facts
+    }
+
+    /// Adds the markers that `cp` finds in the volumes of a container that is not running.
+    fn add_copied_files(&self, facts: &mut Facts, id: &str) {
+        for directory in ["/data", "/state"] {
+            let request = format!("GET /containers/{id}/archive?path={directory}");
+            let Ok(archive) = self.engine.send(&request, b"") else {
+                continue;
+            };
+            // Markers are empty, so the archive consists of headers, which begin with the name.
+            let names = (archive.chunks(512)).filter_map(|it| it.split(|byte| *byte == 0).next());
+            let mut markers: Vec<_> = names.map(String::from_utf8_lossy).collect();
+            markers.retain(|name| name.contains('@'));
+            markers.sort();
+            facts.set(format!("files {directory}"), markers.join(" "));
+        }
     }
 
     fn mark(&self, name: &str, described: &Value) {

@@ -141,6 +141,9 @@ impl Scene<'_> {
             ("started", Some(_), Some(_)) if self.is_of(container, "job") => {
                 self.mentions("service_completed_successfully") && intended("migration-once")
             }
+            ("files /data" | "files /state", Some(_), None) => {
+                self.may_be_held_back(container) && intended("held-back")
+            }
             ("files /tmp", Some(theirs), Some(ours)) => {
                 let others = |files| str::split_whitespace(files).filter(|it| !it.contains("-by-"));
                 others(theirs).eq(others(ours))

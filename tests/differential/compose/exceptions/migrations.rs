@@ -55,11 +55,13 @@ impl Scene<'_> {
 
     /// Returns whether a service name or an alias may be that of a held-back container.
     pub(super) fn is_held_back_name(&self, name: &str) -> bool {
-        let is_waiting = |container: &String| {
-            (name == "alias" || self.is_of(container, name))
-                && fact(self.ours, &format!("{container}: state")) == Some("created")
-        };
-        self.has_failing_migration() && self.ours.definitions.keys().any(is_waiting)
+        (self.ours.definitions.keys())
+            .any(|it| (name == "alias" || self.is_of(it, name)) && self.may_be_held_back(it))
+    }
+
+    pub(super) fn may_be_held_back(&self, container: &str) -> bool {
+        self.has_failing_migration()
+            && fact(self.ours, &format!("{container}: state")) == Some("created")
     }
 
     fn is_held_back(&self, Difference { name, theirs, ours }: &Difference) -> bool {

@@ -89,7 +89,9 @@ impl Scene<'_> {
         // Only a running container shows its value.
         let is_edited = self
             .counts("mem_swappiness: 0")
-            .any(|(old, new)| old != new);
+            .any(|(old, new)| old != new)
+            || (self.history.iter())
+                .any(|(_, it)| it.global_options != self.invocation.global_options);
         theirs.is_some()
             && *ours == Some(self.history.len().to_string())
             && values.map_or(is_edited, |(before, after)| {
