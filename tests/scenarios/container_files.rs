@@ -4,6 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 use std::{fs, thread};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use super::data::SLEEP;
 use crate::support::cluster::Cluster;
 use crate::support::{Host, binary, eventually};
@@ -160,4 +163,106 @@ fn nothing_is_copied_below_a_bind_mount_whose_source_is_missing() {
     host.wharfie("container cp /etc/group job:/tmp/a")
         .succeeds();
     host.wharfie("container rm job").succeeds();
+}
+
+/// Source: Docker Compose 5.5.1 on dockerd 20.10.
+#[test]
+fn a_created_container_has_the_mounts_of_volumes_from() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/tmp']}}
+  b: {{image: busybox:1.35, {SLEEP}, volumes_from: [db]}}
+  a: {{image: busybox:1.35, {SLEEP}, volumes_from: [b]}}
+volumes: {{data: }}"
+    );
+    host.compose("app", &file, "create").succeeds();
+    host.wharfie("container cp /etc/group app-a-1:/tmp/copy")
+        .succeeds();
+    host.wharfie("container run --rm --volumes-from app-a-1 busybox:1.35 ls /tmp/copy")
+        .succeeds();
+    host.wharfie("-p app start").succeeds();
+    host.exec("app", "db", "ls /tmp/copy").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+/// Starts `app-db-1` with a config that covers the image's `/etc/group`.
+fn up_with_config(host: &Host) {
+    let file = format!(
+        "services: {{db: {{image: busybox:1.35, {SLEEP}, configs: [{{source: c, target: /etc/group}}], \
+         volumes: ['/etc/passwd:/bound:ro']}}}}\n\
+         configs: {{c: {{content: 'config:x:1:'}}}}"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+}
+
+/// Source: dockerd 20.10.
+#[test]
+fn an_export_has_the_files_below_mounts_instead_of_the_mounted_ones() {
+    let host = Host::new();
+    up_with_config(&host);
+    host.exec("app", "db", "echo written >/own; rm /etc/passwd")
+        .succeeds();
+    let of_image = host
+        .wharfie("container run --rm busybox:1.35 cat /etc/group")
+        .stdout;
+    let archive = host.path("export.tar").display().to_string();
+    for command in ["start", "stop -t 0"] {
+        host.wharfie(&format!("-p app {command}")).succeeds();
+        host.wharfie(&format!("-p app export -o {archive} db"))
+            .succeeds();
+        let read = |name| host.shell(&format!("tar -xOf {archive} {name}"));
+        assert_eq!(read("etc/group").stdout, of_image);
+        assert_eq!(read("bound").stdout, "");
+        assert_eq!(read("own").stdout, "written\n");
+        assert_ne!(read("etc/passwd").code, 0);
+    }
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn the_configs_of_a_stopped_container_are_neither_read_nor_written() {
+    let host = Host::new();
+    up_with_config(&host);
+    host.wharfie("-p app stop -t 0").succeeds();
+    for path in ["/etc/group", "/etc"] {
+        host.wharfie(&format!("container cp app-db-1:{path} -"))
+            .fails_with(1)
+            .says("/etc/group is not available");
+    }
+    host.wharfie("container cp /etc/group app-db-1:/etc/group")
+        .fails_with(1);
+    host.wharfie("container cp /etc/group app-db-1:/etc/other")
+        .succeeds();
+    host.wharfie("container cp app-db-1:/etc/other -")
+        .succeeds();
+    host.wharfie("-p app down").succeeds();
+}
+
+#[test]
+fn an_interrupted_commit_does_not_leave_the_container_paused() {
+    let host = Host::new();
+    up(&host, "");
+    host.exec("app", "db", "yes | head -c 32000000 >/a")
+        .succeeds();
+    let mut commit = host.command(binary());
+    let mut commit = commit
+        .args(["container", "commit", "app-db-1"])
+        .spawn()
+        .unwrap();
+    let state = || {
+        host.wharfie("container inspect -f {{.State.Status}} app-db-1")
+            .stdout
+    };
+    eventually("the commit has begun", || {
+        let has_begun = state() == "paused\n" || commit.try_wait().unwrap().is_some();
+        has_begun.then_some(()).ok_or_else(state)
+    });
+    // The commit may have finished already.
+    let _ = kill(Pid::from_raw(commit.id().cast_signed()), Signal::SIGTERM);
+    commit.wait().unwrap();
+    eventually("the container runs", || {
+        (state() == "running\n").then_some(()).ok_or_else(state)
+    });
+    host.wharfie("-p app down -v -t 0").succeeds();
 }

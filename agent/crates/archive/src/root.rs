@@ -16,6 +16,8 @@ use super::root_dir::{RootDir, kind};
 pub struct Root {
     directory: RootDir,
     pub(crate) options: RootOptions,
+    /// The absolute paths of files that only stand in for a missing mount.
+    pub placeholders: Vec<PathBuf>,
 }
 
 /// The rules for the files below a [`Root`]. The default suits a plain directory of the host.
@@ -33,7 +35,11 @@ pub struct RootOptions {
 impl Root {
     /// Wraps a directory that the caller has opened or mounted.
     pub fn new(directory: RootDir, options: RootOptions) -> Self {
-        Self { directory, options }
+        Self {
+            directory,
+            options,
+            placeholders: Vec::new(),
+        }
     }
 
     /// Opens a host directory as a root that its links cannot escape.

@@ -105,6 +105,20 @@ impl Containers {
         Ok(result)
     }
 
+    /// Runs `work` on a read-only view of a container's own files, without any of its mounts.
+    pub async fn with_own_files<T: Send + 'static>(
+        &self,
+        id: &ContainerId,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> Result<T, ContainerError> {
+        let own = vec![self.writable_layer(id), self.root_path().join(INIT_LAYER)];
+        let layers = [own, self.image_layers(id)?].concat();
+        make_overlay_directories(&self.directory(id))?;
+        let result = with_layers(layers, work).await?;
+        self.require_intact(id)?;
+        Ok(result)
+    }
+
     /// Returns the host paths that a container mounts.
     pub fn bind_sources(&self, id: &ContainerId) -> Result<Vec<PathBuf>, ContainerError> {
         let binds = self.spec(id)?.mounts.into_iter().filter(is_bind);
@@ -142,6 +156,14 @@ impl Containers {
         Err(ContainerError::Unknown { id: id.clone() })
     }
 
+    fn image_layers(&self, id: &ContainerId) -> Result<Vec<PathBuf>, ContainerError> {
+        let directory = self.directory(id);
+        self.require_exists(id)?;
+        let bundle: BundleRecord = record::read(&directory, record::BUNDLE)?
+            .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
+        Ok(bundle.layers)
+    }
+
     fn spec(&self, id: &ContainerId) -> Result<Spec, ContainerError> {
         let directory = self.directory(id);
         self.require_exists(id)?;
@@ -151,6 +173,7 @@ impl Containers {
 
     fn root(&self, id: &ContainerId, access: &Access) -> Result<Root, ContainerError> {
         let (directory, spec) = (self.directory(id), self.spec(id)?);
+        let mut placeholders = Vec::new();
         let (root, ids) = match access {
             Access::Running(root) => {
                 let root = root
@@ -159,7 +182,10 @@ impl Containers {
                     .map_err(io_error("open", &directory))?;
                 (root, IdMap::of(&spec.linux))
             }
-            Access::Stopped(_) => (self.mount_stopped(id, &directory, &spec)?, None),
+            Access::Stopped(_) => (
+                self.mount_stopped(id, &directory, &spec, &mut placeholders)?,
+                None,
+            ),
         };
         // An ID-shifted mount rejects new files owned by the host's root.
         ids.map(IdMap::act_as_root).transpose()?;
@@ -169,22 +195,24 @@ impl Containers {
             user: Some((spec.process.user.uid, spec.process.user.gid))
                 .filter(|user| *user != (0, 0)),
         };
-        Ok(Root::new(RootDir::new(root), options))
+        let mut root = Root::new(RootDir::new(root), options);
+        root.placeholders = placeholders;
+        Ok(root)
     }
 
-    /// Mounts a stopped container's file system in this thread's own mount namespace.
+    /// Mounts a stopped container's file system in this thread's own mount namespace. Adds the
+    /// files that cannot be mounted, such as secrets, to `placeholders`.
     fn mount_stopped(
         &self,
         id: &ContainerId,
         directory: &Path,
         spec: &Spec,
+        placeholders: &mut Vec<PathBuf>,
     ) -> Result<OwnedFd, ContainerError> {
-        let bundle: BundleRecord = record::read(directory, record::BUNDLE)?
-            .ok_or_else(|| damaged_record(id, directory.join(record::BUNDLE)))?;
         leave_mount_namespace()?;
         make_overlay_directories(directory)?;
         let overlay = Overlay {
-            layers: bundle.layers,
+            layers: self.image_layers(id)?,
             init_layer: self.root_path().join(INIT_LAYER),
             upper: directory.join("upper"),
             work: directory.join("work"),
@@ -200,6 +228,12 @@ impl Containers {
                 }
                 tracing::debug!(?error, "cannot repeat a mount of a stopped container");
                 protect_mount_point(&root, &mount.destination)?;
+                if root
+                    .open(&mount.destination, OFlag::O_PATH | OFlag::O_DIRECTORY)
+                    .is_err()
+                {
+                    placeholders.push(mount.destination.clone());
+                }
             }
         }
         Ok(root
@@ -292,13 +326,13 @@ fn is_directory_on_disk(source: &Path) -> bool {
     source.is_absolute() && !source.starts_with("/proc") && source.is_dir()
 }
 
-/// Makes a directory read-only, because the mount of the next run would hide what is written there.
+/// Makes a path read-only, because the mount of the next run would hide what is written there.
 fn protect_mount_point(root: &RootDir, target: &Path) -> Result<(), RuntimeError> {
-    let directory = match root.open(target, OFlag::O_PATH | OFlag::O_DIRECTORY) {
+    let file = match root.open(target, OFlag::O_PATH) {
         Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(()),
         opened => opened.context("open", target)?,
     };
-    rootfs::bind_read_only(&directory).context("protect", target)
+    rootfs::bind_read_only(&file).context("protect", target)
 }
 
 /// Returns the root of a container's PID 1, or `None` if the process has just exited.

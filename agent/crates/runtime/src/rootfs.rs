@@ -254,10 +254,10 @@ fn bind(
     attach_clone(&clone, &target_fd, options).context("bind mount on", target)
 }
 
-/// Covers a directory with a read-only mount of itself.
-pub(super) fn bind_read_only(directory: &OwnedFd) -> nix::Result<()> {
+/// Covers a file or a directory with a read-only mount of itself.
+pub(super) fn bind_read_only(file: &OwnedFd) -> nix::Result<()> {
     let options = ["rbind", "ro"].map(str::to_owned);
-    bind_source(directory, directory, &MountOptions::parse(&options))
+    bind_source(file, file, &MountOptions::parse(&options))
 }
 
 /// Mounts a clone of the mount at `source` on `target`. The options are set before it is attached.

@@ -14,12 +14,14 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use nix::errno::Errno;
+use nix::fcntl::OFlag;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use wharfie_api_types::docker::container::FileChange;
 use wharfie_api_types::docker::path_stat::PathStat;
+use wharfie_archive::Root;
 use wharfie_archive::decompress::decompress;
 use wharfie_archive::pack::{self, EntryNames, MountContents};
 use wharfie_archive::path::ContainerPath;
@@ -61,7 +63,9 @@ pub(crate) async fn get(context: &Context, request: &ApiRequest, id: &str) -> Ap
     let path = path_param(request)?;
     let volumes = AttachedVolumes::of(context, &container.id).await?;
     let stat = path_stat(context, &container.id, path.clone()).await?;
-    check_packable(context, &container.id, path.clone()).await?;
+    let checked = path.clone();
+    let check = move |root: &Root| check_packable(root, &checked);
+    context.containers.with_root(&container.id, check).await??;
     let mut response = archive_response(
         context,
         container.id.clone(),
@@ -167,26 +171,34 @@ async fn path_stat(
         .map_err(|errno| path_error(errno, &original_path, id))
 }
 
-/// Rejects directories like `/proc/sys`, whose contents are omitted from archives.
-async fn check_packable(
-    context: &Context,
-    id: &ContainerId,
-    path: ContainerPath,
-) -> Result<(), EngineError> {
-    let name = path.original.clone();
-    let is_pseudo = context
-        .containers
-        .with_root(id, move |root| {
-            let file = path.open(root);
-            file.is_ok_and(|file| pack::is_pseudo_directory(&file))
-        })
-        .await?;
-    if !is_pseudo {
+/// Rejects a path whose archive would lack contents, such as `/proc/sys`.
+fn check_packable(root: &Root, path: &ContainerPath) -> Result<(), EngineError> {
+    // Packing reports a path that cannot be opened.
+    let Ok(file) = path.open(root) else {
         return Ok(());
+    };
+    let name = &path.original;
+    if pack::is_pseudo_directory(&file) {
+        return Err(bad_request(format!(
+            "cannot copy the directory {name}: the kernel generates its files when they are read. Copy the files individually"
+        )));
     }
-    Err(bad_request(format!(
-        "cannot copy the directory {name}: the kernel generates its files when they are read. Copy the files individually"
-    )))
+    let wanted = root.path_of(&file).unwrap_or_else(|| path.cleaned.clone());
+    for placeholder in &root.placeholders {
+        let resolved =
+            (root.open(placeholder, OFlag::O_PATH).ok()).and_then(|it| root.path_of(&it));
+        if resolved
+            .as_ref()
+            .unwrap_or(placeholder)
+            .starts_with(&wanted)
+        {
+            return Err(EngineError::Conflict(format!(
+                "cannot copy {name}: the file mounted at {} is not available while the container is stopped. Start the container, or use `export` for its own files",
+                placeholder.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn path_error(errno: Errno, path: &str, id: &ContainerId) -> EngineError {
@@ -231,11 +243,15 @@ fn archive_response(
             MountContents::Included => EntryNames::Docker,
             MountContents::Excluded => EntryNames::Relative,
         };
-        let packed = containers
-            .with_root(&id, move |root| {
-                pack::pack_entries(root, &path, names, mounts, output)
-            })
-            .await;
+        let work = move |root: &Root| {
+            // The container may have stopped since the first check.
+            check_packable(root, &path).map_err(io::Error::other)?;
+            pack::pack_entries(root, &path, names, mounts, output)
+        };
+        let packed = match mounts {
+            MountContents::Included => containers.with_root(&id, work).await,
+            MountContents::Excluded => containers.with_own_files(&id, work).await,
+        };
         let checked = match packed {
             Ok(Ok(())) => volumes.check_unchanged().await.map_err(io::Error::other),
             Ok(Err(error)) => Err(error),
