@@ -13,6 +13,7 @@ use hyper::Method;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
 use wharfie_api_types::x::stack::{RunCreated, RunRequest};
 use wharfie_client::{Client, credentials, url};
+use wharfie_compose::Steps;
 use wharfie_model::container::{ContainerSpec, PullPolicy};
 use wharfie_model::notation::{port, variable};
 use wharfie_model::service::{
@@ -37,7 +38,7 @@ use crate::exec_session::{
     exec_error,
 };
 use crate::progress::{Intent, Progress, StatusDiff};
-use crate::project::{Context, ServiceSelection, dependencies};
+use crate::project::{Context, ServiceSelection, Warnings, dependencies};
 
 mod arguments;
 
@@ -137,6 +138,9 @@ impl Args {
             std::slice::from_ref(&self.target.name),
             dependencies(self.no_deps),
         ))?;
+        if self.no_deps {
+            self.add_volumes_of_dependencies(context, &mut project)?;
+        }
         deploy::bind_copy::attach(&mut project.stack);
         let Some(service) = project.stack.services.get(&self.target.name) else {
             return Err(CliError::new(format!(
@@ -207,6 +211,35 @@ impl Args {
             return Ok(ExitCode::SUCCESS);
         }
         self.attach(&client, &created, tty).await
+    }
+
+    /// As in Docker Compose, `--volume` can name the volume of a dependency that is skipped.
+    fn add_volumes_of_dependencies(
+        &self,
+        context: &Context,
+        project: &mut wharfie_compose::Project,
+    ) -> Result<(), CliError> {
+        let sources = self
+            .volume
+            .iter()
+            .filter_map(|text| Some(text.split_once(':')?.0));
+        let unknown: Vec<&str> = sources
+            .filter(|it| {
+                !it.starts_with(['/', '.', '~']) && !project.stack.volumes.contains_key(*it)
+            })
+            .collect();
+        if unknown.is_empty() {
+            return Ok(());
+        }
+        let selection =
+            ServiceSelection::new(std::slice::from_ref(&self.target.name), dependencies(false));
+        let mut volumes = (context
+            .load(selection, Steps::default(), Warnings::Hidden)?
+            .stack)
+            .volumes;
+        volumes.retain(|key, _| unknown.contains(&key.as_str()));
+        project.stack.volumes.extend(volumes);
+        Ok(())
     }
 
     /// Prints the plan for the dependencies, and the container that would run.
