@@ -20,7 +20,9 @@ impl Scene<'_> {
                 |files: &Option<String>| files.as_ref().is_some_and(|it| it.contains("stopping"));
             it.name.ends_with(": files /tmp") && mentions(&it.ours) && !mentions(&it.theirs)
         };
-        if self.mentions("restart: true")
+        // `links` and shared namespaces imply `restart: true`.
+        let restarts = ["restart: true", "links", "service:db"];
+        if restarts.iter().any(|it| self.mentions(it))
             && self.they_said(" Stopped")
             && self.they_said(" Recreated")
             && differences.iter().all(has_run_hook)
