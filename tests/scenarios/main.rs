@@ -11,6 +11,7 @@ mod attached;
 mod attributes;
 mod backup;
 mod bad_days;
+mod borrowed_volumes;
 mod build;
 mod build_cache;
 mod build_layers;

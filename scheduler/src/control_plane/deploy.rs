@@ -1,6 +1,7 @@
 //! `up`: writes the file's definitions to the state. Unchanged rows are left alone, so `up` is
 //! idempotent.
 
+mod borrowers;
 mod check;
 mod images;
 pub(super) mod migrations;
@@ -82,6 +83,7 @@ pub(super) fn deploy_because(
     let mut changed = BTreeSet::new();
     let mut replaced = BTreeSet::new();
     let mut resumed = BTreeSet::new();
+    let borrowers = borrowers::to_replace(&before, &stack, &selected, options, cause);
     for (name, spec) in &stack.services {
         if !selected.contains(name) {
             continue;
@@ -90,6 +92,12 @@ pub(super) fn deploy_because(
         if known.is_some_and(|service| service.rollout.is_paused()) {
             resumed.insert(name.clone());
         }
+        let forced = borrowers.contains(name).then(|| DeployOptions {
+            recreate: Recreate::Always,
+            services: Vec::new(),
+            ..options.clone()
+        });
+        let options = forced.as_ref().unwrap_or(options);
         match set_service(draft, &stack.name, spec, options, cause)? {
             ServiceChange::Kept => {}
             ServiceChange::New => {

@@ -115,7 +115,17 @@ pub(super) fn by_service(
             continue;
         };
         if let Some(old) = old {
+            let is_kept = old.version == new.version;
             let (old, new) = (Mounts::of(before, old), Mounts::of(after, new));
+            let is_stopped = |source: &&Service| slot::active(after, source).is_empty();
+            if is_kept
+                && old.container.mounts != new.container.mounts
+                && new.sources.iter().any(is_stopped)
+            {
+                warnings.push(
+                    "it keeps the old mounts of its `volumes_from` until it restarts, because their source is not started".to_owned(),
+                );
+            }
             warnings.extend(unmounted(stack, &old.container, &new.container));
             warnings.extend(unmounted_anonymous(before, &old, &new));
             if had_volumes {

@@ -1,0 +1,82 @@
+//! A container that borrows a volume gets the one that the project means.
+
+use super::data::SLEEP;
+use crate::support::Host;
+
+/// Returns a project in which `db` borrows a volume through two containers that exit at once.
+fn with_data_container(volume: &str) -> String {
+    format!(
+        "services:
+  data: {{image: busybox:1.35, command: 'true', volumes: ['{volume}:/data']}}
+  link: {{image: busybox:1.35, command: 'true', volumes_from: [data]}}
+  db: {{image: busybox:1.35, {SLEEP}, volumes_from: [link]}}
+volumes: {{old: , new: }}"
+    )
+}
+
+fn up(host: &Host, volume: &str) {
+    host.compose("app", &with_data_container(volume), "up -d")
+        .succeeds();
+    host.wharfie("container wait app-data-1 app-link-1")
+        .succeeds();
+}
+
+/// Source: Docker Compose 5.5.1.
+#[test]
+fn create_replaces_a_borrower_whose_source_gets_another_volume() {
+    let host = Host::new();
+    up(&host, "old");
+    host.wharfie("-p app stop -t 0").succeeds();
+    host.compose("app", &with_data_container("new"), "create")
+        .succeeds();
+    host.wharfie("container cp /etc/group app-db-1:/data/copy")
+        .succeeds();
+    host.wharfie("-p app start").succeeds();
+    host.exec("app", "db", "ls /data/copy").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_rollback_does_not_succeed_while_a_borrower_has_the_wrong_volume() {
+    let host = Host::new();
+    up(&host, "old");
+    host.exec("app", "db", "touch /data/old").succeeds();
+    up(&host, "new");
+    host.wharfie("-p app rollback")
+        .fails_with(1)
+        .says("dependency link is stopped");
+    host.wharfie("-p app start").succeeds();
+    host.exec("app", "db", "ls /data/old").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_borrower_that_is_not_selected_gets_a_warning() {
+    let host = Host::new();
+    up(&host, "old");
+    host.compose("app", &with_data_container("new"), "create data")
+        .succeeds()
+        .says("db: it keeps the old mounts");
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+/// Source: Docker Compose 5.5.1.
+#[test]
+fn run_mounts_the_volume_of_a_dependency_that_it_skips() {
+    let host = Host::new();
+    let file = format!(
+        "services:
+  db: {{image: busybox:1.35, {SLEEP}, volumes: ['data:/data']}}
+  tool: {{image: busybox:1.35, depends_on: [db]}}
+volumes: {{data: }}"
+    );
+    host.compose(
+        "app",
+        &file,
+        "run --rm --no-deps -v data:/d tool touch /d/a",
+    )
+    .succeeds();
+    host.compose("app", &file, "run --rm db ls /data/a")
+        .succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
