@@ -339,7 +339,7 @@ fn gateway_order(network: &Network, request: &NetworkAttachment) -> (i32, bool) 
 }
 
 /// Returns the containers whose namespaces or volumes a task shares, by kind.
-pub(crate) fn joined_containers(
+pub fn joined_containers(
     state: &State,
     service: &Service,
     spec: &ContainerSpec,

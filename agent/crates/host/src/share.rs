@@ -53,6 +53,18 @@ pub async fn first_to_mount(
     Ok(None)
 }
 
+/// Returns whether a source in `volumes_from` has other mounts than the container has borrowed from
+/// it. The container gets them at its next start.
+pub async fn has_outdated_mounts(
+    containers: &Containers,
+    id: &ContainerId,
+    join: &Join,
+    source: &ContainerId,
+) -> io::Result<bool> {
+    let mut borrowed: Borrowed = read_record(containers.directory(id).join(BORROWED)).await?;
+    Ok(borrowed.remove(join).unwrap_or_default() != read_mounts(containers, source).await?)
+}
+
 async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Vec<ResolvedMount>> {
     read_record(containers.directory(id).join(VOLUMES)).await
 }

@@ -27,6 +27,7 @@ use wharfie_archive::pack::{self, EntryNames, MountContents};
 use wharfie_archive::path::ContainerPath;
 use wharfie_archive::unpack::{self, UnpackError};
 use wharfie_model::id::ContainerId;
+use wharfie_model::task::TaskState;
 use wharfie_sys::body::Body;
 use wharfie_sys::error_chain::ErrorChain;
 use wharfie_sys::tasks;
@@ -108,6 +109,9 @@ pub(crate) async fn put(context: &Context, mut request: ApiRequest, id: &str) ->
     // The archive may come from the same container, whose readers wait for a writer.
     (body.fill_buf().await).map_err(|error| EngineError::internal(&error))?;
     let body = SyncIoBridge::new(body);
+    if container.task.status.state != TaskState::Running {
+        volumes::check_borrowed_are_current(context, &container.task).await?;
+    }
     let volumes = AttachedVolumes::of(context, &container.id).await?;
     let original_path = path.original.clone();
     context

@@ -1,9 +1,13 @@
 //! Makes sure that a copy sees a container's volumes, and the same ones from start to end.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use scheduler::assignment::joined_containers;
+use wharfie_host::has_outdated_mounts;
 use wharfie_model::id::ContainerId;
+use wharfie_model::task::Task;
 use wharfie_sys::if_exists;
 
 use crate::Context;
@@ -47,6 +51,41 @@ impl AttachedVolumes {
         }
         Ok(())
     }
+}
+
+/// Refuses to write to a stopped container whose next start replaces its borrowed mounts.
+pub(super) async fn check_borrowed_are_current(
+    context: &Context,
+    stopped: &Task,
+) -> Result<(), EngineError> {
+    let state = context.state();
+    let (mut unvisited, mut seen) = (vec![stopped], BTreeSet::new());
+    while let Some(task) = unvisited.pop() {
+        let Some(service) = state
+            .service_of(task)
+            .filter(|_| seen.insert(&task.container))
+        else {
+            continue;
+        };
+        let spec = service.versions.get(&task.version).unwrap_or(&service.spec);
+        let mut sources = joined_containers(&state, service, &spec.container, task);
+        sources.retain(|join, _| join.namespace().is_none());
+        for (join, source) in &sources {
+            let is_outdated =
+                has_outdated_mounts(&context.containers, &task.container, join, source);
+            if is_outdated
+                .await
+                .map_err(|error| EngineError::internal(&error))?
+            {
+                return Err(EngineError::Conflict(format!(
+                    "the `volumes_from` of container {} has other mounts now: start or recreate the container, or copy to the container that owns the volume",
+                    task.name
+                )));
+            }
+            unvisited.extend(state.container(source).map(AsRef::as_ref));
+        }
+    }
+    Ok(())
 }
 
 async fn identity(path: &Path) -> Result<Identity, EngineError> {
