@@ -37,15 +37,17 @@ fn create_replaces_a_borrower_whose_source_gets_another_volume() {
 }
 
 #[test]
-fn a_rollback_does_not_succeed_while_a_borrower_has_the_wrong_volume() {
+fn a_rollback_returns_the_borrower_of_an_exited_source_to_its_volume() {
     let host = Host::new();
     up(&host, "old");
     host.exec("app", "db", "touch /data/old").succeeds();
     up(&host, "new");
-    host.wharfie("-p app rollback")
-        .fails_with(1)
-        .says("dependency link is stopped");
-    host.wharfie("-p app start").succeeds();
+    host.wharfie("-p app rollback").succeeds();
+    host.exec("app", "db", "ls /data/old").succeeds();
+    // A backup stops the borrower, which has to start again without its source.
+    let backup = host.path("backup").display().to_string();
+    host.wharfie(&format!("volume backup app_old {backup}"))
+        .succeeds();
     host.exec("app", "db", "ls /data/old").succeeds();
     host.wharfie("-p app down -v -t 0").succeeds();
 }
@@ -57,6 +59,10 @@ fn a_borrower_that_is_not_selected_gets_a_warning() {
     host.compose("app", &with_data_container("new"), "create data")
         .succeeds()
         .says("db: it keeps the old mounts");
+    host.wharfie("-p app stop -t 0").succeeds();
+    host.wharfie("container cp /etc/group app-db-1:/data/copy")
+        .fails_with(1)
+        .says("has other mounts now");
     host.wharfie("-p app down -v -t 0").succeeds();
 }
 

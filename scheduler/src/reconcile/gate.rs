@@ -297,7 +297,9 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
     }
     let mut waiting = None;
     for (name, dependency) in conditions(service, needs.waits_for) {
-        let gate = if is_migration(&dependency) {
+        let gate = if let Some(gate) = check_skipped_volume_source(state, service, name) {
+            gate
+        } else if is_migration(&dependency) {
             check_migration(state, service, (name, dependency), needs, depth)
         } else {
             check_dependency(state, service, name, dependency, depth)
@@ -314,6 +316,32 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         }
     }
     waiting.map_or(Gate::Open, Gate::Waiting)
+}
+
+/// Checks a stopped source of `volumes_from` that a rollback or `--no-deps` does not start. Its
+/// containers only have to exist. Returns `None` for any other dependency.
+fn check_skipped_volume_source(state: &State, borrower: &Service, name: &str) -> Option<Gate> {
+    borrower.rollout.skipped_dependencies.get(name)?;
+    let source = state.service_named(borrower.stack.as_deref()?, name)?;
+    let mut shared = dependency::shared_with(&borrower.spec);
+    shared.retain(|(_, owner)| *owner == name);
+    let tasks: Vec<&Arc<Task>> = slot::last_tasks(state, source).collect();
+    let is_kept =
+        |task: &&Arc<Task>| task.version == source.version && task.desired != DesiredState::Remove;
+    if shared != [("volumes", name)]
+        || !slot::active(state, source).is_empty()
+        || tasks.is_empty()
+        || !tasks.iter().all(is_kept)
+    {
+        return None;
+    }
+    match tasks.iter().find(|task| !task.status.was_prepared()) {
+        None => Some(Gate::Open),
+        Some(task) if task.status.state.is_terminal() => None,
+        Some(_) => Some(Gate::Waiting(format!(
+            "waiting for dependency {name} to be created"
+        ))),
+    }
 }
 
 fn is_migration(dependency: &Dependency) -> bool {
