@@ -58,6 +58,13 @@ impl Clients {
         let has_lost_node = after.nodes.len() < before.nodes.len();
         self.held
             .retain(|name, _| name.is_promised(after) && !(has_lost_node && name.slot.is_some()));
+        // A single container's address becomes the virtual IP when an update adds one.
+        for (name, addresses) in self.held.iter_mut().filter(|(name, _)| name.slot.is_some()) {
+            let virtual_ip = after.services[&name.service]
+                .virtual_addresses
+                .get(&name.network);
+            addresses.retain(|address| Some(address) != virtual_ip);
+        }
     }
 
     /// Resolves the names on all hosts, and checks that no address leads to the wrong container.
