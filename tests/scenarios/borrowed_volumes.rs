@@ -1,7 +1,7 @@
 //! A container that borrows a volume gets the one that the project means.
 
 use super::data::SLEEP;
-use crate::support::Host;
+use crate::support::{Host, eventually};
 
 /// Returns a project in which `db` borrows a volume through two containers that exit at once.
 fn with_data_container(volume: &str) -> String {
@@ -49,6 +49,46 @@ fn a_rollback_returns_the_borrower_of_an_exited_source_to_its_volume() {
     host.wharfie(&format!("volume backup app_old {backup}"))
         .succeeds();
     host.exec("app", "db", "ls /data/old").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_borrower_is_restarted_while_its_rollback_waits_for_a_removed_source() {
+    let host = Host::new();
+    up(&host, "old");
+    up(&host, "new");
+    host.wharfie("-p app rm -f data link").succeeds();
+    host.wharfie("-p app rollback").fails_with(1);
+    let backup = host.path("backup").display().to_string();
+    host.wharfie(&format!("volume backup app_new {backup}"))
+        .succeeds();
+    host.exec("app", "db", "ls /data").succeeds();
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn a_borrower_keeps_its_volume_until_a_migration_has_succeeded() {
+    let host = Host::new();
+    let file = |volume: &str, code: u8| {
+        format!(
+        "services:
+  job: {{image: busybox:1.35, command: sh -c 'sleep 2; exit {code}', volumes: ['{volume}:/data']}}
+  db: {{image: busybox:1.35, {SLEEP}, volumes_from: [job], depends_on: {{job: {{condition: service_completed_successfully}}}}}}
+volumes: {{old: , new: }}"
+    )
+    };
+    host.compose("app", &file("old", 0), "up -d").succeeds();
+    // A restart empties `/dev/shm`.
+    host.exec("app", "db", "touch /data/old /dev/shm/run")
+        .succeeds();
+    host.compose("app", &file("new", 1), "up -d").fails_with(1);
+    host.exec("app", "db", "ls /data/old /dev/shm/run")
+        .succeeds();
+    host.compose("app", &file("new", 0), "up -d").succeeds();
+    eventually("the borrower has the new volume", || {
+        let ran = host.exec("app", "db", "test ! -e /data/old");
+        (ran.code == 0).then_some(()).ok_or(ran.stderr)
+    });
     host.wharfie("-p app down -v -t 0").succeeds();
 }
 

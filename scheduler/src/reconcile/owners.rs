@@ -31,7 +31,10 @@ pub(crate) fn container(
     sharer: Option<&Task>,
 ) -> Option<ContainerId> {
     let last = counterpart(state, owner, slot, node)?;
-    let earlier = if owner.rollout.has_ended() {
+    let completed = sharer.and_then(|sharer| completed_before(state, owner, last, sharer));
+    let earlier = if completed.is_some() {
+        completed
+    } else if owner.rollout.has_ended() {
         // After a failed update, use the container that is still serving.
         slot::current(state, owner, last.slot)
     } else if sharer.is_some_and(|sharer| joins_early(state, owner, last, sharer)) {
@@ -116,6 +119,26 @@ fn still_running<'a>(state: &'a State, last: &Task) -> Option<&'a Arc<Task>> {
             && old.desired == DesiredState::Running
             && old.status.state == TaskState::Running
     })
+}
+
+/// Returns the completed migration whose volumes an older sharer keeps until `last` has completed.
+fn completed_before<'a>(
+    state: &'a State,
+    owner: &Service,
+    last: &Task,
+    sharer: &Task,
+) -> Option<&'a Arc<Task>> {
+    let has_completed =
+        (state.container_tasks(&last.container)).any(|run| run.status.state == TaskState::Complete);
+    if has_completed || sharer.container_created_at >= last.container_created_at {
+        return None;
+    }
+    let completed = state.service_tasks(&owner.id).rfind(|old| {
+        old.slot == last.slot
+            && old.status.state == TaskState::Complete
+            && old.desired != DesiredState::Remove
+    });
+    completed.filter(|_| slot::is_one_shot(state, owner))
 }
 
 /// Returns whether a sharer joins the owner's new container even before it is accepted. A sharer
