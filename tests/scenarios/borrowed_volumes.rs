@@ -44,6 +44,8 @@ fn a_rollback_returns_the_borrower_of_an_exited_source_to_its_volume() {
     up(&host, "new");
     host.wharfie("-p app rollback").succeeds();
     host.exec("app", "db", "ls /data/old").succeeds();
+    // There is no earlier deployment.
+    host.wharfie("-p app rollback").fails_with(1);
     // A backup stops the borrower, which has to start again without its source.
     let backup = host.path("backup").display().to_string();
     host.wharfie(&format!("volume backup app_old {backup}"))

@@ -324,6 +324,8 @@ pub(super) fn roll_back(
         // The second deployment superseded the first, whose containers may nevertheless be serving.
         let updating: Vec<String> = (state.stack_services(stack))
             .filter(|row| row.rollout.is_unfinished_update() && row.rollout.previous.is_some())
+            // The rollback of a stopped service stays unfinished, and must not be undone.
+            .filter(|row| !(row.rollout.goes_back() && slot::active(state, row).is_empty()))
             .map(|row| row.spec.name.clone())
             .collect();
         if to.is_none() && !updating.is_empty() {
