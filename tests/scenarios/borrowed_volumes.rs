@@ -55,12 +55,14 @@ fn a_rollback_returns_the_borrower_of_an_exited_source_to_its_volume() {
 }
 
 #[test]
-fn a_borrower_is_restarted_while_its_rollback_waits_for_a_removed_source() {
+fn a_rollback_keeps_a_borrower_whose_source_was_removed() {
     let host = Host::new();
     up(&host, "old");
     up(&host, "new");
     host.wharfie("-p app rm -f data link").succeeds();
-    host.wharfie("-p app rollback").fails_with(1);
+    host.wharfie("-p app rollback")
+        .succeeds()
+        .says("db: it keeps the old mounts");
     let backup = host.path("backup").display().to_string();
     host.wharfie(&format!("volume backup app_new {backup}"))
         .succeeds();
@@ -91,6 +93,34 @@ volumes: {{old: , new: }}"
         let ran = host.exec("app", "db", "test ! -e /data/old");
         (ran.code == 0).then_some(()).ok_or(ran.stderr)
     });
+    host.wharfie("-p app down -v -t 0").succeeds();
+}
+
+#[test]
+fn an_update_does_not_restart_the_borrowers_that_it_replaces() {
+    let host = Host::new();
+    let file = |version: u8| {
+        format!(
+            "services:
+  job: {{image: busybox:1.35, command: echo {version}, volumes: ['data:/data']}}
+  db:
+    image: busybox:1.35
+    init: true
+    scale: 2
+    command: sh -c 'echo {version} >>/data/starts; touch /ready; exec sleep 1000'
+    healthcheck: {{test: test -e /ready, interval: 1s, start_period: 1m, start_interval: 1s}}
+    volumes_from: [job]
+    depends_on: {{job: {{condition: service_completed_successfully}}}}
+volumes: {{data: }}"
+        )
+    };
+    for version in [1, 2] {
+        host.compose("app", &file(version), "up --wait").succeeds();
+    }
+    assert_eq!(
+        host.exec("app", "db", "cat /data/starts").stdout,
+        "1\n1\n2\n2\n"
+    );
     host.wharfie("-p app down -v -t 0").succeeds();
 }
 

@@ -206,16 +206,10 @@ pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
     );
     // A container immediately loses the namespaces and volumes of a replaced owner, so its
     // successor must be ready by then.
-    let shared = dependency::shared_with(&service.spec);
-    if !is_updating || shared.iter().any(|(kind, _)| *kind != "volumes") {
+    if !is_updating || !dependency::shared_with(&service.spec).is_empty() {
         return Gate::Open;
     }
-    match gate(state, service) {
-        gate if shared.is_empty() => worse(gate, || wave::of_service(state, service)),
-        // A successor that cannot start would keep the old container from being restarted.
-        failed @ Gate::Failed(_) => failed,
-        Gate::Open | Gate::Waiting(_) => Gate::Open,
-    }
+    worse(gate(state, service), || wave::of_service(state, service))
 }
 
 /// Returns the reason to pause an update: a dependency's update or a migration has failed. Unlike

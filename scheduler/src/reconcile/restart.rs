@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use wharfie_model::node::NodeStatus;
 use wharfie_model::restart::decide;
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
@@ -145,8 +146,10 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
     // A standalone container is left alone, unless it has a restart policy.
     let has_policy =
         !service.is_standalone() || service.spec.restart.condition != RestartCondition::Never;
-    // A job finishes with the volumes that it started with.
-    if service.is_job() && !service.spec.container.shares_namespace() {
+    // A job finishes with the volumes that it started with. So does a container that an update is
+    // about to replace, which may be the only one that is serving.
+    let is_due = task.version != service.version && service.rollout.phase == RolloutPhase::Updating;
+    if (service.is_job() || is_due) && !service.spec.container.shares_namespace() {
         return false;
     }
     has_policy && slot::may_run_again(state, service, task) && is_wanted(state, service, task)

@@ -40,9 +40,14 @@ pub(super) fn to_replace(
                     .service_tasks(&service.id)
                     .any(|task| slot::is_serving(task))
     };
+    // A rollback does not bring back a removed container, so a new borrower could not start.
+    let will_exist = |source: &&Service| {
+        cause == DeploymentCause::Up || state.service_tasks(&source.id).next().is_some()
+    };
     let is_left_behind = |borrower: &Service| {
         let sources = sources(state, &stack.name, borrower);
         sources.iter().any(gets_other_mounts)
+            && sources.iter().all(will_exist)
             && (is_not_started(&borrower) || sources.iter().any(is_not_started))
     };
     (state.stack_services(&stack.name))
