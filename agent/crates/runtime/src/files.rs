@@ -1,8 +1,9 @@
-//! Access to a container's files from outside, as its programs see them: `cp` and `export`.
+//! Access to a container's files from outside: with its mounts for `cp`, without them for `export`.
 //!
 //! ```text
 //! running  /proc/PID/root of process 1: its mount namespace, with all volumes
 //! stopped  the overlay and its bind mounts, mounted in a namespace that ends with the thread
+//! export   a read-only overlay of the writable layer and the image
 //! ```
 //!
 //! A process in the container may replace any name by a symlink at any time (CVE-2018-15664). So a
@@ -223,7 +224,7 @@ impl Containers {
         for mount in spec.mounts.iter().filter(|it| is_bind(it) || is_image(it)) {
             if let Err(error) = rootfs::mount_entry(&root, mount, None, None) {
                 // The source may be missing, e.g. a directory that existed only during the run.
-                if mount.source.as_deref().is_some_and(is_directory_on_disk) {
+                if is_image(mount) || mount.source.as_deref().is_some_and(is_directory_on_disk) {
                     return Err(error.into());
                 }
                 tracing::debug!(?error, "cannot repeat a mount of a stopped container");
