@@ -1,5 +1,5 @@
 //! Decides which container of an owner the others share namespaces and volumes with, while a
-//! start-first update runs two of them in one slot.
+//! start-first update runs two of them in one slot, or a new migration has not completed yet.
 //!
 //! ```text
 //! new owner:  started ─► slow to become healthy ─► accepted: the old one stops

@@ -53,7 +53,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Returns whether a service name or an alias may be that of a held-back container.
+    /// Returns whether a service name or an alias may belong to a held-back container.
     pub(super) fn is_held_back_name(&self, name: &str) -> bool {
         (self.ours.definitions.keys())
             .any(|it| (name == "alias" || self.is_of(it, name)) && self.may_be_held_back(it))
