@@ -200,16 +200,35 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 /// Returns whether an update or a rollback may replace running containers now. Until then they are
 /// alone in their slots, and are restarted and moved as usual.
 pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
-    let is_updating = matches!(
-        service.rollout.phase,
-        RolloutPhase::Updating | RolloutPhase::RollingBack
-    );
-    // A container immediately loses the namespaces and volumes of a replaced owner, so its
-    // successor must be ready by then.
-    if !is_updating || !dependency::shared_with(&service.spec).is_empty() {
+    check_update(state, service, MAX_DEPENDENCY_DEPTH)
+}
+
+fn check_update(state: &State, service: &Service, depth: usize) -> Gate {
+    if !is_updating(service) || follows_owner(state, service, depth) {
         return Gate::Open;
     }
     worse(gate(state, service), || wave::of_service(state, service))
+}
+
+/// Returns whether an update or a rollback is in progress.
+pub(super) fn is_updating(service: &Service) -> bool {
+    matches!(
+        service.rollout.phase,
+        RolloutPhase::Updating | RolloutPhase::RollingBack
+    )
+}
+
+/// Returns whether the owner of a shared namespace is replacing its containers. A sharer loses the
+/// namespace immediately, so its successor must exist by then.
+fn follows_owner(state: &State, sharer: &Service, depth: usize) -> bool {
+    let (Some(stack), Some(depth)) = (&sharer.stack, depth.checked_sub(1)) else {
+        return false;
+    };
+    (dependency::shared_with(&sharer.spec).into_iter())
+        .filter(|(kind, _)| *kind != "volumes")
+        .filter_map(|(_, name)| state.service_named(stack, name))
+        .filter(|owner| is_updating(owner) && !slot::active(state, owner).is_empty())
+        .any(|owner| check_update(state, owner, depth) == Gate::Open)
 }
 
 /// Returns the reason to pause an update: a dependency's update or a migration has failed. Unlike

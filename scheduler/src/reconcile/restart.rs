@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use wharfie_model::node::NodeStatus;
 use wharfie_model::restart::decide;
-use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::service::{RestartCondition, Service};
 use wharfie_model::task::{
     DesiredState, Fault, Health, HealthStatus, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
@@ -26,8 +25,8 @@ use wharfie_model::task::{
 use wharfie_model::task_report::RestartCount;
 use wharfie_model::time::Timestamp;
 
-use super::place;
 use super::slot::{self, RerunCause};
+use super::{gate, place};
 use crate::state::{Draft, State};
 
 /// Consecutive failures after which another node is tried, if there is one.
@@ -148,7 +147,7 @@ fn has_stale_namespace(state: &State, task: &Task) -> bool {
         !service.is_standalone() || service.spec.restart.condition != RestartCondition::Never;
     // A job finishes with the volumes that it started with. So does a container that an update is
     // about to replace, which may be the only one that is serving.
-    let is_due = task.version != service.version && service.rollout.phase == RolloutPhase::Updating;
+    let is_due = task.version != service.version && gate::is_updating(service);
     if (service.is_job() || is_due) && !service.spec.container.shares_namespace() {
         return false;
     }

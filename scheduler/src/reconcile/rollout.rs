@@ -241,6 +241,9 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     } else {
         RolloutMode::Waiting
     };
+    if mode == RolloutMode::Waiting {
+        drop_early_successors(draft, service, &slots);
+    }
     if mode != RolloutMode::Active {
         slots = slots::of(draft.state(), service, mode);
     }
@@ -306,6 +309,21 @@ fn drop_superseded(draft: &mut Draft<'_>, service: &Service) {
     let tasks = draft.state().service_tasks(&service.id);
     for task in tasks.filter(is_superseded).cloned().collect::<Vec<_>>() {
         draft.push(Change::RemoveTask(task.id.clone()));
+    }
+}
+
+/// Drops the successors that were created before the update had to wait. They would keep the running
+/// containers from being restarted.
+fn drop_early_successors(draft: &mut Draft<'_>, service: &Service, slots: &[Slot]) {
+    let keeps_running =
+        |old: &Arc<Task>| old.version != service.version && old.desired == DesiredState::Running;
+    for slot in slots
+        .iter()
+        .filter(|slot| slot.old.iter().any(keeps_running))
+    {
+        if let Some(new) = slot.new.as_ref().filter(|new| slot::is_held_back(new)) {
+            draft.push(Change::RemoveTask(new.id.clone()));
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use wharfie_model::node::{Availability, Node, NodeState, NodeStatus};
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{MIN_RUN, RolloutPhase};
 use wharfie_model::service::Service;
-use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState};
+use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use crate::reconcile::gate::{self, Gate, wave};
@@ -181,6 +181,8 @@ fn is_in_service(state: &State, task: &Task) -> bool {
         && match task.status.state {
             TaskState::Failed | TaskState::Complete => !restart::is_final(state, task),
             ended if ended.is_terminal() => false,
+            // It replaces a container that is leaving its node, and starts when that has stopped.
+            _ if task.desired == DesiredState::Ready => task.waits_for == WaitsFor::Nothing,
             _ => task.desired == DesiredState::Running || task.stopped_as_unhealthy.is_some(),
         }
 }

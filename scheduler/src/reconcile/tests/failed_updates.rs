@@ -33,6 +33,9 @@ const SETTINGS: &[&str] = &[
     "start-first or-else continue",
     "x3 canary 1",
     "inside db",
+    "borrows db",
+    "one-by-one",
+    "x3 borrows db volume data",
 ];
 const RESTART_POLICIES: &[&str] = &["", "restart always"];
 const FAILURES: &[Fate] = &[
@@ -63,7 +66,7 @@ const EVENTS: &[(&str, Event)] = &[
     ("the loss of a node", |case| case.fleet.down(&case.node)),
     ("the removal of a node", |case| {
         let node = NodeId::new(&*case.node);
-        if !["volume", "inside"]
+        if !["volume", "inside", "borrows"]
             .iter()
             .any(|word| case.file.contains(word))
         {
@@ -212,6 +215,45 @@ fn an_update_that_no_node_can_run_changes_nothing() {
                             "{name} [{settings} {policy}] {seconds} s: {found}, not {expected}"
                         ));
                     }
+                }
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn an_update_that_waits_for_a_migration_changes_nothing() {
+    let names = [
+        "a crash",
+        "an unhealthy container",
+        "a stale namespace",
+        "a node that returns",
+        "a drain",
+        "a drain that ends",
+        "stop and start",
+        "a backup",
+    ];
+    let mut differences = Vec::new();
+    for settings in SETTINGS {
+        let file = format!(
+            "db db1\nmigrate m1\nweb v1 needs db:started needs migrate:completed restart always {settings}"
+        );
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        fleet.fates.insert("m1".into(), Fate::Completes);
+        let deployed = Case::deployed_on(fleet, &file);
+        for (name, event) in EVENTS.iter().filter(|(name, _)| names.contains(name)) {
+            let expected = deployed.clone().result_of(*event);
+            // The update of an owner creates the successors of its sharers early.
+            for db in ["db1", "db2"] {
+                let mut case = deployed.clone();
+                let next = file.replace("m1", "m2").replace("v1", "v2");
+                case.fleet.up(&next.replace("db1", db));
+                case.fleet.run(60);
+                case.node = case.serving()[0].node.as_ref().unwrap().to_string();
+                let found = case.result_of(*event);
+                if found != expected {
+                    differences.push(format!("{name} [{settings}] {db}: {found}, not {expected}"));
                 }
             }
         }

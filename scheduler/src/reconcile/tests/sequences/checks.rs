@@ -180,7 +180,8 @@ impl Run {
 
     fn starts_first(&self) -> bool {
         let web = self.settings.web;
-        web.contains("start-first") || !web.contains("volume") && !web.contains("one-by-one")
+        let is_exclusive = web.contains("volume") || self.settings.needs.ends_with(" db");
+        web.contains("start-first") || !is_exclusive && !web.contains("one-by-one")
     }
 
     fn service(&self, name: &str) -> &Arc<Service> {
