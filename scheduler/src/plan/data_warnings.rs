@@ -1,12 +1,13 @@
 //! Warnings about data that a command takes away from a service. Plans, deployments and rollbacks
 //! all get their warnings here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use wharfie_model::container::{ContainerSpec, Mount, MountSource, Sibling};
 use wharfie_model::id::ServiceId;
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec};
+use wharfie_model::volume::is_generated_name;
 
 use crate::control_plane::command::Command;
 use crate::control_plane::history;
@@ -115,6 +116,7 @@ pub(super) fn by_service(
             continue;
         };
         if let Some(old) = old {
+            warnings.extend(borrowed_from_removed(before, after, old));
             let is_kept = old.version == new.version;
             let (old, new) = (Mounts::of(before, old), Mounts::of(after, new));
             let is_stopped = |source: &&Service| slot::active(after, source).is_empty();
@@ -211,6 +213,28 @@ fn unmounted_anonymous(before: &State, old: &Mounts<'_>, new: &Mounts<'_>) -> Ve
         }
     }
     warnings
+}
+
+/// Warns about the anonymous volumes that a borrower has kept after their container was removed. The
+/// source's next container has new ones.
+fn borrowed_from_removed(before: &State, after: &State, borrower: &Service) -> Option<String> {
+    let is_created_again = |source: &&Service| {
+        let row =
+            (source.stack.as_deref()).and_then(|it| after.service_named(it, &source.spec.name));
+        before.slots(&source.id).is_empty()
+            && row.is_some_and(|row| slot::has_containers(after, row))
+    };
+    let borrowed = slot::last_tasks(before, borrower).flat_map(|task| task.status.borrowed());
+    let volumes: BTreeSet<&str> = borrowed.filter(|name| is_generated_name(name)).collect();
+    if volumes.is_empty() {
+        return None;
+    }
+    let source = (Mounts::of(before, borrower).sources.into_iter()).find(is_created_again)?;
+    Some(format!(
+        "the container of `{}` was removed, so the data in its anonymous volumes is left behind: the new container gets empty ones (borrowed so far: {})",
+        source.spec.name,
+        Vec::from_iter(volumes).join(", ")
+    ))
 }
 
 /// Warns about new mounts that may take the place of an image's `VOLUME`. Managers know whether a

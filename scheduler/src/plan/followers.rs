@@ -61,7 +61,10 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
             } else {
                 replaced.contains(owner)
                     || reasons.contains_key(owner)
-                    || planned(owner).is_some_and(|owner| owner.restart.is_some())
+                    || planned(owner).is_some_and(|owner| {
+                        owner.restart.is_some()
+                            || owner.containers_before == 0 && owner.containers_after > 0
+                    })
             };
             if is_affected {
                 let event = if replaced.contains(owner) {
@@ -129,6 +132,10 @@ fn is_restarted(commanded: &State, after: &State, service: &Service) -> bool {
 /// Returns whether the sharers of one of a service's slots get another container. A new container
 /// that has not been accepted yet does not count as the one that they have.
 fn is_replaced(before: &State, after: &State, service: &Service) -> bool {
+    // Sharers outlive a container that was removed.
+    if before.slots(&service.id).is_empty() {
+        return (after.service_tasks(&service.id)).any(|task| slot::has_run(task));
+    }
     let container = |state: &State, number: u32| {
         let row = state.service(&service.id)?;
         slot::last(state, row, number)?;
