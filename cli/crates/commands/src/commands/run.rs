@@ -15,6 +15,7 @@ use wharfie_api_types::x::stack::{RunCreated, RunRequest};
 use wharfie_client::{Client, credentials, url};
 use wharfie_compose::Steps;
 use wharfie_model::container::{ContainerSpec, PullPolicy};
+use wharfie_model::notation::volume::VolumeMapping;
 use wharfie_model::notation::{port, variable};
 use wharfie_model::service::{
     Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSpec,
@@ -219,14 +220,11 @@ impl Args {
         context: &Context,
         project: &mut wharfie_compose::Project,
     ) -> Result<(), CliError> {
-        let sources = self
-            .volume
-            .iter()
-            .filter_map(|text| Some(text.split_once(':')?.0));
-        let unknown: Vec<&str> = sources
-            .filter(|it| {
-                !it.starts_with(['/', '.', '~']) && !project.stack.volumes.contains_key(*it)
-            })
+        // An invalid mapping is reported when the container is defined.
+        let mappings = (self.volume.iter()).filter_map(|text| VolumeMapping::parse(text).ok());
+        let unknown: Vec<&str> = (mappings.filter(|mapping| !mapping.is_bind()))
+            .filter_map(|mapping| mapping.source)
+            .filter(|name| !project.stack.volumes.contains_key(*name))
             .collect();
         if unknown.is_empty() {
             return Ok(());
