@@ -3,12 +3,15 @@
 //!
 //! Only the start of a container is held back: a dependency that fails later does not stop its
 //! dependents. Restarts by policy wait as well, so that stacks start in order after a reboot, but
-//! only for dependencies that can still start. A task that is held back has no address yet. An
-//! update also waits for the updates of its dependencies ([`wave`]); until then it creates no
-//! successor for a running container ([`of_update`]). A task that waits for no condition is still
-//! created after the dependencies that share a volume with it (`creation`).
+//! only for dependencies that can still start, and only for one replica (`rerun`).
+//!
+//! A task that is held back has no address yet. An update also waits for the updates of its
+//! dependencies ([`wave`]); until then it creates no successor for a running container
+//! ([`of_update`]). A task that waits for no condition is still created after the dependencies that
+//! share a volume with it (`creation`).
 
 mod creation;
+mod rerun;
 pub(crate) mod wave;
 
 use std::collections::BTreeMap;
@@ -23,6 +26,7 @@ use wharfie_model::service::{
 };
 use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, WaitsFor};
 
+use self::rerun::Rerun;
 use super::data::{self, Access};
 use super::{restart, rollout, slot};
 use crate::state::{Draft, State, is_on_node};
@@ -47,6 +51,7 @@ struct Needs {
     /// Whether the run replaces one that was running, or has an older version. If so, a migration
     /// that is running now does not apply to it.
     is_migrated: bool,
+    rerun: Option<Rerun>,
 }
 
 impl Needs {
@@ -56,14 +61,16 @@ impl Needs {
         Self {
             waits_for,
             is_migrated: false,
+            rerun: None,
         }
     }
 
-    fn of(service: &Service, task: &Task) -> Self {
+    fn of(state: &State, service: &Service, task: &Task) -> Self {
         Self {
             waits_for: task.waits_for,
             is_migrated: task.waits_for != WaitsFor::Dependencies
                 || task.version != service.version,
+            rerun: Rerun::of(state, service, task),
         }
     }
 }
@@ -108,7 +115,7 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
             }
             continue;
         }
-        let needs = Needs::of(&service, &task);
+        let needs = Needs::of(draft.state(), &service, &task);
         let gate = gates.entry((service.id.clone(), needs)).or_insert_with(|| {
             check_dependencies(draft.state(), &service, needs, MAX_DEPENDENCY_DEPTH)
         });
@@ -200,11 +207,7 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 /// Returns whether an update or a rollback may replace running containers now. Until then they are
 /// alone in their slots, and are restarted and moved as usual.
 pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
-    check_update(state, service, MAX_DEPENDENCY_DEPTH)
-}
-
-fn check_update(state: &State, service: &Service, depth: usize) -> Gate {
-    if !is_updating(service) || follows_owner(state, service, depth) {
+    if !is_updating(service) || follows_owner(state, service) {
         return Gate::Open;
     }
     worse(gate(state, service), || wave::of_service(state, service))
@@ -218,17 +221,21 @@ pub(super) fn is_updating(service: &Service) -> bool {
     )
 }
 
-/// Returns whether the owner of a shared namespace is replacing its containers. A sharer loses the
-/// namespace immediately, so its successor must exist by then.
-fn follows_owner(state: &State, sharer: &Service, depth: usize) -> bool {
-    let (Some(stack), Some(depth)) = (&sharer.stack, depth.checked_sub(1)) else {
-        return false;
+/// Returns whether an update is stopping the only container whose namespace a service shares. The
+/// sharer's successor then joins the new one, instead of the old sharer being restarted first.
+fn follows_owner(state: &State, sharer: &Service) -> bool {
+    let stack = sharer.stack.as_deref().unwrap_or_default();
+    let is_handing_over = |owner: &Arc<Service>| {
+        let mut staying = (state.service_tasks(&owner.id))
+            .filter(|task| slot::is_live(task) && task.desired <= DesiredState::Running)
+            .peekable();
+        staying.peek().is_some() && staying.all(|task| task.version == owner.version)
     };
     (dependency::shared_with(&sharer.spec).into_iter())
         .filter(|(kind, _)| *kind != "volumes")
         .filter_map(|(_, name)| state.service_named(stack, name))
-        .filter(|owner| is_updating(owner) && !slot::active(state, owner).is_empty())
-        .any(|owner| check_update(state, owner, depth) == Gate::Open)
+        .filter(|owner| is_updating(owner) && slot::active(state, owner).len() == 1)
+        .any(is_handing_over)
 }
 
 /// Returns the reason to pause an update: a dependency's update or a migration has failed. Unlike
@@ -251,7 +258,7 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
 
 /// Returns the result for one task, which may ignore some or all of the dependencies.
 pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
-    let conditions = gate_with(state, service, Needs::of(service, task));
+    let conditions = gate_with(state, service, Needs::of(state, service, task));
     match task.waits_for {
         WaitsFor::Dependencies => with_wave(state, service, task, conditions),
         WaitsFor::Nothing | WaitsFor::UnfailedDependencies => conditions,
@@ -316,6 +323,11 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
     }
     let mut waiting = None;
     for (name, dependency) in conditions(service, needs.waits_for) {
+        if let Some((rerun, other)) = needs.rerun.zip(state.service_named(stack, name))
+            && rerun.is_served(state, service, other, dependency.condition)
+        {
+            continue;
+        }
         let gate = if let Some(gate) = check_skipped_volume_source(state, service, name) {
             gate
         } else if is_migration(&dependency) {

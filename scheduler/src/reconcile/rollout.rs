@@ -417,13 +417,13 @@ fn advance(
             displaced.ineligible_reason(task) == Some(IneligibleReason::Drained)
         };
         let leaving: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, &leaving);
+        stop(draft, service, slot, &leaving);
     }
     // The successor of a container with data has to wait for the same node.
     if is_pending {
         let is_drained = |task: &&Arc<Task>| data::drained_node(draft.state(), task).is_some();
         let staying: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
-        stop(draft, service, &staying);
+        stop(draft, service, slot, &staying);
     }
     if new.desired == DesiredState::Ready {
         if slot.old.is_empty() {
@@ -439,10 +439,12 @@ fn advance(
             draft.desire(new, DesiredState::Running, None);
         } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
             match order {
-                UpdateOrder::StopFirst if !slot.still_serves() => stop(draft, service, &slot.old),
+                UpdateOrder::StopFirst if !slot.still_serves() => {
+                    stop(draft, service, slot, &slot.old)
+                }
                 UpdateOrder::StopFirst if *free > 0 => {
                     *free -= 1;
-                    stop(draft, service, &slot.old);
+                    stop(draft, service, slot, &slot.old);
                 }
                 UpdateOrder::StopFirst => {}
                 // The old container serves until then, so that there is time to start in order.
@@ -470,7 +472,7 @@ fn advance(
     let has_done_its_work = slots::has_completed(draft.state(), new)
         && !slots::has_ended_too_early(draft.state(), service, slot);
     if slot::is_serving(new) && may_take_over || has_done_its_work {
-        stop(draft, service, &slot.old);
+        stop(draft, service, slot, &slot.old);
     }
 }
 
@@ -530,8 +532,9 @@ fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
     })
 }
 
-fn stop(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
-    if old.iter().any(|task| task.version != service.version) {
+fn stop(draft: &mut Draft<'_>, service: &Service, slot: &Slot, old: &[Arc<Task>]) {
+    // A container of an older version may only be moving to another node.
+    if slot.version == service.version && old.iter().any(|task| task.version != service.version) {
         dependents::mark(draft, service);
     }
     stop_containers(draft, service, old);

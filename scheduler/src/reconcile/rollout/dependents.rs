@@ -40,7 +40,10 @@ pub(super) fn mark(draft: &mut Draft<'_>, service: &Service) {
         rollout.dependents.clear();
         rollout.due_dependents.extend(later);
     });
-    restart(draft, service, &now);
+    // The sharers of several replicas follow one by one, as their nodes report the new owners.
+    if slot::active(draft.state(), service).len() <= 1 {
+        restart(draft, service, &now);
+    }
     restart_due(draft, &service.id);
 }
 

@@ -51,6 +51,17 @@ const UNPLACEABLE: &str = "web v2 on node.hostname==none";
 
 type Event = fn(&mut Case);
 
+/// The events after which all containers return.
+const INTERRUPTIONS: &[&str] = &[
+    "a crash",
+    "an unhealthy container",
+    "a stale namespace",
+    "a node that returns",
+    "a drain that ends",
+    "stop and start",
+    "a backup",
+];
+
 const EVENTS: &[(&str, Event)] = &[
     ("a crash", |case| {
         case.observe(|status| status.state = TaskState::Failed);
@@ -223,17 +234,70 @@ fn an_update_that_no_node_can_run_changes_nothing() {
 }
 
 #[test]
-fn an_update_that_waits_for_a_migration_changes_nothing() {
-    let names = [
-        "a crash",
-        "an unhealthy container",
-        "a stale namespace",
-        "a node that returns",
-        "a drain",
-        "a drain that ends",
-        "stop and start",
-        "a backup",
+fn an_unfinished_dependency_changes_nothing() {
+    // Its update waits for a migration, has no node, or has a container that never becomes healthy.
+    let changes = [
+        ("m1\ndb db1", "m2\ndb db2"),
+        ("db1", "db2 on node.hostname==none"),
+        ("db1", "slow start-first"),
     ];
+    let stop_and_start: Event = |case| {
+        let (stack, services) = ("shop".to_owned(), vec!["web".to_owned()]);
+        case.command(Command::StopServices {
+            stack: stack.clone(),
+            services: services.clone(),
+            grace_seconds: None,
+        });
+        case.command(Command::StartServices { stack, services });
+    };
+    let events = (EVENTS.iter().copied())
+        .filter(|(name, _)| INTERRUPTIONS.contains(name) || *name == "restart")
+        .chain([("stop and start of web", stop_and_start)]);
+    let mut differences = Vec::new();
+    for (settings, replicas) in SETTINGS.iter().flat_map(|it| [(it, 1), (it, 3)]) {
+        if replicas > 1 && settings.contains("db volume") {
+            continue;
+        }
+        let file = format!(
+            "migrate m1\ndb db1 x{replicas} needs migrate:completed\nweb v1 needs db:started restart always {settings}"
+        );
+        let mut fleet = Fleet::new("n1\nn2\nn3");
+        fleet.fates.insert("m1".into(), Fate::Completes);
+        fleet.fates.insert("slow".into(), Fate::Hangs);
+        let deployed = Case::deployed_on(fleet, &file);
+        let expected = deployed.fleet.serving("web");
+        for (old, new) in changes {
+            let mut updating = deployed.clone();
+            updating.fleet.up(&file.replace(old, new));
+            updating.fleet.run(5);
+            for (name, event) in events.clone() {
+                let mut case = updating.clone();
+                event(&mut case);
+                case.fleet.settle();
+                case.fleet.run(20);
+                if case.fleet.serving("web") != expected {
+                    let shown = case.fleet.shown();
+                    differences.push(format!("{name} [{settings}] x{replicas} {new:?}: {shown}"));
+                }
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn an_update_of_a_replicated_owner_does_not_stop_all_sidecars() {
+    let mut case =
+        Case::deployed("db db1 x3 one-by-one\nweb v1 x3 inside db needs db:started+restart");
+    case.fleet.watch();
+    case.fleet.up(&case.file.replace("db1", "db2"));
+    case.wait_for_rollouts();
+    assert!(case.fleet.fewest["web"] >= 2, "{:?}", case.fleet.fewest);
+}
+
+#[test]
+fn an_update_that_waits_for_a_migration_changes_nothing() {
+    let names = [INTERRUPTIONS, &["a drain"]].concat();
     let mut differences = Vec::new();
     for settings in SETTINGS {
         let file = format!(
