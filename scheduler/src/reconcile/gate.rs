@@ -207,7 +207,15 @@ pub fn gate(state: &State, service: &Service) -> Gate {
 /// Returns whether an update or a rollback may replace running containers now. Until then they are
 /// alone in their slots, and are restarted and moved as usual.
 pub(crate) fn of_update(state: &State, service: &Service) -> Gate {
-    if !is_updating(service) || follows_owner(state, service) {
+    if is_updating(service) && follows_owner(state, service) {
+        return Gate::Open;
+    }
+    of_new_version(state, service)
+}
+
+/// Returns whether the version of an update or a rollback may start.
+pub(super) fn of_new_version(state: &State, service: &Service) -> Gate {
+    if !is_updating(service) {
         return Gate::Open;
     }
     worse(gate(state, service), || wave::of_service(state, service))
@@ -488,6 +496,11 @@ fn check_dependency(
                 Gate::Failed(format!("the update of dependency {name} was paused"))
             }
             None if service.stopped_slots.contains(&slot) => stopped(name),
+            None if slot::last(state, service, slot)
+                .is_some_and(|old| old.version != service.version && slot::is_serving(old)) =>
+            {
+                Gate::Waiting(format!("waiting for the update of {name}"))
+            }
             None => Gate::Waiting(waiting_reason(name, dependency.condition)),
             Some(task) => gate_of_dependency(state, service, task, dependency.condition, depth),
         };

@@ -71,7 +71,7 @@ fn fill(draft: &mut Draft<'_>, service: &Service) {
             && lost_version != Some(version)
             && (service.is_job()
                 || service.rollout.is_paused()
-                || gate::of_update(draft.state(), service) != Gate::Open);
+                || gate::of_new_version(draft.state(), service) != Gate::Open);
         let replaces_lost = lost_version.is_some() && !is_early;
         if replaces_lost || version != made.version {
             draft.set_task(Task {
@@ -103,7 +103,7 @@ fn version_for(state: &State, service: &Service, lost: Option<u64>) -> u64 {
     } else {
         // The new version may not start yet.
         lost.is_some_and(|lost| lost != service.version)
-            && gate::of_update(state, service) != Gate::Open
+            && gate::of_new_version(state, service) != Gate::Open
     };
     (rollout.previous.filter(|_| keeps_previous)).unwrap_or(service.version)
 }

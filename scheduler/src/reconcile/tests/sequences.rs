@@ -195,3 +195,21 @@ fn a_job_that_was_once_lost_with_its_node_still_waits_for_its_database() {
     ];
     Run::check(settings, &steps);
 }
+
+#[test]
+fn a_sidecar_that_was_lost_during_its_owners_update_waits_for_its_migration() {
+    let settings = Settings {
+        web: "start-first",
+        needs: "needs db:started inside db",
+        db: "monitor 6",
+        migration: None,
+        stop_seconds: 0,
+    };
+    let steps = [
+        (Action::UpdateDb(None), Pause::Seconds(3)),
+        (Action::LoseNode("n1"), Pause::Seconds(900)),
+        (Action::Migrate(Some(Fate::Completes)), Pause::Seconds(60)),
+        (Action::Migrate(Some(Fate::Completes)), Pause::Seconds(900)),
+    ];
+    Run::check(settings, &steps);
+}
