@@ -627,6 +627,7 @@ fn start_slots(
                 in_progress += 1;
                 proven = [proven, Some(until)].into_iter().flatten().min();
             }
+            SlotState::Updated { .. } if was_never_replaced(service, slot) => {}
             SlotState::Updated { since } => delayed = delayed.max(Some(since.plus(delay))),
         }
     }
@@ -662,6 +663,12 @@ fn start_slots(
         replace(draft, service, slot);
     }
     proven
+}
+
+/// Returns whether a rollback has found the slot's container already in place.
+fn was_never_replaced(service: &Service, slot: &Slot) -> bool {
+    let is_earlier = |new: &Arc<Task>| new.id.number() <= service.rollout.tasks_before;
+    service.rollout.goes_back() && slot.new.as_ref().is_some_and(is_earlier)
 }
 
 /// Returns the number of slots that may still be started before the update is promoted.

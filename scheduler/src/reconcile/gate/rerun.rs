@@ -72,19 +72,21 @@ fn owner<'a>(
 }
 
 fn meets(state: &State, task: &Task, condition: DependencyCondition) -> bool {
-    let is_running = task.status.state == TaskState::Running && is_live_on_ready_node(state, task);
+    let is_running = task.desired == DesiredState::Running
+        && task.status.state == TaskState::Running
+        && is_live_on_ready_node(state, task);
     let has_completed = || {
         task.status.state == TaskState::Complete
+            && task.desired != DesiredState::Remove
             && restart::is_final(state, task)
             && slot::is_latest_run(state, task)
     };
-    task.desired == DesiredState::Running
-        && match condition {
-            DependencyCondition::ServiceStarted => is_running || has_completed(),
-            DependencyCondition::ServiceHealthy => {
-                let is_checked = (task.status.health.as_ref()).is_some_and(|it| !it.is_paused);
-                is_running && is_checked && slot::is_serving(task)
-            }
-            DependencyCondition::ServiceCompletedSuccessfully => false,
+    match condition {
+        DependencyCondition::ServiceStarted => is_running || has_completed(),
+        DependencyCondition::ServiceHealthy => {
+            let is_checked = (task.status.health.as_ref()).is_some_and(|it| !it.is_paused);
+            is_running && is_checked && slot::is_serving(task)
         }
+        DependencyCondition::ServiceCompletedSuccessfully => false,
+    }
 }

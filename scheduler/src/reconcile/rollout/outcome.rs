@@ -17,6 +17,7 @@
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{PhaseStart, RolloutPhase};
 use wharfie_model::service::{FailureAction, Service};
+use wharfie_model::task::HealthStatus;
 use wharfie_model::time::Timestamp;
 
 use super::cycles::break_cycles;
@@ -193,7 +194,9 @@ impl SlotTally {
         }
         let has_old_containers = slots.iter().any(|slot| {
             let mut old = slot.old.iter();
-            slot.new.is_none() || old.any(|task| task.version != service.version)
+            slot.new.is_none()
+                || old.any(|task| task.version != service.version)
+                || keeps_old_container_down(service, slot)
         });
         // Without a container to keep, pausing is pointless while the new ones may still recover. A
         // container that was lost with its node is restored by the pause.
@@ -212,6 +215,23 @@ impl SlotTally {
             cause: first.cause,
         })
     }
+}
+
+/// Returns whether a failing new container keeps an old one from restarting, after a crash or a
+/// reboot during the update. The new container's first exit may be due to the same reboot.
+fn keeps_old_container_down(service: &Service, slot: &Slot) -> bool {
+    let (Some(old), Some(new)) = (&slot.predecessor, &slot.new) else {
+        return false;
+    };
+    let was_serving = old.stop.is_none()
+        && old.status.at >= service.rollout.started_at
+        && old.version != service.version;
+    let health = new.status.health.as_ref();
+    let exits = new.restarts + u32::from(new.status.state.is_terminal());
+    was_serving
+        && service.rollout.previous == Some(old.version)
+        && service.rollout.is_unfinished_update()
+        && (exits > 1 || health.is_some_and(|it| it.status == HealthStatus::Unhealthy))
 }
 
 /// Returns the service with the outcome of its rollout applied, or `None` while the rollout is in

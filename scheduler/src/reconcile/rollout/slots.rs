@@ -276,7 +276,12 @@ pub(super) fn slot_state(
         && is_unproven
         && let Some(reason) = failure(state, new)
     {
-        let is_lost = restart::is_final(state, new) || new.failures >= MAX_CONSECUTIVE_FAILURES;
+        // A long run resets `failures`, even if the container has never become healthy.
+        let failures = match service.rollout.phase {
+            RolloutPhase::Updating => new.failures.max(new.restarts),
+            _ => new.failures,
+        };
+        let is_lost = restart::is_final(state, new) || failures >= MAX_CONSECUTIVE_FAILURES;
         // The number of a global service's container means nothing to a user.
         let node = (new.node.as_ref().filter(|_| service.is_on_each_node()))
             .and_then(|node| state.nodes.get(node));

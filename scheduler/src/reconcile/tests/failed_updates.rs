@@ -445,6 +445,33 @@ fn the_previous_version_is_restarted_if_it_has_crashed_while_the_update_was_fail
     }
 }
 
+#[test]
+fn the_previous_version_returns_if_the_new_one_fails_after_a_reboot() {
+    for (fate, expected) in [
+        (Some(Fate::Unhealthy), "1:v1"),
+        (Some(Fate::Crashes), "1:v1"),
+        (None, "1:v2"),
+    ] {
+        let mut case = Case::deployed_on(Fleet::new("n1"), "web v1 restart always");
+        case.begin_update(Fate::Hangs);
+        case.fleet.run(3);
+        case.fleet.fates = fate.map(|fate| ("v2".into(), fate)).into_iter().collect();
+        let status = Box::new(TaskStatus::new(TaskState::Failed, case.fleet.now, "reboot"));
+        case.fleet.change(|state| {
+            (state
+                .tasks
+                .keys()
+                .map(|id| Change::Observe(id.clone(), status.clone())))
+            .collect()
+        });
+        case.fleet.settle();
+        for _ in 0..3 {
+            case.fleet.wait(1);
+        }
+        assert_eq!(case.fleet.serving("web"), expected, "{fate:?}");
+    }
+}
+
 /// Found by the simulation.
 #[test]
 fn an_earlier_run_does_not_take_the_slot_of_a_good_successor() {
