@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wharfie_model::container::NetworkMode;
 use wharfie_model::content::FORMER_MARK;
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::{Node, NodeDescription, NodeStatus, Role};
@@ -391,13 +392,19 @@ fn without_start(containers: usize) -> Replacement {
     }
 }
 
+/// Returns whether clients notice that this many containers are stopped at a time. The owner of a
+/// shared network keeps receiving requests while its sidecar is down.
+fn is_interrupted(service: &Service, parallelism: usize, containers: usize) -> bool {
+    parallelism >= containers || matches!(service.spec.container.network, NetworkMode::Service(_))
+}
+
 /// Describes how running containers restart.
 fn in_place(service: &Service, containers: usize) -> Replacement {
     let parallelism = service.parallelism(containers).min(containers.max(1));
     Replacement {
         order: UpdateOrder::StopFirst,
         parallelism,
-        interrupts: parallelism >= containers,
+        interrupts: is_interrupted(service, parallelism, containers),
         canaries: None,
         reason: None,
         sidecars: Vec::new(),
@@ -818,7 +825,8 @@ fn replacement(
     Replacement {
         order,
         parallelism,
-        interrupts: order == UpdateOrder::StopFirst && parallelism >= containers,
+        interrupts: order == UpdateOrder::StopFirst
+            && is_interrupted(service, parallelism, containers),
         canaries: canaries.filter(|left| *left > 0),
         reason,
         sidecars: Vec::new(),

@@ -12,7 +12,7 @@ use wharfie_model::volume::is_generated_name;
 use crate::control_plane::command::Command;
 use crate::control_plane::history;
 use crate::reconcile::data::{self, Access};
-use crate::reconcile::slot;
+use crate::reconcile::{owners, slot};
 use crate::state::State;
 
 /// Whether the user expects the services to be as they were earlier.
@@ -117,6 +117,7 @@ pub(super) fn by_service(
         };
         if let Some(old) = old {
             warnings.extend(borrowed_from_removed(before, after, old));
+            warnings.extend(borrowed_from_scaled(before, after, old));
             let is_kept = old.version == new.version;
             let (old, new) = (Mounts::of(before, old), Mounts::of(after, new));
             let is_stopped = |source: &&Service| slot::active(after, source).is_empty();
@@ -234,6 +235,18 @@ fn borrowed_from_removed(before: &State, after: &State, borrower: &Service) -> O
         "the container of `{}` was removed, so the data in its anonymous volumes is left behind: the new container gets empty ones (borrowed so far: {})",
         source.spec.name,
         Vec::from_iter(volumes).join(", ")
+    ))
+}
+
+/// Warns about replicas that will borrow from another replica, which has its own anonymous volumes.
+fn borrowed_from_scaled(before: &State, after: &State, borrower: &Service) -> Option<String> {
+    let source = (Mounts::of(before, borrower).sources.into_iter()).find(|source| {
+        has_anonymous_volumes(before, source)
+            && owners::changes_pairs(before, after, borrower, source)
+    })?;
+    Some(format!(
+        "`{}` is scaled, so some containers get the anonymous volumes of another replica: use a named volume to share data",
+        source.spec.name
     ))
 }
 

@@ -52,6 +52,13 @@ pub(super) fn add_restarts(plan: &mut Plan, before: &State, commanded: &State, a
     }
     shares.retain(|(name, _, _)| planned(name).is_some_and(keeps_running));
     let mut remounted = replaced.clone();
+    for &(name, kind, owner) in &shares {
+        let rows = (before.service_named(stack, name)).zip(before.service_named(stack, owner));
+        if rows.is_some_and(|(sharer, owner)| owners::changes_pairs(before, after, sharer, owner)) {
+            reasons.insert(name, format!("{owner} is scaled"));
+            remounted.extend((kind == "volumes").then_some(name));
+        }
+    }
     // Each round follows the chains of shared volumes and namespaces by at least one link.
     loop {
         let known = (reasons.len(), remounted.len());

@@ -97,6 +97,28 @@ pub(crate) fn is_sidecar(state: &State, service: &Service, owner: &str) -> bool 
         && !slot::runs_once(state, service)
 }
 
+/// Returns whether scaling an owner gives one of a sharer's containers another [`counterpart`].
+/// `sharer` and `owner` are rows of the state `before`.
+pub(crate) fn changes_pairs(
+    before: &State,
+    after: &State,
+    sharer: &Service,
+    owner: &Service,
+) -> bool {
+    let (Some(next_sharer), Some(next_owner)) =
+        (after.service(&sharer.id), after.service(&owner.id))
+    else {
+        return false;
+    };
+    let (old, new) = (before.slots(&owner.id), slot::layout(after, next_owner));
+    let mut staying = (before.slots(&sharer.id).keys())
+        .filter(|number| slot::is_wanted(after, next_sharer, **number));
+    !sharer.is_on_each_node()
+        && !old.is_empty()
+        && !new.is_empty()
+        && staying.any(|number| old.contains_key(number) != new.contains_key(number))
+}
+
 /// Returns the owner's last task in the same slot, or otherwise in the first one. Tasks of a global
 /// service prefer the one on their own node.
 fn counterpart<'a>(

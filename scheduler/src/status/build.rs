@@ -526,7 +526,9 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
             })
             .or_worse(waits_for_namespace(state, service, task))
         }
-        TaskState::Running if task.desired <= DesiredState::Running => PhaseAndReason::SETTLED,
+        TaskState::Running if task.desired <= DesiredState::Running => {
+            apart_from_owner(state, service, task)
+        }
         TaskState::Running | TaskState::Shutdown | TaskState::Orphaned => {
             PhaseAndReason::progressing(format!("{} is being replaced", task.name))
         }
@@ -541,6 +543,23 @@ fn evaluate_task(state: &State, service: &Service, task: &Task) -> PhaseAndReaso
         TaskState::Failed | TaskState::Rejected => PhaseAndReason::failed(describe_exit(task)),
     };
     worst.or_worse(waits_for_node(state, service, task))
+}
+
+/// Returns `Failed` for a running container that cannot follow the owner of a shared namespace.
+fn apart_from_owner(state: &State, service: &Service, task: &Task) -> PhaseAndReason {
+    let spec = &service.spec.container;
+    if !spec.shares_namespace() || !task.status.anonymous_volumes {
+        return PhaseAndReason::SETTLED;
+    }
+    let joins = joined_containers(state, service, spec, task);
+    let mut owners = joins.values().filter_map(|id| state.container(id));
+    let apart = owners.find(|owner| slot::is_serving(owner) && owner.node != task.node);
+    apart.map_or(PhaseAndReason::SETTLED, |owner| {
+        PhaseAndReason::failed(format!(
+            "container {} cannot join {}, because its anonymous volumes are on another node: scale both services alike, or give the volumes up with `up --force-recreate --renew-anon-volumes`",
+            task.name, owner.name
+        ))
+    })
 }
 
 /// Returns the phase of a container that its node cannot start because the owner of a shared

@@ -148,7 +148,8 @@ fn check_rest(world: &World) {
             let task = slots.get(&slot).expect("an active slot has a container");
             let done = task.status.state == TaskState::Running || restart::is_final(state, task);
             let current = done && task.version == service.version;
-            let held = gate::gate(state, service) != gate::Gate::Open || gate::gate_of_task(state, service, task) != gate::Gate::Open;
+            let held = gate::gate(state, service) != gate::Gate::Open
+                || gate::gate_of_task(state, service, task) != gate::Gate::Open;
             let paused = service.rollout.is_paused();
             assert!(
                 current || held || paused,

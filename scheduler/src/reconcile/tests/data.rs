@@ -23,6 +23,7 @@ use crate::control_plane::restore::{NewHost, restore};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::reconcile::data::survey::{HostPathError, Survey, paths_of};
 use crate::reconcile::data::{awaited, host_paths, loss, one_off_node, unmet_constraints};
+use crate::reconcile::slot;
 use crate::reconcile::volume_copies::left_behind;
 use crate::state::Change;
 use crate::status::{self, ServicePhase};
@@ -582,6 +583,43 @@ fn warnings_about_data_follow_volumes_from() {
     let of_image = Some("the anonymous volumes of `db`");
     check("anonymous", "borrows db", "borrows link", None);
     check("anonymous", "borrows db", "", of_image);
+}
+
+#[test]
+fn scaling_a_source_warns_the_borrowers_that_change_replicas() {
+    for (borrowers, warns) in [(1, false), (2, true)] {
+        let mut fleet = with_db("anonymous");
+        fleet.drain("n2");
+        fleet.drain("n3");
+        let web = format!("web v1 x{borrowers} borrows db");
+        up(&mut fleet, &format!("db v1 anonymous\n{web}"), "");
+        let command = Command::Deploy {
+            stack: stack("shop", &format!("db v1 x2\n{web}")),
+            options: DeployOptions::default(),
+        };
+        let plan = plan::command(&fleet.state, "shop", command.clone(), fleet.now).unwrap();
+        assert_eq!(plan.services[1].restart.is_some(), warns);
+        assert_eq!(
+            data_warnings(&fleet, command).contains("`db` is scaled"),
+            warns
+        );
+    }
+}
+
+#[test]
+fn a_sidecar_fails_if_its_data_keeps_it_from_its_owner() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 x2\nweb v1 x2 inside db");
+    let web = Task::clone(slot::named(&fleet.state, "shop-web-2").unwrap());
+    let mut observed = Box::new(web.status);
+    observed.anonymous_volumes = true;
+    fleet.change(|_| vec![Change::Observe(web.id, observed)]);
+    fleet.scale("db", 1);
+    let reason = &status::of(&fleet.state, "shop").services[1].reason;
+    assert!(
+        reason.contains("shop-web-2 cannot join shop-db-1"),
+        "{reason}"
+    );
 }
 
 #[test]
