@@ -298,10 +298,7 @@ fn unpack_entry(
     let make_node = |kind: SFlag, device: (u32, u32)| {
         child.create_node(kind, PRIVATE, device)?;
         child.set_owner(&properties)?;
-        if options.is_exact || options.sets_layer_xattrs {
-            (child.set_xattrs(&entry.xattrs))
-                .map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))?;
-        }
+        set_node_xattrs(child, entry, options)?;
         // Do not follow symlinks, because a process in the container may have replaced the file
         // with one.
         let flags = FchmodatFlags::NoFollowSymlink;
@@ -329,6 +326,7 @@ fn unpack_entry(
         TarKind::Symlink { target } => child
             .create_symlink(target)
             .and_then(|()| child.set_owner(&properties))
+            .and_then(|()| set_node_xattrs(child, entry, options))
             .and_then(|()| child.set_times(&properties)),
         TarKind::HardLink { target } => {
             let target = entry_path(destination, target, entry)?;
@@ -407,6 +405,14 @@ fn is_mount_point(child: Child<'_>) -> bool {
         .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_XDEV);
     matches!(openat2(child.parent, child.name, how), Err(Errno::EXDEV))
+}
+
+/// Sets the extended attributes of a symlink, FIFO or device, if the options ask for them.
+fn set_node_xattrs(child: Child<'_>, entry: &TarEntry, options: UnpackOptions) -> nix::Result<()> {
+    if !options.is_exact && !options.sets_layer_xattrs {
+        return Ok(());
+    }
+    (child.set_xattrs(&entry.xattrs)).map_err(|error| Errno::try_from(error).unwrap_or(Errno::EIO))
 }
 
 /// Creates a regular file. Most files are new, so it only checks for an existing file if creation
