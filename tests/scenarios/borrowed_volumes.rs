@@ -158,3 +158,43 @@ volumes: {{data: }}"
         .succeeds();
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn up_warns_before_a_borrower_loses_the_anonymous_volume_of_a_removed_container() {
+    let host = Host::new();
+    let file = with_data_container("old").replace("old:/data", "/data");
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("container wait app-data-1 app-link-1")
+        .succeeds();
+    let volume = host.inspect("app-data-1")["Mounts"][0]["Name"].clone();
+    let volume = volume.as_str().unwrap();
+    let users = host.wharfie(&format!("container ls -aq --filter volume={volume}"));
+    assert_eq!(users.stdout.lines().count(), 3);
+    host.exec("app", "db", "touch /data/old").succeeds();
+    host.wharfie("-p app rm -f").succeeds();
+    let plan = host.compose("app", &file, "plan").to_string();
+    assert!(
+        plan.contains(volume) && plan.contains("link is replaced"),
+        "{plan}"
+    );
+    host.compose("app", &file, "up -d").succeeds().says(volume);
+    host.wharfie("-p app down -v -t 0").succeeds();
+    host.wharfie(&format!(
+        "container run --rm -v {volume}:/d busybox:1.35 ls /d/old"
+    ))
+    .succeeds();
+    host.wharfie(&format!("volume rm {volume}")).succeeds();
+}
+
+#[test]
+fn inspect_shows_the_borrowed_mounts_after_their_source_is_removed() {
+    let host = Host::new();
+    let file = with_data_container("old").replace("[link]", "['link:ro']");
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("-p app rm -fs data link").succeeds();
+    let mount = &host.inspect("app-db-1")["Mounts"][0];
+    assert_eq!(mount["Name"], "app_old");
+    assert_eq!(mount["Destination"], "/data");
+    assert_eq!(mount["RW"], false);
+    host.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -1,12 +1,55 @@
-//! The files that tell which containers a copy of a volume has paused, as opposed to a user.
+//! Pauses containers while their files are copied, for a backup or a `commit`.
+//!
+//! A file records each such pause. It tells the pause from a user's, and lets the next process end
+//! the pause if this one dies.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use wharfie_model::id::ContainerId;
+use wharfie_runtime::ContainerError;
+use wharfie_sys::{durable, if_exists};
+
+use crate::Context;
+use crate::error::EngineError;
 
 /// A directory in the data root, with an empty file for each container.
-pub(crate) const DIRECTORY: &str = "paused-for-copy";
+const DIRECTORY: &str = "paused-for-copy";
 
-pub(crate) fn file(data_root: &Path, container: &ContainerId) -> PathBuf {
-    data_root.join(DIRECTORY).join(container.as_str())
+fn file(context: &Context, container: &ContainerId) -> PathBuf {
+    context.data_root.join(DIRECTORY).join(container.as_str())
+}
+
+pub(crate) fn is_recorded(context: &Context, container: &ContainerId) -> bool {
+    file(context, container).exists()
+}
+
+/// Pauses a container until [`resume`]. Returns false if it is not running.
+pub(crate) async fn pause(context: &Context, container: &ContainerId) -> Result<bool, EngineError> {
+    std::fs::create_dir_all(context.data_root.join(DIRECTORY))
+        .and_then(|()| durable::replace(&file(context, container), b""))
+        .map_err(|error| EngineError::internal(&error))?;
+    let Err(error) = context.containers.pause(container).await else {
+        return Ok(true);
+    };
+    resume(context, container).await;
+    match error {
+        ContainerError::NotRunning { .. } => Ok(false),
+        error => Err(error.into()),
+    }
+}
+
+pub(crate) async fn resume(context: &Context, container: &ContainerId) {
+    if let Err(error) = context.containers.unpause(container).await {
+        tracing::debug!(%container, %error, "a container that was paused for a copy has exited");
+    }
+    // If the file remains, the next startup resumes a container that is already running.
+    let _ = std::fs::remove_file(file(context, container));
+}
+
+/// Resumes the containers that the previous process has left paused.
+pub(crate) async fn resume_all(context: &Context) {
+    for file in if_exists::entries_or_warn(context.data_root.join(DIRECTORY)) {
+        let id = ContainerId::new(&*file.file_name().to_string_lossy());
+        resume(context, &id).await;
+    }
 }

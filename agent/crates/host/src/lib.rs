@@ -51,7 +51,7 @@ mod share;
 pub use api_socket::ApiSockets;
 pub use api_socket::is_docker_socket;
 pub use hook::run_hook;
-pub use share::{first_to_mount, has_outdated_mounts};
+pub use share::{borrowed_mounts, first_to_mount, has_outdated_mounts};
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

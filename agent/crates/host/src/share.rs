@@ -65,6 +65,17 @@ pub async fn has_outdated_mounts(
     Ok(borrowed.remove(join).unwrap_or_default() != read_mounts(containers, source).await?)
 }
 
+/// Returns the mounts that a container got through `volumes_from` when it was last prepared.
+pub async fn borrowed_mounts(
+    containers: &Containers,
+    id: &ContainerId,
+) -> io::Result<Vec<ResolvedMount>> {
+    let borrowed: Borrowed = read_record(containers.directory(id).join(BORROWED)).await?;
+    let mut mounts = read_mounts(containers, id).await?;
+    mounts.retain(|mount| (borrowed.values().flatten()).any(|it| it.source == mount.source));
+    Ok(mounts)
+}
+
 async fn read_mounts(containers: &Containers, id: &ContainerId) -> io::Result<Vec<ResolvedMount>> {
     read_record(containers.directory(id).join(VOLUMES)).await
 }
@@ -267,12 +278,9 @@ impl LinuxHost {
         if run.task.spec.volumes_from.is_empty() {
             return Ok(None);
         }
-        let directory = self.drivers.containers.directory(&run.task.container);
-        let borrowed: Borrowed = read_record(directory.join(BORROWED)).await?;
         let mut names = BTreeSet::new();
-        for mount in self.recorded_mounts(&run.task.container).await? {
-            let is_borrowed = (borrowed.values().flatten()).any(|it| it.source == mount.source);
-            if is_borrowed && let ResolvedSource::Host { path, .. } = &mount.source {
+        for mount in borrowed_mounts(&self.drivers.containers, &run.task.container).await? {
+            if let ResolvedSource::Host { path, .. } = &mount.source {
                 names.extend(self.drivers.volumes.containing(path).map(str::to_owned));
             }
         }

@@ -245,10 +245,12 @@ impl Images {
     }
 
     /// Creates an image from a document and the files that a container wrote on top of the
-    /// document's layers.
+    /// document's layers. `is_intact` is called when the files have been read, and must return
+    /// false if their removal has begun.
     pub async fn commit(
         &self,
         changes: PathBuf,
+        is_intact: impl FnOnce() -> bool + Send + 'static,
         mut document: ImageDocument,
         names: Vec<Reference>,
     ) -> Result<Arc<Image>, ImageError> {
@@ -260,6 +262,11 @@ impl Images {
             // A container that never ran has written nothing.
             std::fs::create_dir_all(&changes).map_err(|error| failed("create", &changes, error))?;
             let packed = pack(&changes, file);
+            if !is_intact() {
+                return Err(ImageError::Interrupted {
+                    reason: "the container was removed during the commit".to_owned(),
+                });
+            }
             let (file, packed) = packed.map_err(|error| failed("pack", &changes, error))?;
             if let Some(reason) = packed.unportable {
                 return Err(ImageError::Unportable { reason });

@@ -149,7 +149,7 @@ impl Containers {
     }
 
     /// Fails if the removal of the container has begun, which deletes files from under its overlay.
-    fn require_intact(&self, id: &ContainerId) -> Result<(), ContainerError> {
+    pub fn require_intact(&self, id: &ContainerId) -> Result<(), ContainerError> {
         let path = self.directory(id).join(record::CONFIG);
         if path.try_exists().map_err(io_error("read", &path))? {
             return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wharfie_model::container::ContainerDefaults;
+use wharfie_model::container::{ContainerDefaults, Mount};
 use wharfie_model::execution::ExecutionParameters;
 use wharfie_model::task::ProbeResult;
 
@@ -22,8 +22,10 @@ pub struct ContainerDetails {
     /// The directory with the files that the container has changed.
     pub writable_layer: String,
     pub log_path: String,
-    /// Names of anonymous volumes by target, including the volumes from `volumes_from`.
+    /// Names of anonymous volumes by target.
     pub anonymous_volumes: BTreeMap<String, String>,
+    /// The mounts from `volumes_from`. Anonymous volumes appear under their generated names.
+    pub borrowed_mounts: Vec<Mount>,
     /// Data directories of the container's volumes, by volume name.
     pub volume_paths: BTreeMap<String, String>,
     /// IDs of the exec instances that have not exited.

@@ -15,10 +15,10 @@ use wharfie_sys::go_json::Document;
 use wharfie_sys::tasks;
 
 use super::containers;
-use crate::Context;
 use crate::error::{EngineError, bad_request};
 use crate::request::ApiRequest;
 use crate::response::{self, ApiResult};
+use crate::{Context, paused_for_copy};
 
 pub(crate) async fn commit(context: Arc<Context>, request: ApiRequest) -> ApiResult {
     // A client that disconnects must not leave the container paused.
@@ -98,19 +98,22 @@ async fn create_image(context: &Context, mut request: ApiRequest) -> ApiResult {
             .events
             .container(&context.state(), &container, action)
     };
-    // Pausing fails if the container is not running, but then its files do not change anyway.
-    if pauses && context.containers.pause(&id).await.is_ok() {
+    let is_paused = pauses && paused_for_copy::pause(context, &id).await?;
+    if is_paused {
         publish("pause");
     }
     let changed = context.containers.writable_layer(&id);
+    let (containers, owned) = (context.containers.clone(), id.clone());
+    let is_intact = move || containers.require_intact(&owned).is_ok();
     let committed = context
         .images
-        .commit(changed, document, name.into_iter().collect())
+        .commit(changed, is_intact, document, name.into_iter().collect())
         .await;
     if committed.is_ok() {
         publish("commit");
     }
-    if pauses && context.containers.unpause(&id).await.is_ok() {
+    if is_paused {
+        paused_for_copy::resume(context, &id).await;
         publish("unpause");
     }
     let image = committed?;

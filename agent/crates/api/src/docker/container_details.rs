@@ -14,9 +14,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use scheduler::state::State;
 use wharfie_api_types::x::container::{ContainerDetails, FreezerState, ImageDetails};
-use wharfie_model::container::MountSource;
+use wharfie_model::container::{Mount, MountSource};
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::task::TaskState;
+use wharfie_runtime::spec::{ResolvedMount, ResolvedSource};
 use wharfie_sys::disk_usage;
 
 use super::lookup::{self, ContainerRef};
@@ -155,16 +156,10 @@ async fn of_local(
     let written = disk_usage::of(layers).await;
     let mut details = DetailsByContainer::new();
     for container in containers {
-        let mut volumes = BTreeMap::new();
-        let sources = lookup::volumes_from(&context.state(), container);
-        for holder in std::iter::once(*container).chain(&sources) {
-            let held = anonymous_volumes.get(&holder.id).into_iter().flatten();
-            for (target, name) in held.filter(|(target, _)| !has_other_mount(holder, target)) {
-                volumes
-                    .entry(target.clone())
-                    .or_insert_with(|| name.clone());
-            }
-        }
+        let held = anonymous_volumes.get(&container.id).into_iter().flatten();
+        let volumes = (held.filter(|(target, _)| !has_other_mount(container, target)))
+            .map(|(target, name)| (target.clone(), name.clone()))
+            .collect();
         let own_details = ContainerDetails {
             written_bytes: written.get(&container.id).copied().unwrap_or_default(),
             ..without_size(context, container, volumes).await
@@ -182,10 +177,60 @@ fn has_other_mount(container: &ContainerRef, target: &str) -> bool {
     })
 }
 
+/// Returns the mounts from `volumes_from`. Their sources may have been changed or removed since.
+async fn borrowed_mounts(context: &Context, container: &ContainerRef) -> Vec<Mount> {
+    if container.definition.volumes_from.is_empty() {
+        return Vec::new();
+    }
+    let recorded = wharfie_host::borrowed_mounts(&context.containers, &container.id).await;
+    // One container must not break `ps`.
+    let recorded = recorded.unwrap_or_else(|error| {
+        tracing::warn!(container = %container.id, %error, "showing a container without its `volumes_from`");
+        Vec::new()
+    });
+    let own = &container.definition.mounts;
+    (recorded.into_iter())
+        .filter(|mount| own.iter().all(|own| own.target != mount.target))
+        .filter_map(|mount| declared_mount(context, mount))
+        .collect()
+}
+
+/// Describes a mount of the host as a volume or a bind mount.
+fn declared_mount(context: &Context, mount: ResolvedMount) -> Option<Mount> {
+    let ResolvedSource::Host {
+        path,
+        recursive,
+        writable_below,
+        propagation,
+    } = mount.source
+    else {
+        return None;
+    };
+    let source = match context.volumes.containing(&path) {
+        Some(name) => MountSource::Volume {
+            name: name.to_owned(),
+            no_copy: true,
+            subpath: None,
+        },
+        None => MountSource::Bind {
+            path: path.display().to_string(),
+            create: false,
+            propagation,
+            recursive,
+            writable_below,
+        },
+    };
+    Some(Mount {
+        target: mount.target,
+        read_only: mount.read_only,
+        source,
+    })
+}
+
 async fn without_size(
     context: &Context,
     container: &ContainerRef,
-    anonymous_volumes: BTreeMap<String, String>,
+    mut anonymous_volumes: BTreeMap<String, String>,
 ) -> ContainerDetails {
     let id = &container.id;
     let is_running = container.task.status.state == TaskState::Running;
@@ -196,8 +241,12 @@ async fn without_size(
             false
         });
     let mounts = &container.definition.mounts;
+    let borrowed_mounts = borrowed_mounts(context, container).await;
+    // It keeps the volumes of an earlier version for a rollback, without mounting them.
+    anonymous_volumes.retain(|target, _| borrowed_mounts.iter().all(|it| it.target != *target));
     let volume_paths = mounts
         .iter()
+        .chain(&borrowed_mounts)
         .filter_map(|mount| match &mount.source {
             MountSource::Volume { name, .. } => Some(name),
             MountSource::Bind { .. }
@@ -222,12 +271,13 @@ async fn without_size(
             FreezerState::Thawed
         },
         image: image(context, container),
-        is_paused_for_copy: is_paused && paused_for_copy::file(&context.data_root, id).exists(),
+        is_paused_for_copy: is_paused && paused_for_copy::is_recorded(context, id),
         directory: context.containers.directory(id).display().to_string(),
         writable_layer: (context.containers.writable_layer(id).display()).to_string(),
         log_path: context.containers.log_path(id).display().to_string(),
         volume_paths,
         anonymous_volumes,
+        borrowed_mounts,
         execs: context.execs.of(id),
         probes: health_record.map_or_else(Vec::new, |record| record.probes),
         written_bytes: 0,

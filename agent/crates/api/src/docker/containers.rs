@@ -201,9 +201,13 @@ fn matches(context: &Context, filters: &Filters, view: &View<'_>) -> bool {
             .any(|network| network.spec.name == filter || network.id.as_str() == filter)
     };
     let has_volume = |filter: &str| {
-        spec.mounts.iter().any(|mount| {
-            mount.target == filter
-                || matches!(&mount.source, MountSource::Volume { name, .. } if name == filter)
+        inspect::mount_rows(view).iter().any(|mount| {
+            let source = if mount.name.is_empty() {
+                &mount.source
+            } else {
+                &mount.name
+            };
+            mount.destination == filter || source == filter
         }) || task.status.borrowed().any(|name| name == filter)
     };
     let has_image = |filter: &str| {

@@ -435,19 +435,14 @@ pub(super) fn health_config(check: &Healthcheck) -> HealthConfig {
     }
 }
 
-fn mount_rows(view: &View<'_>) -> Vec<Mount> {
+pub(super) fn mount_rows(view: &View<'_>) -> Vec<Mount> {
     let spec = container_spec(view);
     let paths = &view.details.volume_paths;
     let volume_path = |name: &str| paths.get(name).cloned().unwrap_or_default();
     let named = spec
         .mounts
         .iter()
-        .filter_map(|mount| mounts::row(mount, &volume_path));
-    let volume_sources = super::lookup::volumes_from(view.state, view.container);
-    let shared = volume_sources
-        .iter()
-        .flat_map(|source| &source.definition.mounts)
-        .filter(|mount| spec.mounts.iter().all(|own| own.target != mount.target))
+        .chain(&view.details.borrowed_mounts)
         .filter_map(|mount| mounts::row(mount, &volume_path));
     let anonymous = view
         .details
@@ -471,5 +466,5 @@ fn mount_rows(view: &View<'_>) -> Vec<Mount> {
         is_writable: !mount.read_only,
         ..Mount::default()
     });
-    (named.chain(shared).chain(anonymous).chain(tmpfs)).collect()
+    (named.chain(anonymous).chain(tmpfs)).collect()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use scheduler::assignment::{filled_container, spec_of};
 use scheduler::reconcile::slot;
 use scheduler::state::State;
-use wharfie_model::container::{ContainerSpec, Sibling};
+use wharfie_model::container::ContainerSpec;
 use wharfie_model::id::ContainerId;
 use wharfie_model::network::Network;
 use wharfie_model::service::{Service, ServiceSpec};
@@ -66,20 +66,6 @@ pub(crate) fn containers(state: &State) -> Vec<ContainerRef> {
     }
     containers.sort_by_key(|container| Reverse(container.task.container_created_at));
     containers
-}
-
-/// Returns the containers whose volumes a container mounts (`volumes_from`).
-pub(crate) fn volumes_from(state: &State, mounting: &ContainerRef) -> Vec<ContainerRef> {
-    mounting
-        .spec()
-        .container
-        .volumes_from
-        .iter()
-        .filter_map(|from| match &from.container {
-            Sibling::Container(name) => container(state, name).ok(),
-            Sibling::Service(_) => None,
-        })
-        .collect()
 }
 
 /// Finds a container by id, by name (with or without `/`), or by a unique prefix of its id.

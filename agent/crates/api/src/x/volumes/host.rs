@@ -33,8 +33,8 @@ use wharfie_host::run_hook;
 use wharfie_model::container::Hook;
 use wharfie_model::id::ContainerId;
 use wharfie_node::host::OpError;
+use wharfie_runtime::Containers;
 use wharfie_runtime::files::with_host_directory;
-use wharfie_runtime::{ContainerError, Containers};
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::durable;
@@ -154,14 +154,10 @@ impl Quiet {
                 quiet.watched.push(container);
                 continue;
             }
-            remember(&paused_for_copy::file(&context.data_root, &container), b"")?;
             quiet.paused.push(container.clone());
-            match context.containers.pause(&container).await {
-                // The container has exited in the meantime.
-                Err(ContainerError::NotRunning { .. }) => continue,
-                paused => paused?,
+            if paused_for_copy::pause(&context, &container).await? {
+                quiet.watched.push(container);
             }
-            quiet.watched.push(container);
         }
         Ok(quiet)
     }
@@ -194,7 +190,7 @@ impl Quiet {
         let context = self.context.clone();
         Some(tasks::spawn(async move {
             for container in paused {
-                resume(&context, &container).await;
+                paused_for_copy::resume(&context, &container).await;
             }
             let mut failure = None;
             for hooks in hooks {
@@ -249,26 +245,14 @@ fn remember(file: &Path, content: &[u8]) -> Result<(), EngineError> {
     written.map_err(|error| EngineError::internal(&error))
 }
 
-async fn resume(context: &Context, container: &ContainerId) {
-    if let Err(error) = context.containers.unpause(container).await {
-        tracing::debug!(%container, %error, "a container that was paused for a copy has exited");
-    }
-    // If the file remains, the next startup resumes a container that is already running.
-    let _ = std::fs::remove_file(paused_for_copy::file(&context.data_root, container));
-}
-
 fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
     context.data_root.join(DUE_HOOKS).join(container.as_str())
 }
 
 /// Resumes the containers that were quiesced for a copy when the previous process died.
 pub(crate) async fn resume_paused(context: &Context) {
-    let files = |directory: &str| if_exists::entries_or_warn(context.data_root.join(directory));
-    for file in files(paused_for_copy::DIRECTORY) {
-        let id = ContainerId::new(&*file.file_name().to_string_lossy());
-        resume(context, &id).await;
-    }
-    for file in files(DUE_HOOKS) {
+    paused_for_copy::resume_all(context).await;
+    for file in if_exists::entries_or_warn(context.data_root.join(DUE_HOOKS)) {
         let due = std::fs::read(file.path()).and_then(|text| Ok(serde_json::from_slice(&text)?));
         match due {
             // A failure is logged.

@@ -15,7 +15,7 @@ use crate::commands::CommandResult;
 use crate::deploy;
 use crate::project::Context;
 
-/// Back up a volume's data; containers that use it are stopped during the backup
+/// Back up a volume's data; containers that use it are stopped or paused meanwhile
 #[derive(Debug, clap::Args)]
 pub(super) struct BackupArgs {
     /// Pause the containers instead of stopping them; the data is only crash-consistent
