@@ -189,9 +189,10 @@ impl Scene<'_> {
                 };
                 (1..).zip(self.history).any(skips) && intended("late-links")
             }
-            ("resolves worker", None, Some(_)) => {
+            ("resolves worker" | "resolves alias", None, Some(_)) => {
                 let scales = |(_, it): &(Files, &Invocation)| it.has("worker=2");
                 (self.mentions("replicas") || self.history.iter().any(scales))
+                    && (fact == "resolves worker" || !self.is_running("worker"))
                     && intended("service-names")
             }
             ("cgroup memory/memory.swappiness", _, Some("0")) => {
