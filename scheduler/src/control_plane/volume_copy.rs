@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
 use wharfie_model::node::{Availability, NodeStatus};
+use wharfie_model::task::{DesiredState, Task};
 use wharfie_model::volume::{Volume, VolumeCopy, VolumeSpec};
 
 use super::command::{CopyStep, Reply};
 use super::error::CommandError;
 use super::resource;
-use crate::reconcile::volume_copies;
+use crate::reconcile::{data, volume_copies};
 use crate::state::{Change, Draft, State};
 
 pub(super) fn execute(
@@ -71,6 +72,7 @@ pub(super) fn execute(
                 let volume = name.to_owned();
                 return Err(CommandError::VolumeInUse { volume, users });
             }
+            check_anonymous_volumes(state, &volume)?;
             volume_copies::finish(draft, &volume);
         }
         (CopyStep::Abort, Some(_)) => volume_copies::abort(draft, &volume),
@@ -82,6 +84,33 @@ pub(super) fn execute(
         }
     }
     Ok(Reply::Done)
+}
+
+/// Fails if a container that would move has anonymous volumes. Its node may have reported them only
+/// after the copy began.
+fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), CommandError> {
+    let to = volume.copy.as_ref().and_then(|copy| copy.to.as_ref());
+    let Some(to) = to.filter(|to| volume.node.as_ref().is_some_and(|home| home != *to)) else {
+        return Ok(());
+    };
+    let would_leave_data = |run: &&Arc<Task>| {
+        run.node.as_ref().is_some_and(|node| node != to)
+            && (state.service_of(run)).is_some_and(|it| data::keeps_anonymous_volumes(it, run))
+    };
+    let users = volume_copies::users(state, &volume.spec.name);
+    let mut runs = (users
+        .iter()
+        .filter(|task| task.desired != DesiredState::Remove))
+    .flat_map(|task| state.container_tasks(&task.container));
+    runs.find(would_leave_data).map_or(Ok(()), |run| {
+        Err(CommandError::VolumeNotCopied {
+            volume: volume.spec.name.clone(),
+            reason: Cow::Owned(format!(
+                "container {} has anonymous volumes, which cannot move",
+                run.name
+            )),
+        })
+    })
 }
 
 fn renew(draft: &mut Draft<'_>, volume: &Volume, copy: &VolumeCopy) {

@@ -57,7 +57,13 @@ pub fn status(
                 format!("preparing {}", task.spec.image),
             ));
         }
-        Activity::Starting => return Some(TaskStatus::new(TaskState::Starting, now, "starting")),
+        // The program may write before the next report, and `Ready` may never have been sent.
+        Activity::Starting => {
+            return Some(TaskStatus {
+                anonymous_volumes: own.is_some_and(|own| own.anonymous_volumes),
+                ..TaskStatus::new(TaskState::Starting, now, "starting")
+            });
+        }
         Activity::Nothing | Activity::PostStart | Activity::Draining | Activity::PreStop => {}
     }
     if task.is_held && current.is_none() && task.desired <= DesiredState::Running {

@@ -336,3 +336,25 @@ fn a_created_migration_stays_created_beside_its_completed_predecessor() {
         assert_eq!(runs(&fleet, &created.container), [TaskState::Complete]);
     }
 }
+
+/// Found by the simulation.
+#[test]
+fn a_move_fails_if_anonymous_volumes_are_reported_during_the_copy() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 volume data");
+    let copy = |step| Command::CopyVolume {
+        volume: VOLUME.into(),
+        copy: "c1".into(),
+        step,
+    };
+    let db = Task::clone(slot::named(&fleet.state, "shop-db-1").unwrap());
+    let to = Some(NodeId::new("n2"));
+    fleet.command(copy(CopyStep::Begin { to })).unwrap();
+    fleet.decide();
+    let mut status = Box::new(db.status);
+    status.anonymous_volumes = true;
+    fleet.change(|_| vec![Change::Observe(db.id, status)]);
+    fleet.settle();
+    let error = fleet.command(copy(CopyStep::Finish)).unwrap_err();
+    assert!(error.to_string().contains("anonymous volumes"), "{error}");
+}
