@@ -210,7 +210,9 @@ pub(super) fn unknown_exit() -> Exit {
         oom_killed: false,
         started_at: None,
         finished_at: wall_time(),
-        error: Some("the shim was lost, so the exit code is unknown".to_owned()),
+        error: Some(
+            "its host restarted or its shim was killed, so the exit code is unknown".to_owned(),
+        ),
     }
 }
 
