@@ -19,7 +19,11 @@ impl Scene<'_> {
         if SERVICES.contains(&last_word.as_str()) {
             return differences.iter().all(is_kept_network) && intended("down-service");
         }
-        if self.we_said("they and the networks are kept") && differences.iter().all(is_kept_network)
+        // `tool` is behind a profile, so `down` leaves its container alone.
+        let keeps_tool =
+            self.we_said(" Kept ") && super::fact(self.theirs, "shop-tool-1: created").is_some();
+        if (keeps_tool || self.we_said("they and the networks are kept"))
+            && differences.iter().all(is_kept_network)
         {
             return intended("down-stopped-orphans");
         }
