@@ -17,6 +17,7 @@ pub mod exited;
 mod order;
 mod outcome;
 mod progress;
+mod sidecars;
 mod slots;
 mod stalled;
 
@@ -124,7 +125,11 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                             }
                             restore_lost_slots(draft, &changed);
                             let goes_back = changed.version != service.version;
+                            let has_failed = goes_back || changed.rollout.is_paused();
                             store(draft, changed);
+                            if has_failed {
+                                sidecars::roll_back(draft, &service);
+                            }
                             if goes_back
                                 && let Some(back) = draft.state().service(&service.id).cloned()
                             {

@@ -95,3 +95,21 @@ fn a_superseded_owner_restarts_no_sharer() {
     let trace = world.take_trace();
     assert!(!trace.contains("shop-job-1"), "{trace}");
 }
+
+#[test]
+fn a_sidecar_that_was_updated_early_is_rolled_back_if_its_owner_fails() {
+    for action in ["", "start-first or-else rollback"] {
+        let mut world = updating(&format!("start-period 60 {action}"), "v2");
+        for seconds in [30, 10] {
+            world.wait(Duration::from_secs(seconds));
+            world.settle();
+        }
+        world.fate("new", Fate::Health(HealthStatus::Unhealthy));
+        world.finish_update();
+        world.finish_update();
+        let sidecars = (world.assignment.tasks.iter()).filter(|task| task.service == "side");
+        let images: Vec<&str> = sidecars.map(|task| task.spec.image.as_str()).collect();
+        assert_eq!(images, ["v1"], "{action}");
+        assert_eq!(sharers(&world, "old"), "job late reader side");
+    }
+}
