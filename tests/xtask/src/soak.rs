@@ -59,10 +59,10 @@ impl Suite {
     /// Returns the suite's part of the time, relative to the others.
     fn weight(self) -> u64 {
         match self {
-            Self::ComposeFiles | Self::Container | Self::Simulation => 1,
+            Self::ComposeFiles | Self::Container => 1,
             Self::Build | Self::Bystanders | Self::Fuzz => 2,
             Self::Compose | Self::Programs => 3,
-            Self::Chaos => 5,
+            Self::Chaos | Self::Simulation => 5,
         }
     }
 
