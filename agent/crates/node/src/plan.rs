@@ -259,7 +259,11 @@ impl Planner<'_> {
     fn is_connected(&self, id: &NetworkId) -> bool {
         self.observed.containers.iter().any(|(container, current)| {
             let is_assigned = || {
+                // A task that is being removed may have passed its interfaces on already.
                 let task = self.wanted.task(container);
+                let task = task.filter(|task| {
+                    task.desired != DesiredState::Remove || current.networks.is_some()
+                });
                 task.is_none_or(|task| task.interfaces.iter().any(|i| i.network == *id))
             };
             let has_interface =
@@ -379,8 +383,9 @@ impl Planner<'_> {
         let has_files = task.spec.mounts.iter().any(|mount| !mount.read_only);
         let mut containers = self.observed.containers.iter();
         containers.any(|(id, other)| {
-            (other.anonymous_volumes || has_files && other.phase.is_alive())
-                && self.wanted.task(id).is_none()
+            // A container counts as prepared until its start has returned.
+            let may_run = other.phase.is_alive() || matches!(other.phase, ContainerPhase::Prepared);
+            (other.anonymous_volumes || has_files && may_run) && self.wanted.task(id).is_none()
         })
     }
 
