@@ -134,6 +134,7 @@ impl Clients {
             // A static address takes precedence over any promise.
             held.extend(addresses.iter().filter(|address| !is_static(**address)));
             if slot.is_some() {
+                held.retain(|address| service.virtual_addresses.get(&network.id) != Some(address));
                 held.drain(..held.len().saturating_sub(ADDRESSES_PER_REPLICA));
             }
         }

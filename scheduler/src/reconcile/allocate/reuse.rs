@@ -16,7 +16,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState};
 use super::pool::{Addresses, Pool};
 use super::{lease, requested_attachments, spare};
 use crate::reconcile::slot;
-use crate::state::{Draft, State, is_on_node};
+use crate::state::{Draft, State};
 
 /// Gives a prepared container that is about to start the former addresses of its slot or its name.
 pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
@@ -24,6 +24,10 @@ pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
     let (Some(service), Some(task)) = (state.service_of(task), state.tasks.get(&task.id)) else {
         return;
     };
+    // Clients already know the addresses of a container that has run.
+    if (state.container_tasks(&task.container)).any(|run| slot::has_run(run)) {
+        return;
+    }
     let mut pool = Pool::default();
     let mut attachments = task.attachments.clone();
     for attachment in &mut attachments {
@@ -91,10 +95,8 @@ pub(super) fn detach_predecessors(draft: &mut Draft<'_>, task: &Task) {
         .cloned()
         .collect();
     for old in detached {
-        // A task without a node may be dropped before it starts, and the slot must keep the addresses.
-        if !is_on_node(task) {
-            spare::record(draft, &old);
-        }
+        // The task may be dropped before it starts, and the slot must keep the addresses.
+        spare::record(draft, &old);
         draft.set_task(Task {
             attachments: Vec::new(),
             ..Task::clone(&old)
