@@ -152,6 +152,7 @@ fn each_requirement(
     if let Some(task) = task.filter(|_| !state.data.is_empty()) {
         let lost = state.data.get(&anonymous_volumes(task).key());
         records.extend(lost.map(|record| DataRecord::clone(record)));
+        records.extend(loss::under_former_name(state, service, task));
         records.extend(standalone::records(state, service, task));
     }
     let requirement = |DataRecord { data, location, .. }| match location {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use wharfie_model::data::{Data, DataRecord, Location};
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Node;
+use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
@@ -107,6 +108,31 @@ pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &
             Some(location),
         );
     }
+}
+
+/// Returns the lost anonymous volumes of a slot that has another `container_name` by now. Only the
+/// first slot can have such a name.
+pub(super) fn under_former_name(
+    state: &State,
+    service: &Service,
+    task: &Task,
+) -> Option<DataRecord> {
+    let stack = service.stack.as_ref().filter(|_| task.slot == 1)?;
+    let prefix = format!("{stack}-{}-", service.spec.name);
+    let is_of_slot = |record: &&Arc<DataRecord>| {
+        let Data::AnonymousVolumes {
+            service: Some(id),
+            container,
+        } = &record.data
+        else {
+            return false;
+        };
+        let number = (container.strip_prefix(&prefix)).and_then(|it| it.parse::<u32>().ok());
+        *id == service.id
+            && number.is_none_or(|it| it == 1)
+            && matches!(record.location, Location::Lost(_))
+    };
+    (state.data.values().find(is_of_slot)).map(|record| DataRecord::clone(record))
 }
 
 /// Drops the records of anonymous volumes whose service is gone, and of paths whose standalone
