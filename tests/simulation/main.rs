@@ -81,6 +81,15 @@ fn all_invariants_hold_under_faults() {
     soak::report(&format!("simulation: {total:?}"));
 }
 
+/// These seeds once found races that are hard to stage by hand. They are only of use until the
+/// generators change.
+#[test]
+fn earlier_failures_stay_fixed() {
+    for seed in [42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103] {
+        run(seed, None).unwrap();
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let (one, other) = (run(7, None).unwrap(), run(7, None).unwrap());

@@ -440,6 +440,7 @@ fn advance(
             if waits_for_copy(draft.state(), new) {
                 return;
             }
+            withdraw_unplaced(draft, new);
             reuse::before_start(draft, new);
             draft.desire(new, DesiredState::Running, None);
         } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
@@ -469,6 +470,9 @@ fn advance(
         }
         return;
     }
+    if new.desired == DesiredState::Running {
+        withdraw_unplaced(draft, new);
+    }
     // Most errors make a container exit soon after it starts, and the old one must still be there
     // then.
     let may_take_over = order::of_service(service) == UpdateOrder::StopFirst
@@ -478,6 +482,26 @@ fn advance(
         && !slots::has_ended_too_early(draft.state(), service, slot);
     if slot::is_serving(new) && may_take_over || has_done_its_work {
         stop(draft, service, slot, &slot.old);
+    }
+}
+
+/// Withdraws the earlier containers of a slot that have lost their node along with their data. Once
+/// the data is back, they would start beside this one.
+fn withdraw_unplaced(draft: &mut Draft<'_>, new: &Task) {
+    let state = draft.state();
+    if is_on_node(new) || state.slots(&new.service).len() == state.tasks_of(&new.service).len() {
+        return;
+    }
+    let is_unplaced = |old: &&Arc<Task>| {
+        old.slot == new.slot
+            && old.container != new.container
+            && old.id < new.id
+            && !is_on_node(old)
+            && old.desired == DesiredState::Running
+    };
+    let unplaced = state.service_tasks(&new.service).filter(is_unplaced);
+    for old in unplaced.cloned().collect::<Vec<_>>() {
+        draft.desire(&old, DesiredState::Shutdown, None);
     }
 }
 
@@ -533,7 +557,12 @@ fn remove_duplicates(draft: &mut Draft<'_>, service: &Service, slot: &Slot) {
 fn longest_serving(old: &[Arc<Task>]) -> Option<&Arc<Task>> {
     old.iter().max_by_key(|task| {
         let stays = task.desired <= DesiredState::Running;
-        (stays, slot::is_serving(task), Reverse(&task.id))
+        (
+            stays,
+            task.desired != DesiredState::Remove,
+            slot::is_serving(task),
+            Reverse(&task.id),
+        )
     })
 }
 

@@ -481,7 +481,13 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
             && is_latest_run(state, task)
             && may_serve
     };
-    let kept = state.service_tasks(&service.id).rfind(is_left);
+    // A superseded update may have left a container that was only prepared.
+    let left = state.service_tasks(&service.id).filter(is_left);
+    let kept = left.max_by_key(|task| {
+        state
+            .container_tasks(&task.container)
+            .any(|run| has_run(run))
+    });
     Some(kept.unwrap_or(last))
 }
 

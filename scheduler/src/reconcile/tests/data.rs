@@ -872,6 +872,40 @@ fn removing_a_node_names_its_data_and_its_containers_wait_until_it_is_discarded(
     }
 }
 
+/// Found by the simulation.
+#[test]
+fn another_container_name_does_not_discard_lost_anonymous_volumes() {
+    let mut fleet = with_db("anonymous");
+    remove_node(&mut fleet, "n1", Force::Yes).unwrap();
+    up(&mut fleet, "db v2 named fixed", "");
+    shows(&fleet, "`wharfie volume discard shop-db-1`");
+    discard(&mut fleet, "shop-db-1").unwrap();
+    assert_eq!(fleet.serving("db"), "1:v2");
+}
+
+/// Found by the simulation.
+#[test]
+fn a_container_that_loses_its_node_during_an_update_does_not_return_beside_its_successor() {
+    let mut fleet = with_db("volume data");
+    let old = db(&fleet);
+    fleet.down("n1");
+    up(&mut fleet, "db v2 volume data", "");
+    // This is what `loss::unassign` leaves.
+    let status = TaskStatus::new(TaskState::New, fleet.now, "its data is lost");
+    let unassigned = Task {
+        node: None,
+        status,
+        ..Task::clone(&old)
+    };
+    fleet.change(|_| vec![Change::SetTask(Arc::new(unassigned))]);
+    fleet.settle();
+    fleet.watch();
+    fleet.back("n1");
+    fleet.run(10);
+    assert_eq!(fleet.serving("db"), "1:v2");
+    assert_eq!(fleet.most_alive["db"], 1);
+}
+
 #[test]
 fn lost_data_comes_back_from_a_backup_or_from_a_copy() {
     let mut fleet = with_db("volume data");
