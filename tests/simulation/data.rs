@@ -97,8 +97,7 @@ impl Ledger {
             if task.status.state == TaskState::Running && task.desired != DesiredState::Remove {
                 self.reported.insert(task.container.clone());
             }
-            if task.status.state == TaskState::Orphaned && !self.reported.contains(&task.container)
-            {
+            if task.desired == DesiredState::Remove && !self.reported.contains(&task.container) {
                 self.disposable.insert(task.container.clone());
             }
         }
