@@ -101,14 +101,19 @@ fn local_file_changes_are_synced_to_the_containers() {
     );
     fs::write(here("conf/x"), "").unwrap();
     inside(&host, "the command has run", "cat /ran", "reload 7 /tmp");
-    fs::write(here("main.cfg"), "22").unwrap();
+    // Truncating a file and writing it are two changes, and each may cause a restart.
+    let replace = |name: &str| {
+        fs::write(here("next"), "22").unwrap();
+        fs::rename(here("next"), here(name)).unwrap();
+    };
+    replace("main.cfg");
     inside(
         &host,
         "it was copied and restarted",
         "cat /main.cfg /begun",
         "22begun\nbegun",
     );
-    fs::write(here("flag"), "22").unwrap();
+    replace("flag");
     inside(
         &host,
         "it was restarted",
