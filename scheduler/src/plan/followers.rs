@@ -3,8 +3,8 @@
 //! | the service has | it restarts when the other service |
 //! |---|---|
 //! | `depends_on` with `restart: true` | is replaced |
-//! | `volumes_from` | is replaced, or has `volumes_from` on a service that is |
-//! | a shared namespace | is replaced or restarts |
+//! | `volumes_from` | is replaced or scaled, or has `volumes_from` on a service that is |
+//! | a shared namespace | is replaced, is scaled, starts or restarts |
 //!
 //! The nodes notice the last two cases, even for services that a command does not name, so the
 //! passes alone do not show them.

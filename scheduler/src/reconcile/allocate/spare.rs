@@ -1,4 +1,4 @@
-//! Keeps the previous address of a slot after a start-first update, for clients that know a
+//! Keeps the previous address of a slot after an update, for clients that know a
 //! container by its name or address.
 //!
 //! ```text

@@ -19,8 +19,8 @@ use crate::reconcile::slot::{self, RerunCause};
 use crate::state::{Change, Draft, is_on_node};
 
 /// Marks a service's dependents for a restart, because one of its containers is being replaced.
-/// Dependents that use the namespaces or volumes of its containers restart immediately, since they
-/// lose them now.
+/// Dependents that use the namespaces or volumes of its only container restart immediately, since
+/// they lose them now.
 pub(super) fn mark(draft: &mut Draft<'_>, service: &Service) {
     let known = draft.state().services.get(&service.id);
     let names = known.map(|known| known.rollout.dependents.clone());

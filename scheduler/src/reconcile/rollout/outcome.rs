@@ -11,8 +11,8 @@
 //! ```
 //!
 //! A failed container may recover on its own (`restart: always`). Without `update_config`, its
-//! failure counts immediately only while an old container is still serving; otherwise it counts
-//! after repeated failures or at its deadline.
+//! failure counts immediately only while an old container is still serving or waits to be restarted;
+//! otherwise it counts after repeated failures or at its deadline.
 
 use wharfie_model::quantity::plural;
 use wharfie_model::rollout::{PhaseStart, RolloutPhase};
