@@ -81,10 +81,20 @@ fn settings() -> impl Strategy<Value = Settings> {
         "x3 canary 1 promoted-after 30",
         "x3 canary 2 start-first or-else rollback",
     ]);
-    let needs = select(vec!["", "needs db:started", "needs db:started+restart"]);
+    let needs = select(vec![
+        "",
+        "needs db:started",
+        "needs db:started+restart",
+        "needs db:started borrows db",
+        "needs db:started inside db",
+    ]);
     let db = select(vec!["", "monitor 6", "monitor 6 or-else rollback"]);
     let migration = select(vec![None, Some(""), Some("job 1/1")]);
     let all = (web, needs, db, migration, select(vec![0, 5]));
+    let all = all.prop_filter(
+        "a global service cannot join one container",
+        |(web, needs, ..)| *web != "global" || !needs.ends_with(" db"),
+    );
     all.prop_map(|(web, needs, db, migration, stop_seconds)| Settings {
         web,
         needs,
