@@ -78,7 +78,7 @@ pub(super) fn create(
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::from([SLOT]),
-        withdrawn_slots: BTreeSet::new(),
+        removed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

@@ -596,6 +596,7 @@ fn set_service(
     }
     let slots_to_create = slots_to_create(draft.state(), &service, replace, options.start);
     service.stopped_slots.extend(&slots_to_create);
+    (service.removed_slots).retain(|slot| !slots_to_create.contains(slot));
     if service != *old {
         draft.push(Change::SetService(Arc::new(service.clone())));
     }
@@ -757,7 +758,7 @@ fn new_service(draft: &mut Draft<'_>, stack: &str, spec: &ServiceSpec, options: 
         version: 1,
         versions: BTreeMap::from([(1, spec)]),
         stopped_slots: BTreeSet::new(),
-        withdrawn_slots: BTreeSet::new(),
+        removed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
@@ -956,7 +957,7 @@ fn orphans(
         let mut tasks = state.service_tasks(&service.id).peekable();
         !service.is_standalone()
             && !service.is_scheduled()
-            && (tasks.peek().is_some() || !service.withdrawn_slots.is_empty())
+            && (tasks.peek().is_some() || !slot::withdrawn(state, service).is_empty())
             && tasks.all(|task| slot::is_held_back(task))
     };
     let (useless, orphans): (Vec<_>, Vec<_>) =

@@ -261,12 +261,14 @@ pub(super) fn start(
             .filter(|task| task.desired != DesiredState::Remove)
             .map(|task| task.slot)
             .collect();
+        let withdrawn = slot::withdrawn(draft.state(), &service);
         await_dependencies(draft, &service);
         update(draft, &service, |service| {
-            service.resume_withdrawn_slots();
+            service.resume_slots(existing.into_iter().chain(withdrawn));
             // A global service loses its container on a node that is drained.
-            let keeps_removed = !service.is_on_each_node();
-            (service.stopped_slots).retain(|slot| keeps_removed && !existing.contains(slot));
+            if service.is_on_each_node() {
+                service.clear_stopped_slots();
+            }
             if service.stopped_slots.is_empty() {
                 // The signal and timeout of the last `stop` or `kill` do not apply to later stops.
                 service.stop = StopRequest::default();
@@ -318,7 +320,7 @@ fn resume_migration(draft: &mut Draft<'_>, service: &Service, scope: RerunScope)
     }
     let start = draft.phase_start();
     update(draft, service, |service| {
-        service.stopped_slots.retain(|slot| !due.contains(slot));
+        service.resume_slots(due);
         service.resume(start);
     });
 }
@@ -468,7 +470,8 @@ fn restart_service(
         ..request.clone()
     };
     let service = &rollout::pause_if_stalled(draft, service);
-    update(draft, service, Service::resume_withdrawn_slots);
+    let withdrawn = slot::withdrawn(draft.state(), service);
+    update(draft, service, |service| service.resume_slots(withdrawn));
     let mut tasks = current_containers(draft.state(), service);
     if service.is_scheduled() {
         // The current run only, if there is one.
@@ -623,7 +626,10 @@ pub(super) fn remove_stopped(
                 remove_task(draft, &task, running, volumes);
             }
         }
-        update(draft, &service, |service| service.withdrawn_slots.clear());
+        let withdrawn = slot::withdrawn(draft.state(), &service);
+        update(draft, &service, |service| {
+            service.removed_slots.extend(withdrawn)
+        });
     }
     Ok(Reply::Done)
 }
@@ -680,6 +686,7 @@ pub(super) fn remove_task(
     if let Some(service) = service.filter(|service| !has_other && !is_former(service)) {
         update(draft, &service, |service| {
             service.stopped_slots.insert(task.slot);
+            service.removed_slots.insert(task.slot);
         });
     }
     // A run that is waiting for dependencies is simply canceled. The node knows the container
@@ -889,7 +896,7 @@ fn tasks(state: &State, service: &Service) -> Vec<Arc<Task>> {
 pub(super) fn clear_stopped(draft: &mut Draft<'_>, task: &Task) {
     if let Some(service) = draft.state().service_of(task).cloned() {
         update(draft, &service, |service| {
-            service.stopped_slots.remove(&task.slot);
+            service.resume_slots([task.slot]);
         });
     }
 }

@@ -65,7 +65,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
         run.outcome = Some(outcome);
     }
     if job.current().is_none() {
-        changed.stopped_slots.clear();
+        changed.clear_stopped_slots();
     }
     if !changed.rollout.is_finished() {
         // The rollout began before the service had a schedule. The next run uses the new version

@@ -614,6 +614,21 @@ pub fn active(state: &State, service: &Service) -> BTreeSet<u32> {
     slots
 }
 
+/// Returns the stopped slots that have no container, although no user has removed one: it was never
+/// created, or was lost with its node. `start` and `restart` fill them.
+pub(crate) fn withdrawn(state: &State, service: &Service) -> BTreeSet<u32> {
+    if service.removal.is_some() || service.is_standalone() || service.is_scheduled() {
+        return BTreeSet::new();
+    }
+    let is_empty = |slot: &u32| {
+        last(state, service, *slot).is_none_or(|last| last.desired == DesiredState::Remove)
+    };
+    let slots = service.stopped_slots.difference(&service.removed_slots);
+    (slots.copied().filter(is_empty))
+        .filter(|slot| is_wanted(state, service, *slot))
+        .collect()
+}
+
 /// Returns the slots of a global service whose node is down. No update, restart or command waits
 /// for them.
 pub fn unreachable(state: &State, service: &Service) -> BTreeSet<u32> {

@@ -15,7 +15,7 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::slot;
-use crate::state::{Change, Draft, State, is_on_node};
+use crate::state::{Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     let state = draft.state();
@@ -41,30 +41,11 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
 
 fn end(draft: &mut Draft<'_>, service: &Service, task: &Task) {
     if !is_on_node(task) {
-        slot::withdraw(draft, task);
-        return record_withdrawal(draft, service, task.slot);
+        return slot::withdraw(draft, task);
     }
     match &service.removal {
         Some(request) => draft.desire(task, DesiredState::Remove, Some(request)),
         None => draft.desire(task, DesiredState::Shutdown, Some(&service.stop)),
-    }
-}
-
-/// Remembers a slot that a stop has left without a container, so that `start` fills it.
-fn record_withdrawal(draft: &mut Draft<'_>, service: &Service, slot: u32) {
-    let state = draft.state();
-    let is_empty =
-        slot::last(state, service, slot).is_none_or(|last| last.desired == DesiredState::Remove);
-    let is_refilled =
-        service.removal.is_none() && !service.is_standalone() && !service.is_scheduled();
-    // The row may have changed since `service` was read.
-    if let Some(row) = state
-        .service(&service.id)
-        .filter(|_| is_empty && is_refilled)
-    {
-        let mut row = Service::clone(row);
-        row.withdrawn_slots.insert(slot);
-        draft.push(Change::SetService(Arc::new(row)));
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn service(name: &str) -> Service {
         version: 1,
         versions: BTreeMap::new(),
         stopped_slots: BTreeSet::new(),
-        withdrawn_slots: BTreeSet::new(),
+        removed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

@@ -99,7 +99,7 @@ fn service(number: u8, version: u64, replicas: u32, memory: u64) -> Arc<Service>
         version,
         versions: BTreeMap::from([(version, spec)]),
         stopped_slots: BTreeSet::new(),
-        withdrawn_slots: BTreeSet::new(),
+        removed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),

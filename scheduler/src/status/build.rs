@@ -160,6 +160,7 @@ fn service_status(state: &State, service: &Service) -> ServiceStatus {
             .map_or(0, |restart| restart.containers),
         rollout: super::rollout::of(state, service),
         can_roll_back: super::rollout::can_roll_back(state, service),
+        has_withdrawn_containers: !slot::withdrawn(state, service).is_empty(),
         ..empty_status(service)
     }
 }
@@ -192,7 +193,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         copied_paths: spec.container.bind_copies.keys().cloned().collect(),
         has_failed_restart: false,
         pending_restarts: 0,
-        has_withdrawn_containers: !service.withdrawn_slots.is_empty(),
+        has_withdrawn_containers: false,
         can_roll_back: false,
         rollout: None,
         job: service.job.clone().filter(|_| service.is_scheduled()),

@@ -338,9 +338,9 @@ pub struct Service {
     pub versions: BTreeMap<u64, Arc<ServiceSpec>>,
     /// Slots that a user stopped: they stay empty until a user starts them.
     pub stopped_slots: BTreeSet<u32>,
-    /// The stopped slots whose container was never created, for example because it waited for a dependency.
+    /// The stopped slots whose container a user has removed. `start` leaves them empty.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub withdrawn_slots: BTreeSet<u32>,
+    pub removed_slots: BTreeSet<u32>,
     /// Signal and grace period for the stopped slots.
     pub stop: StopRequest,
     /// Set by a removal; the row is removed with the last container.
@@ -387,13 +387,15 @@ impl Service {
     /// Allows all slots to have a running container again.
     pub fn clear_stopped_slots(&mut self) {
         self.stopped_slots.clear();
-        self.withdrawn_slots.clear();
+        self.removed_slots.clear();
     }
 
-    /// Allows the slots to get the containers that a stop prevented from being created.
-    pub fn resume_withdrawn_slots(&mut self) {
-        let withdrawn = std::mem::take(&mut self.withdrawn_slots);
-        self.stopped_slots.retain(|slot| !withdrawn.contains(slot));
+    /// Allows these slots to have a running container again.
+    pub fn resume_slots(&mut self, slots: impl IntoIterator<Item = u32>) {
+        for slot in slots {
+            self.stopped_slots.remove(&slot);
+            self.removed_slots.remove(&slot);
+        }
     }
 
     /// Records a change of the spec.

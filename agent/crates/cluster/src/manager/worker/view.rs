@@ -157,7 +157,7 @@ fn service(id: ServiceId, tasks: &[&AssignedTask]) -> Option<Service> {
         versions: BTreeMap::from([(1, spec.clone())]),
         spec,
         stopped_slots: BTreeSet::new(),
-        withdrawn_slots: BTreeSet::new(),
+        removed_slots: BTreeSet::new(),
         stop: StopRequest::default(),
         removal: None,
         rollout: Rollout::default(),
