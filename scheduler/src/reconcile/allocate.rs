@@ -70,12 +70,14 @@ fn attach(
     service: &Arc<Service>,
     task: Arc<Task>,
 ) -> Result<Arc<Task>, AllocationError> {
-    let requested = requested_attachments(service);
+    let requested = requested_by(service, &task);
     if requested.is_empty() {
         return Ok(task);
     }
     let networks = networks(draft.state(), requested)?;
-    virtual_ip::allocate(draft, pool, service, &networks)?;
+    if requested == requested_attachments(service) {
+        virtual_ip::allocate(draft, pool, service, &networks)?;
+    }
     if service.is_standalone() {
         let is_only_created = task.desired == DesiredState::Ready;
         if is_only_created && requested.iter().any(NetworkAttachment::has_fixed_address)
@@ -203,6 +205,13 @@ fn new_attachment(
 
 fn requested_attachments(service: &Service) -> &[NetworkAttachment] {
     service.spec.container.requested_networks()
+}
+
+/// Returns the networks of a task's own version. An older version still gets new containers while
+/// an update waits, and after it has failed.
+fn requested_by<'a>(service: &'a Service, task: &Task) -> &'a [NetworkAttachment] {
+    let spec = service.versions.get(&task.version).unwrap_or(&service.spec);
+    spec.container.requested_networks()
 }
 
 fn networks(

@@ -29,6 +29,7 @@ use wharfie_model::task::{DesiredState, Health, HealthStatus, Task, TaskState, W
 use self::rerun::Rerun;
 use super::data::{self, Access};
 use super::{restart, rollout, slot};
+use crate::assignment::spec_of;
 use crate::state::{Draft, State, is_on_node};
 
 /// Maximum length of a dependency chain that is searched for a failure.
@@ -165,7 +166,8 @@ pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Opti
     };
     let other = state.service_tasks(&service.id).find(is_in_the_way)?;
     let runs_alone = rollout::update_order(service) == UpdateOrder::StopFirst
-        || service.spec.shared_resource().is_some()
+        || spec_of(state, task).is_some_and(|spec| spec.shared_resource().is_some())
+        || service.has_automatic_update() && task.status.anonymous_volumes
         || slot::is_one_shot(state, service);
     runs_alone.then(|| format!("waiting for the previous container {} to stop", other.name))
 }

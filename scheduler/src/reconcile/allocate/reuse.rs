@@ -14,7 +14,7 @@ use wharfie_model::network::{Attachment, Network, mac_of};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
 use super::pool::{Addresses, Pool};
-use super::{lease, requested_attachments, spare};
+use super::{lease, requested_by, spare};
 use crate::reconcile::slot;
 use crate::state::{Draft, State};
 
@@ -34,7 +34,7 @@ pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
         let Some(network) = state.networks.get(&attachment.network) else {
             continue;
         };
-        let mut requested = requested_attachments(service).iter();
+        let mut requested = requested_by(service, task).iter();
         let request = requested.find(|request| request.network == network.spec.name);
         let former = former_addresses(state, network, task)
             .filter(|(address, _)| *address != attachment.address);

@@ -19,7 +19,7 @@ use wharfie_model::service::Service;
 use wharfie_model::task::Task;
 
 use super::pool::Addresses;
-use super::requested_attachments;
+use super::requested_by;
 use super::reuse::predecessors;
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
@@ -96,7 +96,7 @@ fn forwardable<'a>(
 
 /// Releases the spare addresses that a container has claimed as static addresses.
 pub(super) fn yield_to(draft: &mut Draft<'_>, service: &Service, task: &Task) {
-    if !(requested_attachments(service).iter()).any(NetworkAttachment::has_fixed_address) {
+    if !(requested_by(service, task).iter()).any(NetworkAttachment::has_fixed_address) {
         return;
     }
     let is_taken = |spare: &Attachment| {
