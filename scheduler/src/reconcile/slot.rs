@@ -483,11 +483,7 @@ pub fn current<'a>(state: &'a State, service: &Service, slot: u32) -> Option<&'a
     };
     // A superseded update may have left a container that was only prepared.
     let left = state.service_tasks(&service.id).filter(is_left);
-    let kept = left.max_by_key(|task| {
-        state
-            .container_tasks(&task.container)
-            .any(|run| has_run(run))
-    });
+    let kept = left.max_by_key(|task| has_container_run(state, task));
     Some(kept.unwrap_or(last))
 }
 
@@ -605,6 +601,11 @@ pub fn holds_addresses(state: &State, task: &Task) -> bool {
 /// Returns whether the container has been running, in this run or an earlier one.
 pub fn has_run(task: &Task) -> bool {
     task.status.state == TaskState::Running || task.status.started_at.is_some() || task.restarts > 0
+}
+
+/// Like [`has_run`], but also for a run that a user has added and that has not started yet.
+pub(crate) fn has_container_run(state: &State, task: &Task) -> bool {
+    (state.container_tasks(&task.container)).any(|run| has_run(run))
 }
 
 /// Returns the slots that should have a running container.

@@ -37,7 +37,7 @@ pub struct Lease {
 pub enum LeaseHolder {
     /// A container, by its name.
     Container(String),
-    /// The virtual IP of a service, by its full name.
+    /// A service, by its full name: its virtual IP, or otherwise the address of its only replica.
     Service(String),
 }
 

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use wharfie_model::container::MountSource;
 use wharfie_model::id::NetworkId;
 use wharfie_model::lease::{Lease, LeaseHolder};
-use wharfie_model::network::Network;
-use wharfie_model::service::Service;
+use wharfie_model::network::{Attachment, Network};
+use wharfie_model::service::{Service, ServiceMode};
 use wharfie_model::task::Task;
 
 use super::{requested_attachments, subnet};
 use crate::assignment::spec_of;
-use crate::reconcile::{network_users, own_volumes};
+use crate::reconcile::{network_users, own_volumes, slot};
 use crate::state::{Change, Draft, State, is_generated_container_name};
 
 /// Only this many replicas get leases in a network or a volume that they share: each lease rewrites its row.
@@ -76,7 +76,14 @@ pub(crate) fn record_container(draft: &mut Draft<'_>, task: &Task) {
     if has_successor || service.is_one_off() {
         return;
     }
+    // A container that has never run must not displace the lease of the address that clients know.
+    let displaces = |attachment: &Attachment| {
+        let network = state.networks.get(&attachment.network);
+        let known = network.and_then(|network| find_for_only_replica(state, network, task));
+        known.is_some_and(|known| known.address != attachment.address || service.removal.is_none())
+    };
     let own: Vec<Lease> = (task.attachments.iter())
+        .filter(|attachment| slot::has_container_run(state, task) || !displaces(attachment))
         .filter_map(|attachment| {
             let holder = LeaseHolder::Container(task.name.clone());
             let addresses = (attachment.address, attachment.ipv6);
@@ -94,6 +101,51 @@ pub(crate) fn record_container(draft: &mut Draft<'_>, task: &Task) {
         let leases = [own, of_service(draft, &service)].concat();
         store_with_data(draft, task, &leases);
     }
+}
+
+/// Records the addresses of a container that stand in for its service's virtual IPs. A successor
+/// cannot be trusted with them, since it may be dropped before it starts.
+pub(super) fn record_only_replica(draft: &mut Draft<'_>, task: &Task) {
+    let state = draft.state();
+    let has_run = slot::has_container_run(state, task);
+    let Some(service) = state.service_of(task).filter(|_| has_run).cloned() else {
+        return;
+    };
+    let leases: Vec<Lease> = (task.attachments.iter())
+        .filter(|attachment| has_service_address(&service, task, &attachment.network))
+        .filter_map(|attachment| {
+            let holder = LeaseHolder::Service(service.full_name());
+            new_lease(
+                draft,
+                holder,
+                &attachment.network,
+                (attachment.address, attachment.ipv6),
+            )
+        })
+        .collect();
+    store_with_networks(draft, &service, &leases);
+}
+
+/// Returns the lease that [`record_only_replica`] has recorded for a task's slot.
+pub(super) fn find_for_only_replica<'a>(
+    state: &'a State,
+    network: &'a Network,
+    task: &Task,
+) -> Option<&'a Lease> {
+    let service =
+        (state.service_of(task)).filter(|it| has_service_address(it, task, &network.id))?;
+    let own = find(state, network, &LeaseHolder::Service(service.full_name()));
+    let leases = find_for_container(state, network, task)
+        .into_iter()
+        .chain(own);
+    leases.max_by_key(|lease| lease.released_at)
+}
+
+/// Returns whether the service's name resolves to this container alone.
+fn has_service_address(service: &Service, task: &Task, network: &NetworkId) -> bool {
+    service.spec.mode == ServiceMode::Replicated { replicas: 1 }
+        && task.slot == 1
+        && !service.virtual_addresses.contains_key(network)
 }
 
 /// Records the virtual IPs of a service that is being removed.

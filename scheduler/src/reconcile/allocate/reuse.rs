@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use wharfie_model::lease::Lease;
 use wharfie_model::network::{Attachment, Network, mac_of};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
@@ -25,7 +26,7 @@ pub(crate) fn before_start(draft: &mut Draft<'_>, task: &Task) {
         return;
     };
     // Clients already know the addresses of a container that has run.
-    if (state.container_tasks(&task.container)).any(|run| slot::has_run(run)) {
+    if slot::has_container_run(state, task) {
         return;
     }
     let mut pool = Pool::default();
@@ -77,13 +78,17 @@ pub(super) fn former_addresses(state: &State, network: &Network, task: &Task) ->
     let attached = predecessors(state, task).filter_map(|other| {
         let mut attachments = other.attachments.iter();
         let attachment = attachments.find(|attachment| attachment.network == network.id)?;
-        Some((slot::has_run(other), attachment))
+        Some((slot::has_container_run(state, other), attachment))
     });
-    if let Some((_, attachment)) = attached.max_by_key(|(has_run, _)| *has_run) {
-        return Some((attachment.address, attachment.ipv6));
+    let leased = |lease: &Lease| (lease.address, lease.ipv6);
+    let of_service = || lease::find_for_only_replica(state, network, task).map(leased);
+    match attached.max_by_key(|(has_run, _)| *has_run) {
+        Some((true, known)) => Some((known.address, known.ipv6)),
+        Some((false, unused)) => of_service().or(Some((unused.address, unused.ipv6))),
+        None => {
+            of_service().or_else(|| lease::find_for_container(state, network, task).map(leased))
+        }
     }
-    let lease = lease::find_for_container(state, network, task)?;
-    Some((lease.address, lease.ipv6))
 }
 
 /// Detaches the exited containers whose addresses a task has taken over. They get new addresses if

@@ -19,15 +19,15 @@ use wharfie_model::service::Service;
 use wharfie_model::task::Task;
 
 use super::pool::Addresses;
-use super::requested_by;
 use super::reuse::predecessors;
+use super::{lease, requested_by};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
 /// Higher slots have no spare address: each one costs a rule in every container on the network.
 const MAX_SLOT: u32 = 16;
-/// An update that follows a failed one needs a third address.
-const MAX_PER_SLOT: usize = 3;
+/// Each update that overlaps an earlier one may need another address.
+const MAX_PER_SLOT: usize = 8;
 
 /// Keeps the addresses of a container that is being removed, if another one has replaced it.
 pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
@@ -39,6 +39,7 @@ pub(in crate::reconcile) fn record(draft: &mut Draft<'_>, task: &Task) {
 
 /// Keeps the addresses of a container for its slot, whether or not it has a successor yet.
 pub(super) fn reserve(draft: &mut Draft<'_>, task: &Task) {
+    lease::record_only_replica(draft, task);
     let state = draft.state();
     let Some(service) = state.service_of(task) else {
         return;
@@ -82,9 +83,7 @@ fn forwardable<'a>(
     service: &'a Service,
     task: &'a Task,
 ) -> impl Iterator<Item = &'a Attachment> {
-    // The last run may be a restart that has not started yet.
-    let has_run = || (state.container_tasks(&task.container)).any(|run| slot::has_run(run));
-    let is_kept = task.slot <= MAX_SLOT && has_run();
+    let is_kept = task.slot <= MAX_SLOT && slot::has_container_run(state, task);
     task.attachments.iter().filter(move |attachment| {
         let network = state.networks.get(&attachment.network);
         let virtual_ip = service.virtual_addresses.get(&attachment.network);

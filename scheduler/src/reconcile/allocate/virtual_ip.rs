@@ -20,6 +20,7 @@ use wharfie_model::task::{Task, TaskState};
 
 use super::pool::{Addresses, Pool, VIRTUAL};
 use super::{AllocationError, lease, networks, requested_attachments};
+use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
 /// Allocates the virtual IPs of new services, including services whose containers are waiting for
@@ -121,7 +122,9 @@ fn former(
     service: &Service,
     network: &Network,
 ) -> Option<Addresses> {
-    let mut attached = state.service_tasks(&service.id).filter_map(|task| {
+    let known =
+        (state.service_tasks(&service.id)).filter(|task| slot::has_container_run(state, task));
+    let mut attached = known.filter_map(|task| {
         let mut attachments = task.attachments.iter();
         let attachment = attachments.find(|attachment| attachment.network == network.id)?;
         Some((&**task, (attachment.address, attachment.ipv6)))
