@@ -805,7 +805,7 @@ fn slots_to_create(state: &State, service: &Service, replace: bool, start: Start
 fn create_slots(draft: &mut Draft<'_>, service: &Service, slots: &BTreeSet<u32>) {
     let layout = slot::layout(draft.state(), service);
     for slot in slots {
-        let predecessor = draft.state().slots(&service.id).get(slot).cloned();
+        let predecessor = slot::last(draft.state(), service, *slot).cloned();
         let node = layout.get(slot).and_then(Option::as_ref);
         let desired = DesiredState::Ready;
         slot::make(draft, service, *slot, desired, predecessor.as_deref(), node);

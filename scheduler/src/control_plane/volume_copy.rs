@@ -97,7 +97,7 @@ fn check_anonymous_volumes(state: &State, volume: &Volume) -> Result<(), Command
         run.node.as_ref().is_some_and(|node| node != to)
             && (state.service_of(run)).is_some_and(|it| data::keeps_anonymous_volumes(it, run))
     };
-    let users = volume_copies::users(state, &volume.spec.name);
+    let users = volume_copies::moving(state, &volume.spec.name, to);
     let mut runs = (users
         .iter()
         .filter(|task| task.desired != DesiredState::Remove))

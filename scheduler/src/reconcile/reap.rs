@@ -18,7 +18,7 @@ use wharfie_model::stack::{StackRecord, StackRemoval};
 use wharfie_model::task::{DesiredState, Fault, StopRequest, Task, TaskState};
 
 use super::allocate::lease;
-use super::data::host_paths;
+use super::data::{self, anonymous, host_paths};
 use super::{network_users, own_volumes, restart, rollout, slot, stop};
 use crate::control_plane::history;
 use crate::state::{Change, Draft, State, is_on_node};
@@ -109,6 +109,9 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     if !was_retired && !was_rejected && last.is_some_and(|last| last.id == task.id) {
         return;
     }
+    if service.is_some_and(|service| has_data_to_pass_on(draft.state(), service, task)) {
+        return;
+    }
     // After a failed update, the old container is the one to start again.
     let is_kept = service.is_some_and(|service| {
         let current = slot::current(draft.state(), service, task.slot);
@@ -145,6 +148,15 @@ fn remove_replaced(draft: &mut Draft<'_>, task: &Task, successor: &Task) {
     };
     let request = slot::keeping_log(draft.state(), task, &request);
     draft.desire(task, DesiredState::Remove, Some(&request));
+}
+
+/// Returns whether the container has anonymous volumes that no remaining successor has taken over.
+fn has_data_to_pass_on(state: &State, service: &Service, old: &Task) -> bool {
+    data::keeps_anonymous_volumes(service, old)
+        && anonymous::are_passed_on(service, old)
+        && !service.removed_slots.contains(&old.slot)
+        && slot::last(state, service, old.slot)
+            .is_some_and(|last| last.id == old.id || anonymous::are_missed_by(state, service, last))
 }
 
 fn drop_old_runs(draft: &mut Draft<'_>, tasks: &[Arc<Task>]) {

@@ -388,7 +388,7 @@ fn advance(
     let Some(new) = &slot.new else {
         return remove_duplicates(draft, service, slot);
     };
-    if is_away_from_its_data(service, slot, new) {
+    if is_away_from_its_data(draft.state(), service, slot, new) {
         // The next successor stays with the volumes.
         return slot::dismiss(draft, service, new, DesiredState::Remove);
     }
@@ -513,15 +513,17 @@ fn waits_for_copy(state: &State, new: &Task) -> bool {
             .any(|volume| volume_copies::holds_back(state, new, volume))
 }
 
-/// Returns whether a successor was placed on another node before the old container's node reported
-/// its anonymous volumes.
-fn is_away_from_its_data(service: &Service, slot: &Slot, new: &Task) -> bool {
-    slot.old.iter().any(|old| {
-        new.replaces.as_ref() == Some(&old.container)
-            && data::keeps_anonymous_volumes(service, old)
-            && (new.node.is_some() && new.node != old.node)
-            && (new.desired == DesiredState::Ready || old.desired == DesiredState::Running)
-    })
+/// Returns whether a successor was created before the old container's node reported its anonymous
+/// volumes, and lacks them.
+fn is_away_from_its_data(state: &State, service: &Service, slot: &Slot, new: &Task) -> bool {
+    let waits = new.desired == DesiredState::Ready || !is_on_node(new);
+    waits && data::anonymous::are_missed_by(state, service, new)
+        || slot.old.iter().any(|old| {
+            new.replaces.as_ref() == Some(&old.container)
+                && data::keeps_anonymous_volumes(service, old)
+                && (new.node.is_some() && new.node != old.node)
+                && (new.desired == DesiredState::Ready || old.desired == DesiredState::Running)
+        })
 }
 
 /// Returns whether a successor was tied to a node for a container that shared a namespace with it,

@@ -12,19 +12,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use wharfie_model::id::{ContainerId, NodeId};
+use wharfie_model::id::NodeId;
 use wharfie_model::node::NodeStatus;
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobRun;
-use wharfie_model::service::{
-    AnonymousVolumes, DependencyCondition, RestartCondition, Service, ServiceMode,
-};
+use wharfie_model::service::{DependencyCondition, RestartCondition, Service, ServiceMode};
 use wharfie_model::task::{
     DesiredState, HealthStatus, LastFailure, StopRequest, Task, TaskState, TaskStatus, WaitsFor,
 };
 use wharfie_model::time::Timestamp;
 
-use super::{data, place, rollout};
+use super::data::{self, anonymous};
+use super::{place, rollout};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Reason for another run of a container.
@@ -154,12 +153,10 @@ pub fn make(
     replaces: Option<&Task>,
     node: Option<&NodeId>,
 ) -> Task {
-    // `--renew-anon-volumes` applies to one update, not to later replacements within its version.
-    let keeps_volumes = |old: &&Task| {
-        service.anonymous_volumes == AnonymousVolumes::TakeOver || old.version == service.version
-    };
-    let heir_of =
-        replaces.filter(|old| keeps_volumes(old) && data::keeps_anonymous_volumes(service, old));
+    let writer = replaces.and_then(|_| anonymous::writer(draft.state(), service, slot).cloned());
+    let source =
+        (writer.as_deref().or(replaces)).filter(|old| anonymous::are_passed_on(service, old));
+    let heir_of = source.filter(|old| data::keeps_anonymous_volumes(service, old));
     let has_local_data = |old: &&Task| {
         data::is_named_after_node(&service.spec) && is_on_node(old)
             || data::stays_for_joiner(draft.state(), service, old)
@@ -184,9 +181,7 @@ pub fn make(
         attachments: Vec::new(),
         resources: BTreeMap::new(),
         waits_for: WaitsFor::Dependencies,
-        replaces: replaces
-            .filter(keeps_volumes)
-            .and_then(|old| volume_owner(draft.state(), old)),
+        replaces: source.and_then(|old| anonymous::owner(draft.state(), old)),
         former_ports,
         failures: 0,
         restarts: 0,
@@ -198,23 +193,6 @@ pub fn make(
     };
     draft.set_task(task.clone());
     task
-}
-
-/// Returns the container that owns a slot's anonymous volumes. A container that was never prepared
-/// has not taken them over.
-fn volume_owner(state: &State, task: &Task) -> Option<ContainerId> {
-    let mut statuses = state
-        .container_tasks(&task.container)
-        .map(|run| &run.status);
-    let was_prepared = statuses.any(TaskStatus::was_prepared);
-    // The state forgets early runs, but keeps a replaced container until its successor is prepared.
-    let is_first_run = task.created_at == task.container_created_at;
-    let still_owns =
-        |old: &ContainerId| !was_prepared && (is_first_run || state.container(old).is_some());
-    // A run that waits for a drained node is not on it, but its container and the volumes are.
-    let exists = is_on_node(task) || task.status.anonymous_volumes;
-    let own = || exists.then(|| task.container.clone());
-    task.replaces.clone().filter(still_owns).or_else(own)
 }
 
 /// Adds another run of the same container, on the same node and with the same addresses. It starts when the
