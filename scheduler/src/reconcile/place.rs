@@ -23,6 +23,7 @@ pub mod unschedulable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wharfie_model::data::Data;
 use wharfie_model::id::{NodeId, ServiceId};
 use wharfie_model::node::{Availability, Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceSpec};
@@ -328,6 +329,7 @@ impl Placer {
         } else if !is_new {
             generic_resources::taken(state, task)
                 .map(|resource| IneligibleReason::ResourceTaken { resource })
+                .or_else(|| missing_volume(data, node))
         } else if self.suspects.contains(node) {
             Some(IneligibleReason::Unresponsive)
         } else {
@@ -340,6 +342,15 @@ impl Placer {
             Some(reason) => Err(Unschedulable::RefusedByOwnNode(reason)),
         }
     }
+}
+
+/// Refuses a node that one of the named volumes has left. It may still have an outdated copy.
+fn missing_volume(data: &[Requirement], node: &NodeId) -> Option<IneligibleReason> {
+    let mut volumes = data
+        .iter()
+        .filter(|it| matches!(it.data, Data::Volume { .. }));
+    let data = volumes.find(|it| !it.nodes.contains(node))?.data.clone();
+    Some(IneligibleReason::MissingData { data })
 }
 
 fn check_removed_volumes(state: &State, spec: &ServiceSpec) -> Result<(), Unschedulable> {
@@ -505,6 +516,7 @@ pub(super) fn maybe_displaced<'a>(
         .flat_map(|node| state.node_tasks(node))
         .map(|task| &task.service);
     unchecked
+        .chain(data::host_paths::readers(state))
         .map(|service| &service.id)
         .chain(on_unavailable)
         .collect()
@@ -542,6 +554,10 @@ impl<'a> Displaced<'a> {
             IneligibleReason::ShuttingDown
         } else if let Some(container) = self.left_behind(task) {
             return Some(IneligibleReason::ApartFromContainer { container });
+        } else if let Some(data) =
+            data::host_paths::written_elsewhere(self.state, self.service, task)
+        {
+            IneligibleReason::MissingData { data }
         } else {
             let own = self.filters.get(&task.version);
             let filter = own.or_else(|| self.filters.get(&self.service.version))?;

@@ -242,9 +242,53 @@ pub(super) fn held_by(
     let stack = service.stack.as_deref().unwrap_or(NO_STACK);
     let shared = StackMounts::of(state, stack);
     (mounts.iter())
-        .filter(|mount| mount.is_writable || shared.is_stateful(&mount.path))
+        .filter(|mount| {
+            mount.is_writable
+                || shared.is_stateful(&mount.path) && !is_elsewhere(state, stack, &mount.path, task)
+        })
         .map(|mount| data(stack, &mount.path))
         .collect()
+}
+
+/// Returns a path that a container reads on its own node, while the stack writes to it on another
+/// one. The container was placed before the path had a writer.
+pub(in crate::reconcile) fn written_elsewhere(
+    state: &State,
+    service: &Service,
+    task: &Task,
+) -> Option<Data> {
+    if state.nodes.len() <= 1 || state.data.is_empty() || service.is_on_each_node() {
+        return None;
+    }
+    let stack = service.stack.as_deref()?;
+    let mut mounts = mounts_of(state, spec_of(state, task)?, Some(task)).into_iter();
+    let mount = mounts.find(|mount| {
+        !mount.is_writable
+            && is_elsewhere(state, stack, &mount.path, task)
+            && StackMounts::of(state, stack).is_stateful(&mount.path)
+    })?;
+    Some(data(stack, &mount.path))
+}
+
+/// Returns the services that may have a container with a path that is [`written_elsewhere`].
+pub(in crate::reconcile) fn readers(state: &State) -> impl Iterator<Item = &Arc<Service>> {
+    let records = state.data.values().filter(|_| state.nodes.len() > 1);
+    let stacks: BTreeSet<&str> = records
+        .filter_map(|record| match (&record.data, &record.location) {
+            (Data::HostPath { stack, .. }, Location::Node(_)) => Some(stack.as_str()),
+            _ => None,
+        })
+        .collect();
+    (stacks.into_iter())
+        .flat_map(|stack| state.stack_services(stack))
+        .filter(|service| bind_mounts(&service.spec.container).any(|mount| !mount.is_writable))
+}
+
+fn is_elsewhere(state: &State, stack: &str, path: &str, task: &Task) -> bool {
+    matches!(
+        (location(state, stack, path), &task.node),
+        (Some(Location::Node(home)), Some(node)) if home != node
+    )
 }
 
 /// Binds a container's stateful paths to its node.
@@ -327,6 +371,7 @@ pub(in crate::reconcile) fn confirm_pending(draft: &mut Draft<'_>) {
         let was_prepared = |task: &&Arc<Task>| {
             let held = state.service_of(task).zip(spec_of(state, task));
             task.status.was_prepared()
+                && !is_elsewhere(state, stack, path, task)
                 && task.created_at >= since
                 && held.is_some_and(|(service, spec)| {
                     held_by(state, service, spec, task).contains(&record.data)
