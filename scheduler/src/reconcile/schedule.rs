@@ -21,7 +21,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use super::{place, restart, slot};
-use crate::state::{Change, Draft, State};
+use crate::state::{Change, Draft, State, is_on_node};
 
 /// Number of runs kept, the same as the number of deployments in the history.
 const KEPT_RUNS: usize = 10;
@@ -60,6 +60,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let known = changed.job.take();
     let mut job = known.map_or_else(|| JobState::new(schedule.clone()), |job| *job);
     replace_lost(draft, service, &job);
+    replace_unplaced(draft, service, &job);
     let outcome = outcome(draft.state(), service, &job, draft.now);
     if let (Some(outcome), Some(run)) = (outcome, job.runs.last_mut()) {
         run.outcome = Some(outcome);
@@ -207,6 +208,22 @@ fn replace_lost(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
         .collect();
     for slot in lost {
         slot::make(draft, service, slot, DesiredState::Running, None, None);
+    }
+}
+
+/// Gives the current version to a run that is still waiting for a node. Its own version may never
+/// find one, and would block all later runs.
+fn replace_unplaced(draft: &mut Draft<'_>, service: &Service, job: &JobState) {
+    let outdated: Vec<Arc<Task>> = current_tasks(draft.state(), service, job)
+        .filter(|task| task.version != service.version && task.desired == DesiredState::Running)
+        .filter(|task| !is_on_node(task) && task.created_at == task.container_created_at)
+        .filter(|task| !service.stopped_slots.contains(&task.slot))
+        .cloned()
+        .collect();
+    for task in outdated {
+        draft.push(Change::RemoveTask(task.id.clone()));
+        let node = task.node.as_ref().filter(|_| service.is_on_each_node());
+        slot::make(draft, service, task.slot, DesiredState::Running, None, node);
     }
 }
 
