@@ -529,6 +529,7 @@ fn set_service(
         spec.container_name.clone_from(&old.spec.container_name);
         spec.content_digest.clone_from(&old.spec.content_digest);
         spec.volume_templates.clone_from(&old.spec.volume_templates);
+        check_container_name_replicas(&spec)?;
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
     let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {

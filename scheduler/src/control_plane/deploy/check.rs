@@ -488,6 +488,7 @@ pub(in crate::control_plane) fn rollback_is_possible(
         .flat_map(|stack| state.stack_services(stack));
     let graph = DependencyGraph::new(services.map(|service| &*service.spec));
     graph.start_order().map_err(CommandError::Cycle)?;
+    super::check_container_name_replicas(&me.spec)?;
     if !slot::active(state, me).is_empty() {
         ports_are_free(state, me)?;
     }

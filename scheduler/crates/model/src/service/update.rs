@@ -118,6 +118,13 @@ impl Service {
         {
             spec.mode = self.spec.mode;
         }
+        // An update that has dropped `container_name` in order to scale out is undone as a whole.
+        if let ServiceMode::Replicated { replicas } = &mut spec.mode
+            && spec.container_name.is_some()
+            && !self.rollout.is_finished()
+        {
+            *replicas = (*replicas).min(1);
+        }
         let spec = Arc::new(spec);
         let mut service = self.clone();
         // `--renew-anon-volumes` and `--timeout` applied to the update, not to its rollback.
