@@ -4,6 +4,7 @@ mod colocation;
 mod data;
 mod failed_updates;
 mod fleet;
+mod older_containers;
 mod overlapping_commands;
 mod restarts;
 mod rollouts;

@@ -481,6 +481,21 @@ fn service(stack_name: &str, line: &str, stack: &mut Stack) -> ServiceSpec {
                     },
                 });
             }
+            "network" => {
+                let key = words.next().unwrap();
+                let name = format!("{stack_name}_{key}");
+                container.network = NetworkMode::Attached(vec![NetworkAttachment {
+                    network: name.clone(),
+                    ..NetworkAttachment::default()
+                }]);
+                (stack.networks).insert(
+                    key.into(),
+                    NetworkSpec {
+                        name,
+                        ..NetworkSpec::default()
+                    },
+                );
+            }
             "unnamed-volume" => container.mounts.push(Mount {
                 target: "/data".into(),
                 read_only: false,

@@ -139,6 +139,19 @@ impl Fleet {
         self.settle();
     }
 
+    /// Deploys and makes one decision, which the nodes do not execute yet.
+    pub(super) fn deploy(&mut self, shorthand: &str, options: DeployOptions) {
+        let stack = stack("shop", shorthand);
+        self.command(Command::Deploy { stack, options }).unwrap();
+        self.decide();
+    }
+
+    /// Returns the first task with this image.
+    pub(super) fn task(&self, image: &str) -> Arc<Task> {
+        let mut tasks = self.state.tasks.values();
+        (tasks.find(|task| self.image(task) == image).cloned()).unwrap()
+    }
+
     /// Changes the replicas of a service as `scale` does, with the definitions of the last deployment.
     pub(super) fn scale(&mut self, service: &str, replicas: u32) {
         let services = self.state.stack_services("shop");
@@ -326,7 +339,7 @@ impl Fleet {
                 finished_at: state.is_terminal().then_some(self.now),
                 ..TaskStatus::new(state, self.now, format!("{state:?}"))
             };
-            let status = restart::fail_if_unhealthy(task, status);
+            let status = restart::fail_if_unhealthy(task, task.status.followed_by(status));
             Some(Change::Observe(task.id.clone(), Box::new(status)))
         };
         if let Some(error) = self.rejecting.get(task.node.as_ref()?.as_str())

@@ -2,15 +2,13 @@
 //! clients know.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
 use super::fleet::Fleet;
-use crate::control_plane::command::{Command, DeployOptions};
-use crate::control_plane::tests::world::stack;
+use crate::control_plane::command::{DeployOptions, Start};
 
 /// Deploys three versions of `web`, the last two at the same time. Containers take long to stop.
 fn interrupted(options: &str) -> Fleet {
@@ -23,11 +21,6 @@ fn interrupted(options: &str) -> Fleet {
     fleet
 }
 
-fn task(fleet: &Fleet, image: &str) -> Arc<Task> {
-    let mut tasks = fleet.state.tasks.values();
-    (tasks.find(|task| fleet.image(task) == image).cloned()).unwrap()
-}
-
 fn is_spare(fleet: &Fleet, address: IpAddr) -> bool {
     let web = fleet.state.service_named("shop", "web").unwrap();
     (web.spare_attachments(1)).any(|spare| spare.address == address)
@@ -36,13 +29,16 @@ fn is_spare(fleet: &Fleet, address: IpAddr) -> bool {
 /// Ends a container, and returns its address. The node reports only what it knows afterward, as it
 /// does in a new session.
 fn end(fleet: &mut Fleet, image: &str) -> IpAddr {
-    let task = task(fleet, image);
+    let task = fleet.task(image);
     let status = TaskStatus::new(TaskState::Shutdown, fleet.now, "stopped");
     let report = Report {
         tasks: vec![(task.id.clone(), status)],
         removed_containers: vec![task.container.clone()],
         ..Report::default()
     };
+    fleet.report("n1", &report);
+    // The removal counts only once the managers have asked for it.
+    fleet.decide();
     fleet.report("n1", &report);
     fleet.settle();
     task.attachments[0].address
@@ -52,7 +48,7 @@ fn end(fleet: &mut Fleet, image: &str) -> IpAddr {
 fn the_last_version_takes_the_address_of_a_container_that_was_stopping() {
     let mut fleet = interrupted("named front");
     let known = end(&mut fleet, "v1");
-    assert_eq!(task(&fleet, "v3").attachments[0].address, known);
+    assert_eq!(fleet.task("v3").attachments[0].address, known);
 }
 
 #[test]
@@ -81,27 +77,77 @@ fn the_address_of_an_exited_container_outlives_a_successor_that_finds_no_node() 
     let known = end(&mut fleet, "v1");
     fleet.up("web v2 on node.hostname==none");
     fleet.up("web v3");
-    assert_eq!(task(&fleet, "v3").attachments[0].address, known);
+    assert_eq!(fleet.task("v3").attachments[0].address, known);
+}
+
+#[test]
+fn the_address_of_an_only_replica_outlives_a_successor_that_is_only_created() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 named front");
+    let known = fleet.task("v1").attachments[0].address;
+    fleet.deploy(
+        "web v2 named front",
+        DeployOptions {
+            start: Start::Later,
+            ..DeployOptions::default()
+        },
+    );
+    fleet.stop_time = Duration::from_secs(3600);
+    fleet.settle();
+    end(&mut fleet, "v1");
+    fleet.up("web v3 named front");
+    assert_eq!(fleet.task("v3").attachments[0].address, known);
+}
+
+/// Lets a container's node report that it runs with the volumes of its image.
+fn report_volumes(fleet: &mut Fleet, task: &Task) {
+    let status = TaskStatus {
+        anonymous_volumes: true,
+        started_at: Some(fleet.now),
+        ..TaskStatus::new(TaskState::Running, fleet.now, "up")
+    };
+    let report = Report {
+        tasks: vec![(task.id.clone(), status)],
+        ..Report::default()
+    };
+    fleet.report(task.node.as_ref().unwrap().as_str(), &report);
 }
 
 #[test]
 fn a_successor_follows_anonymous_volumes_that_are_reported_after_its_placement() {
-    let mut fleet = Fleet::new("n1\nn2");
-    for file in ["web v1", "web v2 one-by-one"] {
-        let (stack, options) = (stack("shop", file), DeployOptions::default());
-        fleet.command(Command::Deploy { stack, options }).unwrap();
-        fleet.decide();
+    for start in [Start::Now, Start::Later] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.deploy("web v1", DeployOptions::default());
+        fleet.deploy(
+            "web v2 one-by-one",
+            DeployOptions {
+                start,
+                ..DeployOptions::default()
+            },
+        );
+        let old = fleet.task("v1");
+        if start == Start::Now {
+            assert_ne!(fleet.task("v2").node, old.node);
+        }
+        report_volumes(&mut fleet, &old);
+        fleet.run(60);
+        fleet.up("web v2 one-by-one");
+        assert_eq!(fleet.serving("web"), "1:v2");
+        assert_eq!(fleet.task("v2").node, old.node);
     }
-    let old = task(&fleet, "v1");
-    assert_ne!(task(&fleet, "v2").node, old.node);
-    let mut status = TaskStatus::new(TaskState::Running, fleet.now, "up");
-    status.anonymous_volumes = true;
-    let report = Report {
-        tasks: vec![(old.id.clone(), status)],
-        ..Report::default()
-    };
-    fleet.report(old.node.as_ref().unwrap().as_str(), &report);
+}
+
+#[test]
+fn a_successor_takes_over_volumes_that_its_predecessor_reports_late() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 one-by-one");
+    end(&mut fleet, "v1");
+    for file in ["web v2 one-by-one", "web v3 one-by-one"] {
+        fleet.deploy(file, DeployOptions::default());
+    }
+    let writer = fleet.task("v2");
+    report_volumes(&mut fleet, &writer);
     fleet.run(60);
-    assert_eq!(fleet.serving("web"), "1:v2");
-    assert_eq!(task(&fleet, "v2").node, old.node);
+    assert_eq!(fleet.serving("web"), "1:v3");
+    assert_eq!(fleet.task("v3").replaces.as_ref(), Some(&writer.container));
 }
