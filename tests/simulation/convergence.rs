@@ -90,8 +90,16 @@ fn check_service(state: &State, service: &Service) -> Result<(), String> {
         return Err(format!("service {name} is still being removed"));
     }
     if service.is_scheduled() {
-        // Its runs come and go.
-        return Ok(());
+        // Its runs come and go, but none may hold up the later ones forever.
+        let mut tasks = state.service_tasks(&service.id);
+        let stuck =
+            tasks.find(|task| task.version != service.version && !task.status.state.is_terminal());
+        return stuck.map_or(Ok(()), |task| {
+            Err(format!(
+                "an old run of {name} does not end: {}",
+                task.status.reason
+            ))
+        });
     }
     let expected = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,

@@ -17,7 +17,8 @@
 //! | anonymous volume | the removal of the service or the slot, `--renew-anon-volumes`, `volume discard` |
 //!
 //! The anonymous volumes of jobs do not count. Nor do the volumes of a container that no manager has seen
-//! running while it was still wanted: only its node knows about the `VOLUME` of its image (guarantee V3).
+//! running while it was still wanted: only its node knows about the `VOLUME` of its image. Volumes that an
+//! update adds count once their container has replaced the old one (guarantee V3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +31,7 @@ use wharfie_model::id::ContainerId;
 use wharfie_model::service::{AnonymousVolumes, UpdateOrder};
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
+use crate::commands::node;
 use crate::machine::{EMPTY, Machine, Mounted, Place, Process};
 use crate::project::{is_global, is_job};
 
@@ -37,6 +39,10 @@ use crate::project::{is_global, is_job};
 pub(crate) struct Ledger {
     last_writes: BTreeMap<Key, Write>,
     writes: u64,
+    /// The number of writes that preceded the first one to each piece of data.
+    first_writes: BTreeMap<Key, u64>,
+    /// The number of writes that preceded the placement of each container.
+    placed_at: BTreeMap<ContainerId, u64>,
     /// The host and process id of each run that has read its mounts.
     started: BTreeSet<(usize, u32)>,
     /// The containers that a manager has seen running before it decided to remove them.
@@ -94,7 +100,15 @@ impl Ledger {
     /// Records which commands have taken effect between two committed states.
     pub(crate) fn observe(&mut self, before: &State, after: &State) {
         for task in after.tasks.values() {
-            if task.status.state == TaskState::Running && task.desired != DesiredState::Remove {
+            if task.node.is_some() {
+                self.placed_at
+                    .entry(task.container.clone())
+                    .or_insert(self.writes);
+            }
+            if task.status.state == TaskState::Running
+                && task.desired != DesiredState::Remove
+                && !is_on_trial(after, task)
+            {
                 self.reported.insert(task.container.clone());
             }
             if task.desired == DesiredState::Remove && !self.reported.contains(&task.container) {
@@ -105,7 +119,7 @@ impl Ledger {
             (state.tasks.values()).filter_map(|task| Some((task, state.service_of(task)?)))
         });
         for (task, service) in tasks {
-            if !self.disposable.contains(&task.container) && is_given_up(after, task) {
+            if is_given_up(after, task) {
                 self.disposable.insert(task.container.clone());
                 let (service, slot) = (service.spec.name.clone(), task.slot);
                 self.last_writes.remove(&Key::Anonymous { service, slot });
@@ -119,7 +133,8 @@ impl Ledger {
                 return true;
             };
             // No node has to delete a lost volume, so its record disappears at once.
-            let is_forgotten = write.is_destroyed && !after.volumes.contains_key(name);
+            let is_lost = write.is_destroyed || !after.nodes.contains_key(&node(write.host));
+            let is_forgotten = is_lost && !after.volumes.contains_key(name);
             !(self.deleted.contains(name) || self.has_asked_to_delete && is_forgotten)
         });
     }
@@ -170,7 +185,11 @@ impl Ledger {
                 let Some(key) = self.key(host, &process.task, mount) else {
                     continue;
                 };
-                if is_starting || mount.is_writable {
+                // A reader that was placed before the first write is moved, which takes a while.
+                let is_early_reader = !mount.is_writable
+                    && matches!(mount.place, Place::Path(_))
+                    && (self.placed_at.get(&process.task.container)) <= self.first_writes.get(&key);
+                if is_starting && !is_early_reader || mount.is_writable {
                     let found = machine.files().read(&mount.place);
                     self.check_read(&key, found, is_starting)
                         .map_err(|fault| format!("{} {fault}", process.task.name))?;
@@ -229,6 +248,9 @@ impl Ledger {
     }
 
     fn write(&mut self, key: Key, host: usize, machine: &Machine, place: &Place) {
+        if !self.last_writes.contains_key(&key) {
+            self.first_writes.insert(key.clone(), self.writes);
+        }
         self.writes += 1;
         machine.files().write(place, self.writes);
         let write = Write {
@@ -266,6 +288,15 @@ impl Ledger {
         }
         Ok(())
     }
+}
+
+/// Returns whether the container runs beside an older one that it has not replaced yet.
+fn is_on_trial(state: &State, task: &Task) -> bool {
+    state.service_tasks(&task.service).any(|old| {
+        old.slot == task.slot
+            && old.container_created_at < task.container_created_at
+            && old.desired == DesiredState::Running
+    })
 }
 
 /// Returns whether a user has given up the anonymous volumes of a container.

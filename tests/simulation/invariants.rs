@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use scheduler::assignment::spec_of;
 use scheduler::control_plane::ControlPlane;
 use scheduler::state::{RequestId, State};
 use wharfie_model::id::{NodeId, ServiceId};
-use wharfie_model::task::{DesiredState, TaskState};
+use wharfie_model::task::{DesiredState, Task, TaskState};
 use wharfie_model::time::Timestamp;
 
 use crate::project::is_static;
@@ -183,9 +184,27 @@ fn check_commands(state: &State) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that no address is assigned twice, and that a slot has at most a container and its replacement.
+/// Checks that a placed container is on the networks that its own version asks for.
+fn check_networks(state: &State, task: &Task) -> Result<(), String> {
+    let requested = spec_of(state, task)
+        .into_iter()
+        .flat_map(|spec| spec.container.requested_networks());
+    let attached = task
+        .attachments
+        .iter()
+        .filter_map(|it| state.networks.get(&it.network));
+    if requested
+        .map(|it| &it.network)
+        .eq(attached.map(|it| &it.spec.name))
+    {
+        return Ok(());
+    }
+    Err(format!("{} is on the wrong networks", task.name))
+}
+
+/// Checks that no address or name is assigned twice, and that a slot has at most a container and its replacement.
 fn check_tasks(state: &State) -> Result<(), String> {
-    let mut owners = BTreeMap::new();
+    let (mut owners, mut names) = (BTreeMap::new(), BTreeMap::new());
     let mut slots: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for task in state.tasks.values() {
         for attachment in &task.attachments {
@@ -200,7 +219,14 @@ fn check_tasks(state: &State) -> Result<(), String> {
             }
         }
         let is_live = task.desired <= DesiredState::Running && !task.status.state.is_terminal();
-        if is_live && task.status.state >= TaskState::Assigned {
+        // `up --no-start` creates a container while the others wait for their dependents to stop.
+        let is_only_created = task.desired == DesiredState::Ready
+            && (state.service_of(task)).is_some_and(|it| it.stopped_slots.contains(&task.slot));
+        if is_live && !is_only_created && task.status.state >= TaskState::Assigned {
+            if *names.entry(&task.name).or_insert(task.slot) != task.slot {
+                return Err(format!("two replicas are named {}", task.name));
+            }
+            check_networks(state, task)?;
             let slot = slots.entry((&task.service, task.slot)).or_default();
             slot.insert(&task.container);
             if slot.len() > 2 {

@@ -149,6 +149,12 @@ impl Node {
         self.process = None;
     }
 
+    /// Returns the number of the last assignment that this process got from a manager. A real
+    /// session begins with an assignment, and cannot lose it.
+    pub(crate) fn received(&self) -> (u64, u64) {
+        (self.process.as_ref()).map_or((0, 0), |process| process.assignment_tx.borrow().number())
+    }
+
     /// Gives the node an assignment. Returns whether the node accepts it.
     pub(crate) fn assign(
         &mut self,

@@ -3,7 +3,7 @@
 use scheduler::control_plane::command::{Command, Force};
 use scheduler::reconcile::data::loss;
 use scheduler::state::State;
-use wharfie_model::node::Availability;
+use wharfie_model::node::{Availability, NodeState};
 use wharfie_model::service::Service;
 use wharfie_model::task::{Task, TaskState};
 
@@ -90,10 +90,11 @@ pub(crate) fn lose_majority(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Deploys a valid stack once no other command is pending, and all nodes are active. Returns true if
+/// Deploys a valid stack once no other command is pending, and all nodes are ready and active. Returns true if
 /// it did.
 pub(crate) fn deploy_valid_stack(world: &mut World) -> bool {
-    if !world.is_idle() {
+    let are_ready = (world.committed.nodes.values()).all(|node| node.state() == NodeState::Ready);
+    if !world.is_idle() || !are_ready {
         return false;
     }
     let inactive =
@@ -118,7 +119,7 @@ pub(crate) fn has_failed_deployment(world: &World) -> bool {
     state
         .services
         .values()
-        .filter(|service| !service.is_standalone())
+        .filter(|service| !service.is_standalone() && !service.is_scheduled())
         .any(|service| has_rejected_task(state, service) || is_paused_by_own_task(state, service))
 }
 

@@ -50,7 +50,7 @@ const CLIENT_INTERVAL: u64 = 400 * MILLI;
 const HEARTBEAT_INTERVAL: u64 = SECOND;
 /// Event limit, far higher than any run has reached.
 const MAX_EVENTS: usize = 3_000_000;
-const TRACE_LINES: usize = 500;
+const TRACE_LINES: usize = 2000;
 
 /// A scheduled event. `life` is the host's life when the event was scheduled; a crash voids the
 /// event.
@@ -604,7 +604,7 @@ impl World {
             let pending: Vec<_> = self
                 .pending
                 .values()
-                .map(|pending| (&pending.id, &pending.command.command))
+                .map(|pending| (&pending.id, clients::describe(&pending.command.command)))
                 .collect();
             return Err(format!("commands without an answer: {pending:?}"));
         }

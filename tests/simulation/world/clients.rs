@@ -148,7 +148,7 @@ impl World {
 }
 
 /// Formats a command for the trace, without the definitions in it.
-fn describe(command: &Command) -> String {
+pub(super) fn describe(command: &Command) -> String {
     match command {
         Command::Deploy { .. } => "Deploy".to_owned(),
         Command::CreateContainer { .. } => "CreateContainer".to_owned(),

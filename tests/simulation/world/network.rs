@@ -170,7 +170,7 @@ impl World {
         let packet = Packet::Heartbeat {
             serial: self.heartbeats_sent,
             session: sender.session,
-            assignment: sender.assignment.number(),
+            assignment: sender.received(),
             report: Box::new(sender.report()),
         };
         let leader = sender.leader;
