@@ -310,6 +310,7 @@ fn drop_superseded(draft: &mut Draft<'_>, service: &Service) {
         task.version != service.version
             && Some(task.version) != service.rollout.previous
             && slot::is_held_back(task)
+            && !data::anonymous::is_last_record(draft.state(), service, task)
     };
     let tasks = draft.state().service_tasks(&service.id);
     for task in tasks.filter(is_superseded).cloned().collect::<Vec<_>>() {

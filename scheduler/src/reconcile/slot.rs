@@ -539,11 +539,15 @@ pub fn is_unprepared_successor(state: &State, task: &Task) -> bool {
 }
 
 /// Ends a run that has not reached its node, which therefore will not report its end. The only run of a standalone
-/// container is kept as stopped: the container would vanish with it, and no service would create it again.
+/// container is kept as stopped: the container would vanish with it, and no service would create it again. So is
+/// the last run that knows of a slot's anonymous volumes.
 pub(super) fn withdraw(draft: &mut Draft<'_>, task: &Task) {
     let state = draft.state();
     let is_kept = (state.service_of(task))
-        .is_some_and(|service| service.is_standalone() && service.removal.is_none())
+        .filter(|service| service.removal.is_none())
+        .is_some_and(|service| {
+            service.is_standalone() || anonymous::is_last_record(state, service, task)
+        })
         && task.desired != DesiredState::Remove
         && task.node.is_some()
         && state.container_tasks(&task.container).count() == 1;

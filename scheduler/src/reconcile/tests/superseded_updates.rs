@@ -8,7 +8,7 @@ use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
 use super::fleet::Fleet;
-use crate::control_plane::command::{DeployOptions, Start};
+use crate::control_plane::command::{Command, DeployOptions, Start};
 
 /// Deploys three versions of `web`, the last two at the same time. Containers take long to stop.
 fn interrupted(options: &str) -> Fleet {
@@ -150,4 +150,39 @@ fn a_successor_takes_over_volumes_that_its_predecessor_reports_late() {
     fleet.run(60);
     assert_eq!(fleet.serving("web"), "1:v3");
     assert_eq!(fleet.task("v3").replaces.as_ref(), Some(&writer.container));
+}
+
+#[test]
+fn anonymous_volumes_are_kept_while_their_container_waits_for_a_lost_volume() {
+    for is_stopped in [false, true] {
+        let mut fleet = Fleet::new("n1");
+        fleet.up("web v1 volume data");
+        let writer = fleet.task("v1");
+        report_volumes(&mut fleet, &writer);
+        let volume = fleet.state.volumes["shop_data"].spec.clone();
+        for volumes in [vec![volume], vec![]].map(Some) {
+            fleet.report(
+                "n1",
+                &Report {
+                    volumes,
+                    ..Report::default()
+                },
+            );
+        }
+        if is_stopped {
+            let (stack, services) = ("shop".into(), Vec::new());
+            fleet
+                .command(Command::StopServices {
+                    stack,
+                    services,
+                    grace_seconds: None,
+                })
+                .unwrap();
+            fleet.settle();
+        }
+        for file in ["web v2 volume data", "web v3 volume data", "web v4"] {
+            fleet.up(file);
+        }
+        assert_eq!(fleet.task("v4").replaces.as_ref(), Some(&writer.container));
+    }
 }
