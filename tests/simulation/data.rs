@@ -45,7 +45,7 @@ pub(crate) struct Ledger {
     placed_at: BTreeMap<ContainerId, u64>,
     /// The host and process id of each run that has read its mounts.
     started: BTreeSet<(usize, u32)>,
-    /// The containers that a manager has seen running before it decided to remove them.
+    /// The containers that a manager has seen running before it decided to stop them.
     reported: BTreeSet<ContainerId>,
     /// The containers whose anonymous volumes do not count.
     disposable: BTreeSet<ContainerId>,
@@ -106,7 +106,7 @@ impl Ledger {
                     .or_insert(self.writes);
             }
             if task.status.state == TaskState::Running
-                && task.desired != DesiredState::Remove
+                && task.desired == DesiredState::Running
                 && !is_on_trial(after, task)
             {
                 self.reported.insert(task.container.clone());

@@ -120,7 +120,7 @@ pub(crate) fn has_failed_deployment(world: &World) -> bool {
         .services
         .values()
         .filter(|service| !service.is_standalone() && !service.is_scheduled())
-        .any(|service| has_rejected_task(state, service) || is_paused_by_own_task(state, service))
+        .any(|service| has_rejected_task(state, service) || is_paused_by_fault(state, service))
 }
 
 fn has_rejected_task(state: &State, service: &Service) -> bool {
@@ -128,13 +128,13 @@ fn has_rejected_task(state: &State, service: &Service) -> bool {
     tasks.any(|task| task.status.state == TaskState::Rejected)
 }
 
-/// Returns whether a task of the update ended because its host lost power. Any other pause is a
-/// bug, and does not converge.
-fn is_paused_by_own_task(state: &State, service: &Service) -> bool {
+/// Returns whether a task of the update ended because its host lost power, or needed a node that had
+/// not reconnected yet. Any other pause is a bug, and does not converge.
+fn is_paused_by_fault(state: &State, service: &Service) -> bool {
     let is_own = |task: &Task| task.id.number() > service.rollout.tasks_before;
-    service.rollout.is_paused()
-        && (state.service_tasks(&service.id))
-            .any(|task| is_own(task) && task.status.state == TaskState::Failed)
+    let has_failed = (state.service_tasks(&service.id))
+        .any(|task| is_own(task) && task.status.state == TaskState::Failed);
+    service.rollout.is_paused() && (has_failed || service.rollout.reason.contains("unresponsive"))
 }
 
 /// Removes lost nodes from the cluster one by one, and discards their data.

@@ -36,7 +36,16 @@ pub(crate) fn check(before: &State, after: &State) -> Result<(), String> {
             .services
             .get(&service.id)
             .is_some_and(|before| before.spec == service.spec);
-        if !is_unchanged || !stops_for_update(after, service, task) {
+        // A user restarts the new container in the step in which it takes over.
+        let is_restarted = after.service_tasks(&service.id).any(|run| {
+            run.slot == task.slot
+                && run.restarts == 0
+                && !before.tasks.contains_key(&run.id)
+                && before
+                    .container(&run.container)
+                    .is_some_and(|it| is_serving(it))
+        });
+        if !is_unchanged || is_restarted || !stops_for_update(after, service, task) {
             continue;
         }
         let order = promised_order(after, service);
