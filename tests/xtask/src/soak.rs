@@ -193,7 +193,12 @@ fn run_test(
     seconds: Option<u64>,
     binary: Option<&Path>,
 ) -> anyhow::Result<()> {
-    let words = format!("test --locked --workspace --test {program} -- --exact {name}");
+    // Only the simulation spends its time in the test program itself.
+    let selection = match program {
+        "simulation" => "--package wharfie-simulation --profile simulation",
+        _ => "--workspace",
+    };
+    let words = format!("test --locked {selection} --test {program} -- --exact {name}");
     let test = cargo(&words);
     // This compiles the test. A filter that matches nothing would otherwise pass.
     let listed = cargo(&words)
