@@ -377,3 +377,40 @@ fn a_created_container_stays_created_and_gets_the_restored_data() {
     host.wharfie("container rm later").succeeds();
     host.wharfie("-p app down -v -t 0").succeeds();
 }
+
+#[test]
+fn a_log_continues_across_moves() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let file = r"
+services:
+  db:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'echo >>/data/runs; wc -l </data/runs; exec sleep 600'
+    volumes: [data:/data]
+volumes: {data: }
+";
+    host.wharfie("node update --availability pause node1")
+        .succeeds();
+    host.compose("app", file, "up -d").succeeds();
+    host.wharfie("node update --availability active node1")
+        .succeeds();
+    let wait_for_log = |expected: &str| {
+        cluster.within(secs(30), "the log has each run once", || {
+            let log = host.wharfie("-p app logs --no-log-prefix").stdout;
+            (log == expected).then_some(()).ok_or(log)
+        });
+    };
+    wait_for_log("1\n");
+    for (node, log) in [
+        ("node1", "1\n2\n"),
+        ("node0", "1\n2\n3\n"),
+        ("node1", "1\n2\n3\n4\n"),
+    ] {
+        host.wharfie(&format!("volume move app_data {node}"))
+            .succeeds();
+        wait_for_log(log);
+    }
+    host.wharfie("-p app down -v -t 0").succeeds();
+}

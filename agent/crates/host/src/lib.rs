@@ -196,7 +196,7 @@ impl LinuxHost {
         // A container that was prepared but never started has not been released.
         drivers.secrets.remove(container).await?;
         if let Some(former) = former
-            && let Err(error) = drivers.containers.keep_log(former.clone()).await
+            && let Err(error) = drivers.containers.keep_log(container, former.clone()).await
         {
             warn!(%container, %error, "cannot keep the log of a removed container");
         }

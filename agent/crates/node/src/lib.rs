@@ -284,7 +284,9 @@ impl<H: Host> NodeLoop<H> {
         if source == AssignmentSource::Manager && self.offline_restarter.drop_counted(&assignment) {
             self.store_offline_restarts();
         }
-        let wanted = Wanted::new(assignment, source).timed_by(self.clock, self.wanted.as_ref());
+        let wanted = Wanted::new(assignment, source)
+            .timed_by(self.clock, self.wanted.as_ref())
+            .with_departed(self.wanted.as_ref(), &self.observed);
         if let Some(before) = &self.wanted {
             // A step that fails with the old definition may succeed with the new one, so retry it
             // immediately.

@@ -102,6 +102,8 @@ pub struct Wanted {
     secrets: BTreeMap<String, Arc<[u8]>>,
     configs: BTreeMap<String, Arc<[u8]>>,
     tasks: BTreeMap<ContainerId, usize>,
+    /// The stopped containers that have left the assignment without being removed, as in a move.
+    departed: BTreeMap<ContainerId, Arc<AssignedTask>>,
     backoff_ends: BackoffEnds,
 }
 
@@ -120,6 +122,7 @@ impl Wanted {
             tasks: (assignment.tasks.iter().enumerate())
                 .map(|(index, task)| (task.container.clone(), index))
                 .collect(),
+            departed: BTreeMap::new(),
             backoff_ends: BackoffEnds::default(),
             assignment,
             source,
@@ -130,6 +133,20 @@ impl Wanted {
     pub(super) fn timed_by(mut self, clock: Clock, before: Option<&Self>) -> Self {
         let before = before.map(|before| &before.backoff_ends);
         self.backoff_ends = BackoffEnds::of(&self.assignment, before, clock);
+        self
+    }
+
+    /// Remembers the departed containers for as long as they exist on this host.
+    pub(super) fn with_departed(mut self, before: Option<&Self>, observed: &Observed) -> Self {
+        let known = (before.into_iter())
+            .flat_map(|it| it.assignment.tasks.iter().chain(it.departed.values()));
+        self.departed = known
+            .filter(|task| {
+                task.desired == DesiredState::Shutdown && self.task(&task.container).is_none()
+            })
+            .filter(|task| observed.containers.contains_key(&task.container))
+            .map(|task| (task.container.clone(), task.clone()))
+            .collect();
         self
     }
 
@@ -582,17 +599,22 @@ impl Planner<'_> {
 
     /// Returns the record for a container's log, if the log outlives the container.
     fn former(&self, id: &ContainerId) -> Option<FormerContainer> {
-        let tasks = &self.wanted.assignment.tasks;
-        let task = tasks.iter().find(|task| task.container == *id)?;
-        let request = task.stop.as_ref().filter(|request| request.keeps_log)?;
+        let (task, id, failure) = if let Some(task) = self.wanted.departed.get(id) {
+            // The container lives on under its own ID, and may come back and leave again.
+            (task, ContainerId::new(task.id.as_str()), None)
+        } else {
+            let task = self.wanted.task(id)?;
+            let request = task.stop.as_ref().filter(|request| request.keeps_log)?;
+            (task, id.clone(), request.failure.clone())
+        };
         Some(FormerContainer {
-            id: id.clone(),
+            id,
             name: task.name.clone(),
             stack: task.stack.clone()?,
             service: task.service.clone(),
             slot: task.slot,
             created_at: task.created_at,
-            failure: request.failure.clone(),
+            failure,
         })
     }
 

@@ -166,8 +166,8 @@ impl Containers {
     }
 
     /// Keeps the log of a container that is about to be removed.
-    pub async fn keep_log(&self, container: FormerContainer) -> io::Result<()> {
-        let (logs, log) = (self.former_logs(), self.log_path(&container.id));
+    pub async fn keep_log(&self, id: &ContainerId, container: FormerContainer) -> io::Result<()> {
+        let (logs, log) = (self.former_logs(), self.log_path(id));
         blocking(move || logs.keep(&container, &log)).await
     }
 
