@@ -37,7 +37,9 @@ pub(super) fn of_slot(state: &State, service: &Service, slot: &Slot) -> UpdateOr
 pub(super) fn reason(state: &State, service: &Service, slot: &Slot) -> Option<StopFirstReason> {
     let reason = service
         .exclusive()
-        .or_else(|| service.spec.shared_resource());
+        .or_else(|| service.spec.shared_resource())
+        // After a failed update, the slot's version is an older one.
+        .or_else(|| service.versions.get(&slot.version)?.shared_resource());
     if reason.is_some() || !service.has_automatic_update() {
         return reason;
     }
