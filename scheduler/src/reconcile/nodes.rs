@@ -20,29 +20,32 @@ use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus, WaitsFor};
 
 use super::allocate::lease;
-use super::data;
 use super::slot::{self, RerunCause};
+use super::{data, stop};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
     let unavailable: Vec<NodeId> = draft.state().unavailable_nodes().cloned().collect();
     for id in unavailable {
         let tasks: Vec<Arc<Task>> = draft.state().node_tasks(&id).cloned().collect();
-        let node = draft.state().nodes.get(&id).cloned();
-        for task in tasks {
-            match &node {
-                // The node was removed, and its containers with it.
-                None => {
+        match draft.state().nodes.get(&id).cloned() {
+            // The node was removed, and its containers with it.
+            None => {
+                for task in tasks {
                     make_way(draft, &task);
                     draft.push(Change::ForgetContainer(task.container.clone()));
                 }
-                Some(node) if node.status == NodeStatus::Down => replace_lost(draft, node, &task),
-                Some(node) if node.availability == Availability::Drain => {
-                    stop_bound(draft, node, &task)
-                }
-                // The node is shutting down, and stops its remaining containers itself.
-                Some(_) => {}
             }
+            Some(node) if node.status == NodeStatus::Down => {
+                for task in tasks {
+                    replace_lost(draft, &node, &task);
+                }
+            }
+            Some(node) if node.availability == Availability::Drain => {
+                stop_bound(draft, &node, tasks)
+            }
+            // The node is shutting down, and stops its remaining containers itself.
+            Some(_) => {}
         }
     }
     forget_volumes(draft);
@@ -146,34 +149,40 @@ fn make_way(draft: &mut Draft<'_>, task: &Task) {
     }
 }
 
-/// Stops a container that cannot leave the drained node.
-fn stop_bound(draft: &mut Draft<'_>, node: &Node, task: &Task) {
-    let Some(service) = draft.state().service_of(task).cloned() else {
-        return;
-    };
-    let wanted = service.removal.is_none()
+/// Stops the containers that cannot leave the drained node.
+fn stop_bound(draft: &mut Draft<'_>, node: &Node, tasks: Vec<Arc<Task>>) {
+    let reason = format!("node {} is drained", node.name());
+    let mut live = Vec::new();
+    for task in tasks {
+        let state = draft.state();
+        let Some(service) = (state.service_of(&task)).filter(|it| waits_for_node(state, it, &task))
+        else {
+            continue;
+        };
+        let is_last = slot::last(state, service, task.slot).is_some_and(|last| last.id == task.id);
+        let would_repeat = slot::has_run(&task) && slot::must_not_repeat(state, &task);
+        if slot::is_live(&task) {
+            live.push(task);
+        } else if is_last && task.status.state == TaskState::Shutdown && !would_repeat {
+            let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
+            slot::rerun(draft, &task, DesiredState::Running, cause, &reason);
+        }
+    }
+    stop::suspend_in_order(draft, &live, &reason);
+}
+
+/// Returns whether a container runs again when its drained node is active.
+fn waits_for_node(state: &State, service: &Service, task: &Task) -> bool {
+    service.removal.is_none()
         && (task.version == service.version
             || service.rollout.has_ended()
-            || slot::may_run_again(draft.state(), &service, task))
+            || slot::may_run_again(state, service, task))
         && !service.stopped_slots.contains(&task.slot)
         && !service.is_on_each_node()
         && !service.is_standalone()
         // A job's former runs are left as they ended.
-        && slot::is_wanted(draft.state(), &service, task.slot);
-    if !wanted || !is_bound(draft.state(), &service, task) {
-        return;
-    }
-    let reason = format!("node {} is drained", node.name());
-    if slot::is_live(task) {
-        return slot::suspend(draft, task, reason);
-    }
-    let last =
-        slot::last(draft.state(), &service, task.slot).is_some_and(|last| last.id == task.id);
-    let would_repeat = slot::has_run(task) && slot::must_not_repeat(draft.state(), task);
-    if last && task.status.state == TaskState::Shutdown && !would_repeat {
-        let cause = RerunCause::User(WaitsFor::Nothing);
-        slot::rerun(draft, task, DesiredState::Running, cause, reason);
-    }
+        && slot::is_wanted(state, service, task.slot)
+        && is_bound(state, service, task)
 }
 
 /// Returns whether only this node can run the container, because it has the data or the container

@@ -287,7 +287,7 @@ pub(super) fn suspend(draft: &mut Draft<'_>, task: &Task, reason: String) {
     let is_running = task.desired == DesiredState::Running;
     draft.retire(task, DesiredState::Shutdown, None);
     if runs_again && is_running {
-        let cause = RerunCause::User(WaitsFor::Nothing);
+        let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
         rerun(draft, task, DesiredState::Running, cause, reason);
     }
 }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::dependency::{self, DependencyGraph};
+use wharfie_model::id::TaskId;
 use wharfie_model::service::Service;
 use wharfie_model::task::{DesiredState, Task, TaskState};
 
@@ -35,6 +36,24 @@ pub(super) fn pass(draft: &mut Draft<'_>) {
             if must_end(&service, &task) && !(waits && is_in_use(draft.state(), &task)) {
                 end(draft, &service, &task);
             }
+        }
+    }
+}
+
+/// [Suspends](slot::suspend) each of these live tasks once its dependents among them have stopped.
+pub(super) fn suspend_in_order(draft: &mut Draft<'_>, tasks: &[Arc<Task>], reason: &str) {
+    let ids: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
+    let mut dependents = Dependents::default();
+    for task in tasks {
+        let state = draft.state();
+        let waits = task.desired == DesiredState::Running
+            && state.service_of(task).is_some_and(|service| {
+                dependents.any_running(state, service, |other, it| {
+                    other.spec.name != service.spec.name && ids.contains(&it.id)
+                })
+            });
+        if !waits {
+            slot::suspend(draft, task, reason.to_owned());
         }
     }
 }
@@ -86,6 +105,16 @@ pub(super) struct Dependents {
 impl Dependents {
     /// Returns whether a direct or indirect dependent of the service has yet to stop.
     pub(super) fn are_stopping(&mut self, state: &State, service: &Service) -> bool {
+        self.any_running(state, service, is_ending)
+    }
+
+    /// Returns whether a direct or indirect dependent of the service has a running task that matches.
+    fn any_running(
+        &mut self,
+        state: &State,
+        service: &Service,
+        matches: impl Fn(&Service, &Task) -> bool,
+    ) -> bool {
         let Some(stack) = &service.stack else {
             return false;
         };
@@ -95,7 +124,7 @@ impl Dependents {
         while let Some(name) = unvisited.pop() {
             for dependent in by_name.get(name).into_iter().flatten() {
                 let mut tasks = state.service_tasks(&dependent.id);
-                if tasks.any(|task| is_ending(dependent, task) && is_running(task)) {
+                if tasks.any(|task| matches(dependent, task) && is_running(task)) {
                     return true;
                 }
                 if seen.insert(&dependent.spec.name) {

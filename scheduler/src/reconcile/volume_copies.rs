@@ -27,7 +27,7 @@ use wharfie_model::volume::{Volume, VolumeCopy};
 use super::colocation::Ties;
 use super::data::{self, MAX_SHARING_DEPTH};
 use super::slot::{self, RerunCause};
-use super::{allocate, own_volumes, place};
+use super::{allocate, own_volumes, place, stop};
 use crate::assignment::joined_containers;
 use crate::assignment::spec_of;
 use crate::state::{Change, Draft, State};
@@ -66,18 +66,20 @@ fn has_expired(copy: &VolumeCopy, now: Timestamp) -> bool {
 
 /// Stops the containers, and adds their next runs, which wait for the end of the copy.
 fn stop_users(draft: &mut Draft<'_>, volume: &str) {
+    let reason = format!("volume {volume} is being copied");
+    let mut live = Vec::new();
     for task in affected(draft.state(), volume) {
         if must_finish(draft.state(), &task) || is_only_created(draft.state(), &task) {
             continue;
         }
-        let reason = format!("volume {volume} is being copied");
         if slot::is_live(&task) {
-            slot::suspend(draft, &task, reason);
+            live.push(task);
         } else if was_stopped(draft.state(), &task) {
-            let cause = RerunCause::User(WaitsFor::Nothing);
-            slot::rerun(draft, &task, DesiredState::Running, cause, reason);
+            let cause = RerunCause::User(WaitsFor::UnfailedDependencies);
+            slot::rerun(draft, &task, DesiredState::Running, cause, &reason);
         }
     }
+    stop::suspend_in_order(draft, &live, &reason);
 }
 
 /// Returns whether this is a job, migration or one-off command that its node is running or

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use wharfie_model::id::{ContainerId, NodeId};
 use wharfie_model::node::Availability;
@@ -357,4 +358,50 @@ fn a_move_fails_if_anonymous_volumes_are_reported_during_the_copy() {
     fleet.settle();
     let error = fleet.command(copy(CopyStep::Finish)).unwrap_err();
     assert!(error.to_string().contains("anonymous volumes"), "{error}");
+}
+
+#[test]
+fn backups_and_drains_stop_and_start_containers_in_order() {
+    for is_drain in [false, true] {
+        let mut fleet = Fleet::new("n1");
+        fleet.up("db d1 volume data\nweb w1 volume data needs db:started");
+        fleet.stop_time = Duration::from_secs(5);
+        let serving = |fleet: &Fleet| ["db", "web"].map(|name| !fleet.serving(name).is_empty());
+        if is_drain {
+            fleet.drain("n1");
+            fleet.settle();
+        } else {
+            step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+        }
+        fleet.wait(6);
+        assert_eq!(fleet.task("w1").status.state, TaskState::Shutdown);
+        assert_eq!(fleet.task("d1").status.state, TaskState::Running);
+        fleet.wait(6);
+        assert_eq!(fleet.task("d1").status.state, TaskState::Shutdown);
+
+        fleet.fates.insert("d1".into(), Fate::Pulls);
+        fleet.node("n1", |node| node.availability = Availability::Active);
+        step(&mut fleet, CopyStep::Abort).unwrap();
+        assert_eq!(serving(&fleet), [false, false]);
+        fleet.fates.clear();
+        fleet.settle();
+        assert_eq!(serving(&fleet), [true, true]);
+    }
+}
+
+#[test]
+fn a_stopped_dependency_does_not_keep_a_container_down_after_a_backup() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("db d1\nweb w1 volume data needs db:started");
+    let (stack, services) = ("shop".into(), vec!["db".into()]);
+    fleet
+        .command(Command::StopServices {
+            stack,
+            services,
+            grace_seconds: None,
+        })
+        .unwrap();
+    step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+    step(&mut fleet, CopyStep::Abort).unwrap();
+    assert_eq!(fleet.serving("web"), "1:w1");
 }
