@@ -111,10 +111,15 @@ impl Clients {
             && service.virtual_addresses.contains_key(&network.id)
             && !has_static_address(service);
         let of_service = is_virtual.then(|| (None, spec.name.clone()));
-        // The address of a container that `down` is still stopping is kept only if possible.
+        // The address of a container that `down` is still stopping is kept only if possible. One
+        // that an update is stopping may have been replaced before its address was promised.
         let is_leaving = |slot: &u32| {
             let mut tasks = state.service_tasks(&service.id);
-            tasks.any(|task| task.slot == *slot && task.desired == DesiredState::Remove)
+            tasks.any(|task| {
+                task.slot == *slot
+                    && (task.desired == DesiredState::Remove
+                        || task.desired == DesiredState::Shutdown && slot::is_live(task))
+            })
         };
         let slots = slot::layout(state, service).into_keys();
         let of_replicas = (slots.filter(|slot| !is_leaving(slot)))

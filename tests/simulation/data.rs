@@ -290,12 +290,13 @@ impl Ledger {
     }
 }
 
-/// Returns whether the container runs beside an older one that it has not replaced yet.
+/// Returns whether the container may still have to give way to an older one.
 fn is_on_trial(state: &State, task: &Task) -> bool {
     state.service_tasks(&task.service).any(|old| {
         old.slot == task.slot
             && old.container_created_at < task.container_created_at
-            && old.desired == DesiredState::Running
+            && old.desired != DesiredState::Remove
+            && slot::has_run(old)
     })
 }
 
