@@ -5,6 +5,7 @@ mod borrowers;
 mod check;
 mod images;
 pub(super) mod migrations;
+mod mode;
 pub(super) mod rollback;
 mod takeover;
 
@@ -530,6 +531,9 @@ fn set_service(
         spec.content_digest.clone_from(&old.spec.content_digest);
         spec.volume_templates.clone_from(&old.spec.volume_templates);
         check_container_name_replicas(&spec)?;
+    }
+    if cause == DeploymentCause::Up {
+        mode::check_change(draft.state(), stack, &old, &spec)?;
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
     let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {

@@ -201,6 +201,10 @@ pub enum CommandError {
     JobRunning { service: String },
     #[error("with a scale of {replicas}, only canaries of service `{service}` would be left")]
     OnlyCanaries { service: String, replicas: u32 },
+    #[error(
+        "service `{service}` cannot stop being global: several nodes have their own data in {data}, and replicas would share that of one node"
+    )]
+    DataOnEachNode { service: String, data: String },
     #[error("subnet {subnet} of network `{network}` overlaps {other_subnet} of {other}")]
     SubnetTaken {
         network: String,
@@ -463,6 +467,9 @@ impl CommandError {
             Self::QuorumLost { .. } => Some(
                 "Start or promote another manager first. If the others are permanently lost, run `wharfie cluster recover` on a remaining manager.".into(),
             ),
+            Self::DataOnEachNode { service, .. } => Some(format!(
+                "To continue with the data of one node, run `wharfie down {service}` first."
+            )),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."
             )),

@@ -135,12 +135,35 @@ pub(super) fn by_service(
                 warnings.extend(covered_image_volumes(&old, &new));
             }
         }
+        if !is_deployed || old.is_some_and(|old| old.is_on_each_node()) {
+            warnings.extend(left_by_global_service(after, new));
+        }
         warnings.extend(renewed(after, new));
         if !is_deployed && !new.is_job() && !has_anonymous_volumes(after, new) {
             warnings.extend(brought_back(before, stack, &new.spec, direction));
         }
     }
     all
+}
+
+/// Warns about volumes of which a former global service has left a copy on each node.
+fn left_by_global_service(state: &State, service: &Service) -> Vec<String> {
+    let warning = |name: &str| {
+        let volume = state
+            .volumes
+            .get(name)
+            .filter(|it| !it.also_on.is_empty())?;
+        let node = state.nodes.get(volume.node.as_ref()?)?.name();
+        (!data::loss::is_per_node(state, name)).then(|| {
+            format!("it gets the data of volume `{name}` on node {node}; the data on the other nodes is left behind")
+        })
+    };
+    service
+        .spec
+        .container
+        .named_volumes()
+        .filter_map(warning)
+        .collect()
 }
 
 fn has_anonymous_volumes(state: &State, service: &Service) -> bool {

@@ -329,7 +329,7 @@ impl Placer {
         } else if !is_new {
             generic_resources::taken(state, task)
                 .map(|resource| IneligibleReason::ResourceTaken { resource })
-                .or_else(|| missing_volume(data, node))
+                .or_else(|| missing_volume(state, data, node))
         } else if self.suspects.contains(node) {
             Some(IneligibleReason::Unresponsive)
         } else {
@@ -345,11 +345,15 @@ impl Placer {
 }
 
 /// Refuses a node that one of the named volumes has left. It may still have an outdated copy.
-fn missing_volume(data: &[Requirement], node: &NodeId) -> Option<IneligibleReason> {
-    let mut volumes = data
-        .iter()
-        .filter(|it| matches!(it.data, Data::Volume { .. }));
-    let data = volumes.find(|it| !it.nodes.contains(node))?.data.clone();
+fn missing_volume(state: &State, data: &[Requirement], node: &NodeId) -> Option<IneligibleReason> {
+    let has_left = |needed: &&Requirement| {
+        let Data::Volume { name } = &needed.data else {
+            return false;
+        };
+        let volume = state.volumes.get(name);
+        !needed.nodes.contains(node) && volume.is_some_and(|it| !it.also_on.contains(node))
+    };
+    let data = data.iter().find(has_left)?.data.clone();
     Some(IneligibleReason::MissingData { data })
 }
 

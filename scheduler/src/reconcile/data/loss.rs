@@ -198,7 +198,7 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
 
 /// Returns whether a global service mounts the volume, in which case each node has separate data
 /// under its name.
-pub(super) fn is_per_node(state: &State, volume: &str) -> bool {
+pub(crate) fn is_per_node(state: &State, volume: &str) -> bool {
     let mut services = state.services.values();
     services
         .any(|service| service.is_on_each_node() && own_volumes::is_used_by(state, service, volume))

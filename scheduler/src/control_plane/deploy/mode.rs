@@ -1,0 +1,40 @@
+//! Checks a change of `deploy.mode`. A global service has separate data on each node, whereas
+//! replicas share the data on one node.
+
+use std::collections::BTreeSet;
+
+use wharfie_model::data::Data;
+use wharfie_model::service::{Service, ServiceSpec};
+
+use crate::control_plane::error::CommandError;
+use crate::reconcile::data::{self, Access};
+use crate::reconcile::slot;
+use crate::state::State;
+
+/// Rejects a definition under which the next update would move containers away from their data.
+pub(super) fn check_change(
+    state: &State,
+    stack: &str,
+    old: &Service,
+    new: &ServiceSpec,
+) -> Result<(), CommandError> {
+    if !old.is_on_each_node() || new.mode.is_on_each_node() || old.removal.is_some() {
+        return Ok(());
+    }
+    let is_on_several_nodes = |mounted: &Data| {
+        let holders = slot::last_tasks(state, old)
+            .filter(|task| data::held_by(state, task).contains(mounted));
+        holders
+            .map(|task| &task.node)
+            .collect::<BTreeSet<_>>()
+            .len()
+            > 1
+    };
+    let mut mounted = data::mounted(stack, &new.container, Access::Any).into_iter();
+    mounted.find(is_on_several_nodes).map_or(Ok(()), |data| {
+        Err(CommandError::DataOnEachNode {
+            service: new.name.clone(),
+            data: data.to_string(),
+        })
+    })
+}
