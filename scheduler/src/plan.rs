@@ -14,6 +14,7 @@ mod followers;
 mod outlook;
 mod rollback_warnings;
 mod runs;
+mod scale_warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -344,6 +345,10 @@ fn warnings_by_service(
     direction: Direction,
 ) -> BTreeMap<String, Vec<String>> {
     let mut warnings = data_warnings::by_service(before, commanded, stack, direction);
+    for service in commanded.stack_services(stack) {
+        let own = warnings.entry(service.spec.name.clone()).or_default();
+        own.extend(scale_warnings::of(before, service));
+    }
     if direction == Direction::Back {
         for service in commanded.stack_services(stack) {
             let own = warnings.entry(service.spec.name.clone()).or_default();

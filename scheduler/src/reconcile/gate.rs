@@ -176,7 +176,7 @@ fn has_live_container(state: &State, service: &Service) -> bool {
     (state.service_tasks(&service.id)).any(|task| is_live_on_ready_node(state, task))
 }
 
-fn is_live_on_ready_node(state: &State, task: &Task) -> bool {
+pub(super) fn is_live_on_ready_node(state: &State, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
     slot::is_live(task) && node.is_some_and(|node| node.status == NodeStatus::Ready)
 }

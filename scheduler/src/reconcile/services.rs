@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use wharfie_model::id::ContainerId;
 use wharfie_model::service::{Service, ServiceMode};
-use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
+use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 
 use super::gate::{self, Gate};
 use super::slot;
@@ -169,7 +169,29 @@ fn trim(draft: &mut Draft<'_>, service: &Service) {
         .filter(|task| !layout.contains_key(&task.slot))
         .cloned()
         .collect();
+    let waits = !surplus.is_empty() && awaits_remaining_replica(state, service);
     for task in surplus {
-        slot::dismiss(draft, service, &task, DesiredState::Remove);
+        let latest = draft.state().container(&task.container);
+        if !(waits && latest.is_some_and(|run| slot::takes_requests(draft.state(), run))) {
+            slot::dismiss(draft, service, &task, DesiredState::Remove);
+        }
     }
+}
+
+/// Returns whether none of the replicas that remain after a scale-down serves, but one is about to.
+/// An update does not wait, since its containers may need what the surplus ones hold.
+fn awaits_remaining_replica(state: &State, service: &Service) -> bool {
+    let ServiceMode::Replicated { replicas } = service.spec.mode else {
+        return false;
+    };
+    let remaining = || (state.service_tasks(&service.id)).filter(|task| task.slot <= replicas);
+    let is_starting = |task: &Arc<Task>| {
+        let health = task.status.health.as_ref();
+        task.desired == DesiredState::Running
+            && (task.status.state == TaskState::New || gate::is_live_on_ready_node(state, task))
+            && health.is_none_or(|it| it.status == HealthStatus::Starting && !it.is_paused)
+    };
+    service.rollout.has_ended()
+        && !remaining().any(|task| slot::takes_requests(state, task))
+        && remaining().any(is_starting)
 }

@@ -23,7 +23,7 @@ use wharfie_model::task::{
 use wharfie_model::time::Timestamp;
 
 use super::data::{self, anonymous};
-use super::{place, rollout};
+use super::{gate, place, rollout};
 use crate::state::{Change, Draft, State, is_on_node};
 
 /// Reason for another run of a container.
@@ -514,6 +514,15 @@ pub fn is_serving(task: &Task) -> bool {
     let health = task.status.health.as_ref();
     task.status.state == TaskState::Running
         && health.is_none_or(|health| health.status == HealthStatus::Healthy)
+}
+
+/// Returns whether the container [is serving](is_serving), is not being stopped, and is not known to
+/// be paused or cut off.
+pub(crate) fn takes_requests(state: &State, task: &Task) -> bool {
+    task.desired == DesiredState::Running
+        && is_serving(task)
+        && (task.status.health.as_ref()).is_none_or(|health| !health.is_paused)
+        && gate::is_live_on_ready_node(state, task)
 }
 
 /// Returns whether this is a new container that is still waiting for its dependencies, or has no

@@ -7,8 +7,9 @@ use wharfie_model::task::{TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
-use crate::control_plane::command::{Command, DeployOptions, Force, Recreate};
+use crate::control_plane::command::{Command, DeployOptions, Force, Recreate, Volumes};
 use crate::control_plane::tests::world::{rollback_of, stack};
+use crate::plan::warnings_about_data;
 use crate::reconcile::volume_copies;
 
 #[test]
@@ -147,4 +148,59 @@ fn a_fixed_name_is_never_given_to_several_containers() {
     fleet.up("web v2 x3");
     fleet.run(60);
     assert!(fleet.command(rollback_of(&["web"], None)).is_err());
+}
+
+fn deployment(file: &str) -> Command {
+    let (stack, options) = (stack("shop", file), DeployOptions::default());
+    Command::Deploy { stack, options }
+}
+
+#[test]
+fn a_scale_down_waits_for_a_remaining_replica_that_is_starting() {
+    let mut fleet = Fleet::new("n1");
+    let smaller = "web v1 restart always";
+    fleet.up("web v1 x2 restart always");
+    assert!(warnings_about_data(&fleet.state, "shop", deployment(smaller)).is_empty());
+    fleet.fates.insert("v1".into(), Fate::Pulls);
+    let failed = TaskStatus::new(TaskState::Failed, fleet.now, "exit code 1");
+    let tasks = vec![(fleet.task("v1").id.clone(), failed)];
+    fleet.report(
+        "n1",
+        &Report {
+            tasks,
+            ..Report::default()
+        },
+    );
+    fleet.settle();
+    let warnings = warnings_about_data(&fleet.state, "shop", deployment(smaller));
+    assert!(warnings[0].contains("all of its serving containers"));
+    fleet.up(smaller);
+    assert_eq!(fleet.serving("web"), "2:v1");
+    fleet.fates.clear();
+    fleet.run(60);
+    assert_eq!(fleet.serving("web"), "1:v1");
+}
+
+#[test]
+fn a_global_service_does_not_silently_give_up_the_data_on_its_nodes() {
+    for mount in ["volume data", "writes /shop/data"] {
+        let mut fleet = Fleet::new("n1\nn2");
+        fleet.up(&format!("db v1 global {mount}"));
+        let replicated = || deployment(&format!("db v1 x2 {mount}"));
+        let error = fleet.command(replicated()).unwrap_err().to_string();
+        assert!(error.contains("cannot stop being global"), "{error}");
+        let down = Command::RemoveStack {
+            stack: "shop".into(),
+            services: vec!["db".into()],
+            volumes: Volumes::Keep,
+            grace_seconds: None,
+        };
+        fleet.command(down).unwrap();
+        fleet.settle();
+        if mount.starts_with("volume") {
+            let warnings = warnings_about_data(&fleet.state, "shop", replicated());
+            assert!(warnings[0].contains("other nodes is left behind"));
+        }
+        fleet.command(replicated()).unwrap();
+    }
 }
