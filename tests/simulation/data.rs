@@ -108,6 +108,7 @@ impl Ledger {
             if task.status.state == TaskState::Running
                 && task.desired == DesiredState::Running
                 && !is_on_trial(after, task)
+                && !is_superseded(after, task)
             {
                 self.reported.insert(task.container.clone());
             }
@@ -298,6 +299,12 @@ fn is_on_trial(state: &State, task: &Task) -> bool {
             && old.desired != DesiredState::Remove
             && slot::has_run(old)
     })
+}
+
+/// Returns whether a later container of the slot has already been told to start.
+fn is_superseded(state: &State, task: &Task) -> bool {
+    let last = &state.slots(&task.service)[&task.slot];
+    last.container != task.container && last.desired == DesiredState::Running && slot::is_live(last)
 }
 
 /// Returns whether a user has given up the anonymous volumes of a container.

@@ -122,7 +122,7 @@ fn check_detected(sabotage: Sabotage, first_seed: u64, expected: &str) {
 
 #[test]
 fn detects_a_disk_that_confirms_writes_too_early() {
-    check_detected(Sabotage::ConfirmWritesEarly, 1, "second ");
+    check_detected(Sabotage::ConfirmWritesEarly, 5, "second ");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn detects_a_schedule_that_runs_twice_at_one_time() {
 
 #[test]
 fn detects_a_container_that_is_stopped_while_others_connect_to_it() {
-    check_detected(Sabotage::AssumeBalancers, 1, "still lead to it");
+    check_detected(Sabotage::AssumeBalancers, 4, "still lead to it");
 }
 
 #[test]

@@ -61,7 +61,10 @@ pub(crate) fn lose_majority(world: &mut World) -> Result<(), String> {
     // confirmed.
     let is_current = |leader: &usize| {
         let control_plane = world.control_plane(*leader);
-        control_plane.is_some_and(|leader| leader.state().version >= world.confirmed_revision)
+        control_plane.is_some_and(|leader| {
+            let state = leader.state();
+            state.cluster.is_some() && state.version >= world.confirmed_revision
+        })
     };
     let Some(leader) = world.leader().filter(is_current) else {
         return Ok(());
