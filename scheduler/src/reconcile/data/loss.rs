@@ -86,6 +86,10 @@ pub(super) fn lose_volume(draft: &mut Draft<'_>, volume: &Volume, node: &Node) {
     volume.remove_node(&node.id);
     if is_lost {
         volume.lost_on = Some(node.name().to_owned());
+        // The copy that a move has not deleted yet may be all that is left.
+        if let Some(former) = volume.moved_from.take() {
+            volume.keep_former_copy(former);
+        }
     }
     draft.push(Change::SetVolume(Arc::new(volume)));
 }
