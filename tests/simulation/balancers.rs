@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use wharfie_model::assignment::Assignment;
 use wharfie_model::id::{NetworkId, TaskId};
+use wharfie_model::task::DesiredState;
 
 use crate::world::{SECOND, World};
 
@@ -20,8 +21,8 @@ const SILENCE: u64 = 2 * SECOND;
 
 #[derive(Default)]
 pub(crate) struct DrainChecker {
-    /// When each container's node learned that it must be drained.
-    draining_since: BTreeMap<TaskId, u64>,
+    /// When each container's node learned that it must be drained; `None` if a user stopped it first.
+    draining_since: BTreeMap<TaskId, Option<u64>>,
     /// By host: its last heartbeat, and the first one since it was silent.
     heartbeats: BTreeMap<usize, (u64, u64)>,
 }
@@ -29,8 +30,13 @@ pub(crate) struct DrainChecker {
 impl DrainChecker {
     /// Records that a node has accepted an assignment.
     pub(crate) fn accept(&mut self, assignment: &Assignment, now: u64) {
-        for task in assignment.tasks.iter().filter(|task| task.is_draining()) {
-            self.draining_since.entry(task.id.clone()).or_insert(now);
+        for task in assignment
+            .tasks
+            .iter()
+            .filter(|task| task.desired > DesiredState::Running)
+        {
+            let since = task.is_draining().then_some(now);
+            self.draining_since.entry(task.id.clone()).or_insert(since);
         }
     }
 
@@ -53,7 +59,7 @@ impl DrainChecker {
         let checker = &world.drain_checker;
         let node = &world.hosts[host].node;
         for id in node.machine.take_signalled() {
-            let Some(since) = checker.draining_since.get(&id).copied() else {
+            let Some(since) = checker.draining_since.get(&id).copied().flatten() else {
                 continue;
             };
             let tasks = &node.assignment.tasks;

@@ -118,10 +118,13 @@ fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
         && slot::active(state, service).contains(&task.slot)
 }
 
-/// Returns whether another container in the same slot is serving.
+/// Returns whether another container in the same slot is serving, or has done its work.
 fn has_replacement(state: &State, task: &Task) -> bool {
     state.service_tasks(&task.service).any(|other| {
-        other.slot == task.slot && other.container != task.container && is_serving(other)
+        other.slot == task.slot
+            && other.container != task.container
+            && (is_serving(other)
+                || other.id > task.id && other.status.state == TaskState::Complete)
     })
 }
 
