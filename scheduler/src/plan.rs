@@ -670,7 +670,14 @@ fn compare_service(
     let stale = before
         .intersection(&after)
         .filter(|slot| !is_current(**slot));
-    let containers_replaced = stale.count();
+    // A change of the mode or the schedule gives the successors other numbers.
+    let renumbered = (before.difference(&after).count()).min(after.difference(&before).count());
+    let changes_kind = new.is_some_and(|new| {
+        !new.is_scheduled()
+            && (old.is_scheduled() || old.is_on_each_node() != new.is_on_each_node())
+    });
+    let renumbered = if changes_kind { renumbered } else { 0 };
+    let containers_replaced = stale.count() + renumbered;
     // A run with the old definition continues, and the next run uses the new one.
     let is_new_version = new.is_some_and(|new| new.version != old.version && !new.is_scheduled())
         && !before.is_empty();
@@ -681,7 +688,7 @@ fn compare_service(
             Action::Keep
         }
         Some(_) if one_shot.is_some() => Action::Update,
-        Some(_) if replaced || is_new_version => Action::Replace,
+        Some(_) if replaced || is_new_version || renumbered > 0 => Action::Replace,
         Some(_) if !changed.is_empty() || before != after => Action::Update,
         Some(_) if !differences.is_empty() => Action::Update,
         Some(_) => Action::Keep,

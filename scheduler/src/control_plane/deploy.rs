@@ -5,7 +5,7 @@ mod borrowers;
 mod check;
 mod images;
 pub(super) mod migrations;
-mod mode;
+pub(super) mod mode;
 pub(super) mod rollback;
 mod takeover;
 
@@ -576,6 +576,9 @@ fn set_service(
         // keep.
         service.rollout = first_rollout(draft, &service);
         service.restart = None;
+    }
+    if options.anonymous_volumes == AnonymousVolumes::TakeOver {
+        mode::keeps_anonymous_volumes(draft.state(), &old, &service)?;
     }
     service.versions = versions(draft.state(), &service);
     drop_unused_addresses(draft.state(), &mut service);

@@ -205,6 +205,10 @@ pub enum CommandError {
         "service `{service}` cannot stop being global: several nodes have their own data in {data}, and replicas would share that of one node"
     )]
     DataOnEachNode { service: String, data: String },
+    #[error(
+        "changing the mode or the schedule of service `{service}` would remove container {container}, and give up the data in its anonymous volumes"
+    )]
+    ModeDropsVolumes { service: String, container: String },
     #[error("subnet {subnet} of network `{network}` overlaps {other_subnet} of {other}")]
     SubnetTaken {
         network: String,
@@ -469,6 +473,9 @@ impl CommandError {
             ),
             Self::DataOnEachNode { service, .. } => Some(format!(
                 "To continue with the data of one node, run `wharfie down {service}` first."
+            )),
+            Self::ModeDropsVolumes { service, .. } => Some(format!(
+                "Copy the data to a named volume. To continue without it, run `wharfie down {service}` first, or use `up --renew-anon-volumes`."
             )),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."

@@ -16,7 +16,7 @@ use wharfie_model::time::Timestamp;
 
 use super::command::{Dependents, Reply, RunningContainers, Volumes};
 use super::deploy::{
-    migrations, ports_are_free, rollback, rollback_is_possible, schedule_dependents,
+    migrations, mode, ports_are_free, rollback, rollback_is_possible, schedule_dependents,
 };
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
@@ -729,6 +729,7 @@ pub(super) fn roll_back(
             });
         };
         changed.push(service.spec.name.clone());
+        mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));
         // A container that the update never replaced may have exited since.

@@ -13,6 +13,9 @@ pub(super) fn of(before: &State, service: &Service) -> Option<String> {
     else {
         return None;
     };
+    before
+        .service(&service.id)
+        .filter(|old| !old.is_scheduled() && !service.is_scheduled())?;
     let serving =
         (before.service_tasks(&service.id)).filter(|task| slot::takes_requests(before, task));
     let first = serving.map(|task| task.slot).min()?;

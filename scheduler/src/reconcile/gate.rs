@@ -149,7 +149,16 @@ fn previous_run(state: &State, task: &Task) -> Option<&'static str> {
 /// interrupted `down`. Two containers that an update would not run side by side never overlap: a
 /// database writes its last changes while it stops.
 pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Option<String> {
-    if state.slots(&task.service).len() == state.tasks_of(&task.service).len() {
+    // Its predecessor has another number if a schedule has been added or removed.
+    let is_only_writer = task.desired == DesiredState::Running
+        && slot::is_held_back(task)
+        && matches!(
+            service.spec.mode,
+            ServiceMode::Replicated { replicas: 1 }
+                | ServiceMode::ReplicatedJob { completions: 1, .. }
+        )
+        && service.spec.shared_resource().is_some();
+    if !is_only_writer && state.slots(&task.service).len() == state.tasks_of(&task.service).len() {
         return None;
     }
     let is_in_the_way = |other: &&Arc<Task>| {
@@ -159,7 +168,7 @@ pub(crate) fn predecessor(state: &State, service: &Service, task: &Task) -> Opti
             DesiredState::Shutdown => task.desired == DesiredState::Running,
             DesiredState::Remove => true,
         };
-        other.slot == task.slot
+        (other.slot == task.slot || is_only_writer)
             && other.container != task.container
             && is_leaving
             && is_live_on_ready_node(state, other)

@@ -1,5 +1,5 @@
-//! Checks a change of `deploy.mode`. A global service has separate data on each node, whereas
-//! replicas share the data on one node.
+//! Checks a change of `deploy.mode` or of whether a service has a schedule. A global service has
+//! separate data on each node, whereas replicas share the data on one node. Jobs keep no anonymous volumes.
 
 use std::collections::BTreeSet;
 
@@ -35,6 +35,28 @@ pub(super) fn check_change(
         Err(CommandError::DataOnEachNode {
             service: new.name.clone(),
             data: data.to_string(),
+        })
+    })
+}
+
+/// Rejects a change that leaves a container with anonymous volumes without a successor.
+pub(in crate::control_plane) fn keeps_anonymous_volumes(
+    state: &State,
+    old: &Service,
+    new: &Service,
+) -> Result<(), CommandError> {
+    let becomes_job = new.is_job() || new.is_scheduled();
+    let is_same_kind = !becomes_job && old.is_on_each_node() == new.is_on_each_node();
+    if is_same_kind || old.is_scheduled() || old.removal.is_some() {
+        return Ok(());
+    }
+    let dropped = slot::last_tasks(state, old)
+        .filter(|task| data::keeps_anonymous_volumes(old, task))
+        .find(|task| becomes_job || !slot::is_wanted(state, new, task.slot));
+    dropped.map_or(Ok(()), |task| {
+        Err(CommandError::ModeDropsVolumes {
+            service: new.spec.name.clone(),
+            container: task.name.clone(),
         })
     })
 }

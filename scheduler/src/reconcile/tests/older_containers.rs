@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
+use wharfie_model::id::NodeId;
+use wharfie_model::node::Availability;
 use wharfie_model::task::{TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
-use crate::control_plane::command::{Command, DeployOptions, Force, Recreate, Volumes};
+use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Recreate, Volumes};
 use crate::control_plane::tests::world::{rollback_of, stack};
-use crate::plan::warnings_about_data;
+use crate::plan::{self, warnings_about_data};
 use crate::reconcile::volume_copies;
+use crate::state::Change;
 
 #[test]
 fn a_lost_container_of_the_previous_version_returns_to_its_own_network() {
@@ -203,4 +206,76 @@ fn a_global_service_does_not_silently_give_up_the_data_on_its_nodes() {
         }
         fleet.command(replicated()).unwrap();
     }
+}
+
+#[test]
+fn a_change_of_kind_does_not_drop_anonymous_volumes() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("db v1 x2");
+    let task = fleet.task("v1");
+    let status = TaskStatus {
+        anonymous_volumes: true,
+        ..task.status.clone()
+    };
+    fleet.change(|_| vec![Change::Observe(task.id.clone(), Box::new(status))]);
+    for kind in ["every 60", "job 1/1", "global"] {
+        let error = fleet
+            .command(deployment(&format!("db v1 {kind}")))
+            .unwrap_err();
+        assert!(error.to_string().contains("shop-db-1"), "{error}");
+    }
+    fleet.command(deployment("db v1 x0")).unwrap();
+}
+
+#[test]
+fn the_first_scheduled_run_waits_for_the_last_writer() {
+    let mut fleet = Fleet::new("n1");
+    fleet.stop_time = Duration::from_secs(90);
+    fleet.up("db v1 volume data");
+    fleet.up("db v2 volume data every 60");
+    fleet.run(70);
+    assert_eq!(fleet.task("v2").status.state, TaskState::Pending);
+    fleet.run(30);
+    assert_eq!(fleet.task("v2").status.state, TaskState::Complete);
+}
+
+#[test]
+fn a_plan_counts_the_replicas_that_a_global_service_replaces() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 x2 volume data");
+    let global = stack("shop", "db v1 global volume data");
+    let plan = plan::deployment(&fleet.state, global, DeployOptions::default(), fleet.now).unwrap();
+    assert_eq!(plan.services[0].containers_replaced, 1);
+}
+
+#[test]
+fn the_source_of_a_move_can_be_adopted_if_the_destination_is_lost() {
+    let mut fleet = Fleet::new("n1\nn2");
+    fleet.up("db v1 volume data");
+    let name = || "shop_data".to_owned();
+    let copy = |step| Command::CopyVolume {
+        volume: name(),
+        copy: "c1".into(),
+        step,
+    };
+    let to = Some(NodeId::new("n2"));
+    fleet.command(copy(CopyStep::Begin { to })).unwrap();
+    fleet.node("n2", |node| node.availability = Availability::Pause);
+    for command in [
+        copy(CopyStep::Finish),
+        Command::RemoveNode {
+            node: "n2".into(),
+            force: Force::Yes,
+        },
+        Command::AdoptData {
+            name: name(),
+            node: NodeId::new("n1"),
+        },
+    ] {
+        fleet.settle();
+        fleet.command(command).unwrap();
+    }
+    fleet.settle();
+    assert_eq!(fleet.shown(), "n1: db.1");
+    assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
 }
