@@ -233,6 +233,7 @@ fn is_updating(state: &State, service: &Service) -> bool {
 
 fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
+    let service = &replace_canaries(draft, service);
     remember_serving_version(draft, service);
     drop_superseded(draft, service);
     make_way_for_displaced(draft, service);
@@ -301,6 +302,31 @@ fn catch_up(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
     let changed = Arc::new(changed);
     draft.push(Change::SetService(changed.clone()));
     changed
+}
+
+/// Resumes an update whose canaries were removed or scaled away. Returns the service's current row.
+fn replace_canaries(draft: &mut Draft<'_>, service: &Arc<Service>) -> Arc<Service> {
+    if !lacks_canaries(draft.state(), service) {
+        return service.clone();
+    }
+    let mut changed = Service::clone(service);
+    changed.rollout.phase = RolloutPhase::Updating;
+    let changed = Arc::new(changed);
+    draft.push(Change::SetService(changed.clone()));
+    changed
+}
+
+/// Returns whether an update that awaits promotion has too few canaries. A canary that a user has
+/// removed is missed only once its slot may run again.
+fn lacks_canaries(state: &State, service: &Service) -> bool {
+    let waits = service.rollout.phase == RolloutPhase::Canary && service.stopped_slots.is_empty();
+    (service.open_canary().filter(|_| waits)).is_some_and(|canary| {
+        let is_canary = |task: &&Arc<Task>| {
+            task.version == service.version && task.desired != DesiredState::Remove
+        };
+        let count = slot::last_tasks(state, service).filter(is_canary).count();
+        u32::try_from(count).is_ok_and(|count| count < canary.replicas)
+    })
 }
 
 /// Drops the containers that were still waiting when the next version arrived: their conditions are

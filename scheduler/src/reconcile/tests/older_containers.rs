@@ -9,7 +9,9 @@ use wharfie_model::task::{TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
 use super::fleet::{Fate, Fleet};
-use crate::control_plane::command::{Command, CopyStep, DeployOptions, Force, Recreate, Volumes};
+use crate::control_plane::command::{
+    Command, CopyStep, DeployOptions, Force, Recreate, RunningContainers, Volumes,
+};
 use crate::control_plane::tests::world::{rollback_of, stack};
 use crate::plan::{self, warnings_about_data};
 use crate::reconcile::volume_copies;
@@ -278,4 +280,26 @@ fn the_source_of_a_move_can_be_adopted_if_the_destination_is_lost() {
     fleet.settle();
     assert_eq!(fleet.shown(), "n1: db.1");
     assert!(fleet.state.volumes["shop_data"].obsolete_on.is_empty());
+}
+
+#[test]
+fn a_removed_canary_returns_with_the_next_deployment_and_is_promoted() {
+    let mut fleet = Fleet::new("n1");
+    let file = "web v2 x3 canary 1 promoted-after 300";
+    fleet.up("web v1 x3");
+    fleet.up(file);
+    fleet.run(30);
+    let remove = Command::RemoveContainer {
+        container: fleet.task("v2").container.clone(),
+        running: RunningContainers::Kill,
+        volumes: Volumes::Keep,
+    };
+    fleet.command(remove).unwrap();
+    fleet.run(30);
+    assert_eq!(fleet.serving("web"), "2:v1 3:v1");
+    fleet.up(file);
+    fleet.run(30);
+    assert_eq!(fleet.serving("web"), "1:v2 2:v1 3:v1");
+    fleet.run(400);
+    assert_eq!(fleet.serving("web"), "1:v2 2:v2 3:v2");
 }
