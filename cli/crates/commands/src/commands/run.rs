@@ -6,8 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::Method;
 use scheduler::status::{ContainerStatus, ServicePhase, ServiceStatus, StackStatus};
@@ -42,6 +44,9 @@ use crate::progress::{Intent, Progress, StatusDiff};
 use crate::project::{Context, ServiceSelection, Warnings, dependencies};
 
 mod arguments;
+
+/// How long a terminated command waits for the ID of the container that it has to remove.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `depends_on` entries of the service and all its dependencies. A service may appear more than
 /// once.
@@ -185,22 +190,29 @@ impl Args {
             stack: project.stack,
         };
         let path = stack_path(&project.name, "/run");
-        let created: RunCreated = client
-            .send_json(Method::POST, &path, &request)
-            .await
-            .map_err(exec_error)?;
+        let mut creating = pin!(client.send_json(Method::POST, &path, &request));
+        let mut terminated = pin!(exec_session::termination_signal());
+        let created: RunCreated = tokio::select! {
+            // Install the signal handlers before the container can exist.
+            biased;
+            code = &mut terminated => {
+                if let Ok(Ok(created)) = tokio::time::timeout(CLEANUP_TIMEOUT, creating).await {
+                    remove_unstarted(&client, &created).await;
+                }
+                return Err(CliError::silent(code));
+            }
+            created = &mut creating => created.map_err(exec_error)?,
+        };
         for warning in &created.warnings {
             output::note(format!("warning: {warning}"));
         }
         let prepare = self.prepare(context, &client, &created, &before, &conditions);
         let prepared = tokio::select! {
             prepared = prepare => prepared,
-            code = exec_session::termination_signal() => Err(CliError::silent(code)),
+            code = terminated => Err(CliError::silent(code)),
         };
         if let Err(failure) = prepared {
-            // The container never ran, so it has no data or logs worth keeping.
-            let path = url(&container_path(&created, ""), &[("force", "1"), ("v", "1")]);
-            let _ = client.call(Method::DELETE, &path).await;
+            remove_unstarted(&client, &created).await;
             return Err(failure);
         }
         if self.detach {
@@ -436,6 +448,12 @@ impl Args {
         };
         session.start(AfterExit::of_flag(self.rm)).await
     }
+}
+
+/// Removes a container that never ran, and so has no data or logs worth keeping.
+async fn remove_unstarted(client: &Client, created: &RunCreated) {
+    let path = url(&container_path(created, ""), &[("force", "1"), ("v", "1")]);
+    let _ = client.call(Method::DELETE, &path).await;
 }
 
 fn container_path(created: &RunCreated, below: &str) -> String {
