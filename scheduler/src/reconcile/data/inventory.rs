@@ -21,12 +21,13 @@ use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
 use wharfie_model::node_health::AfterRestore;
 use wharfie_model::service::{PROJECT_LABEL, STACK_LABEL};
+use wharfie_model::task::{Task, TaskState};
 use wharfie_model::task_report::FormerPath;
 use wharfie_model::volume::{Volume, VolumeSpec};
 
 use super::{host_paths, loss};
-use crate::reconcile::volume_copies;
-use crate::state::{Change, Draft};
+use crate::reconcile::{slot, volume_copies};
+use crate::state::{Change, Draft, State};
 
 /// How long a node's reports take precedence, from the restore or from its first report. After
 /// that, the cluster may have newer data.
@@ -107,7 +108,7 @@ pub(crate) fn adopt(draft: &mut Draft<'_>, volume: &Volume, node: &NodeId) {
     volume.add_node(node);
     volume.is_created = volume.spec.is_plain();
     draft.push(Change::SetVolume(Arc::new(volume)));
-    unassign_users(draft, &name);
+    unassign_users(draft, &name, |_, _| false);
     volume_copies::move_users(draft, &name, node);
 }
 
@@ -122,7 +123,10 @@ fn observe_home(draft: &mut Draft<'_>, volume: &Volume, node: &Node, is_present:
         return draft.push(Change::SetVolume(Arc::new(volume)));
     }
     loss::lose_volume(draft, &volume, node);
-    unassign_users(draft, &volume.spec.name);
+    // Placing a job again would repeat its work.
+    unassign_users(draft, &volume.spec.name, |state, task| {
+        task.status.state >= TaskState::Starting && slot::must_not_repeat(state, task)
+    });
 }
 
 fn observe_other(
@@ -147,9 +151,11 @@ fn observe_other(
     draft.push(Change::SetVolume(Arc::new(volume)));
 }
 
-fn unassign_users(draft: &mut Draft<'_>, volume: &str) {
+fn unassign_users(draft: &mut Draft<'_>, volume: &str, stays: impl Fn(&State, &Task) -> bool) {
     let reason = format!("volume {volume} is not on its node");
     for task in volume_copies::users(draft.state(), volume) {
-        loss::unassign(draft, &task.container, &reason);
+        if slot::is_latest_run(draft.state(), &task) && !stays(draft.state(), &task) {
+            loss::unassign(draft, &task.container, &reason);
+        }
     }
 }

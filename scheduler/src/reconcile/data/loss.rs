@@ -18,7 +18,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, TaskStatus};
 use wharfie_model::volume::Volume;
 
 use super::{held_by, host_paths, keeps_anonymous_volumes, standalone};
-use crate::reconcile::{allocate, own_volumes, slot};
+use crate::reconcile::{allocate, own_volumes};
 use crate::state::{Change, Draft, State};
 
 /// Returns the data that only this node has.
@@ -175,10 +175,6 @@ pub(crate) fn unassign(draft: &mut Draft<'_>, container: &ContainerId, reason: &
         return;
     };
     if last.status.state.is_terminal() || last.desired > DesiredState::Running {
-        return;
-    }
-    // Placing it again would repeat its work.
-    if last.status.state >= TaskState::Starting && slot::must_not_repeat(draft.state(), last) {
         return;
     }
     allocate::keep_addresses(draft, last);
