@@ -6,6 +6,7 @@
 //!
 //! A service is stopped when no dependent that is to be stopped as well is still running. Dependents that
 //! keep running are not waited for. Indirect dependents count, since a migration in between has exited.
+//! Drains and copies of volumes [suspend](suspend_in_order) containers in the same order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 //! | stored with | lease | example |
 //! |---|---|---|
 //! | the network | a container, unless it has a generated name and no alias; a virtual IP | `docker rm app`, `docker run --name app` |
+//! | the network | the only replica of a service without a virtual IP, when it is replaced | `up --no-start` with `container_name` |
 //! | each writable named volume | the container, and the virtual IP of its service | Redis Cluster after `down` and `up` |
 //! | the default network, which is never removed | the same for a container with a writable bind mount | the same with `./data` |
 
