@@ -43,7 +43,7 @@ use super::address::{Family, mac_text, parse_mac};
 use super::bound_port::host_addresses;
 use super::conntrack::Flow;
 use super::forwarding::ForwardingGuard;
-use super::record::{ContainerRecord, InterfaceRecord, NetworkRecord};
+use super::record::{ContainerRecord, HostBackends, InterfaceRecord, NetworkRecord};
 use element::ElementChange;
 use set::Set;
 use skeleton::SKELETON;
@@ -55,15 +55,12 @@ mod skeleton;
 mod source_address;
 mod tunnel;
 
-/// The container behind each virtual IP.
-pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;
-
 /// The elements of all sets, and the chains that balance ingress ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Firewall {
     sets: BTreeMap<Set, BTreeSet<String>>,
-    /// The rule of each chain, by the chain's name.
-    chains: BTreeMap<String, String>,
+    /// The rules of each chain, by the chain's name.
+    chains: BTreeMap<String, Vec<String>>,
     source_address: SourceAddress,
     /// Published UDP ports and their containers. When these change, conntrack entries must be deleted.
     udp_ports: BTreeMap<SocketAddr, BTreeSet<SocketAddr>>,
@@ -268,8 +265,8 @@ impl Firewall {
         for backend in backends {
             self.allow_published((address, number), *backend, protocol, target);
         }
-        let rule = round_robin_rule(protocol, family, backends, target);
-        self.chains.insert(chain, rule);
+        let rules = round_robin(protocol, family, backends, target);
+        self.chains.insert(chain, rules);
     }
 
     /// Accepts packets that were redirected from a port of the host to a port of a container.
@@ -381,13 +378,42 @@ impl Firewall {
 
     /// Returns the rule text that replaces all tables, whatever they contain.
     pub(super) fn create(&self, table: &str) -> String {
-        let mut text = self.destroy(table);
-        text.push_str(&SKELETON.replace("TABLE", table));
-        if self.source_address == SourceAddress::Preserved {
-            text.push_str(&source_address::SKELETON.replace("TABLE", table));
+        self.destroy(table) + &self.contents(table)
+    }
+
+    /// Returns the rule text that empties the existing tables and fills them again. Unlike
+    /// [`create`](Self::create), it loses no packet, but it fails if a table or a set is missing.
+    pub(super) fn refill(&self, table: &str) -> String {
+        let (mut text, mut family) = (String::new(), "");
+        let skeleton = self.skeleton(table);
+        for line in skeleton.lines() {
+            let mut words = line.split_whitespace();
+            match (words.next(), words.next()) {
+                (Some("table"), Some(next)) => {
+                    family = next;
+                    let _ = writeln!(text, "flush table {family} {table}");
+                }
+                (Some(kind @ ("set" | "map")), Some(name)) => {
+                    let _ = writeln!(text, "flush {kind} {family} {table} {name}");
+                }
+                _ => {}
+            }
         }
-        for (chain, rule) in &self.chains {
-            write_chain(&mut text, table, chain, rule);
+        text + &self.contents(table)
+    }
+
+    fn skeleton(&self, table: &str) -> String {
+        let optional = match self.source_address {
+            SourceAddress::Preserved => source_address::SKELETON,
+            SourceAddress::Replaced => "",
+        };
+        [SKELETON, optional].concat().replace("TABLE", table)
+    }
+
+    fn contents(&self, table: &str) -> String {
+        let mut text = self.skeleton(table);
+        for (chain, rules) in &self.chains {
+            write_chain(&mut text, table, chain, rules);
         }
         for (set, elements) in &self.sets {
             write_elements(&mut text, "add", table, *set, elements.iter());
@@ -415,9 +441,10 @@ impl Firewall {
     /// Returns the rule text that changes these rules into `wanted`, or `None` if they are equal.
     pub(super) fn diff(&self, wanted: &Self, table: &str) -> Option<String> {
         let mut text = String::new();
-        let changed = |(chain, rule): &(&String, &String)| self.chains.get(*chain) != Some(*rule);
-        for (chain, rule) in wanted.chains.iter().filter(changed) {
-            write_chain(&mut text, table, chain, rule);
+        for (chain, rules) in &wanted.chains {
+            if self.chains.get(chain) != Some(rules) {
+                write_chain(&mut text, table, chain, rules);
+            }
         }
         for (change, set, elements) in self.changed_elements(wanted) {
             write_elements(&mut text, change.verb(), table, set, elements.into_iter());
@@ -517,32 +544,30 @@ impl MovedPorts {
     }
 }
 
-/// Builds a rule that redirects to the backends round-robin. The newline before the brace is
-/// required, because nft 1.0.6 reads the last element and the brace as one word.
-fn round_robin_rule(protocol: Protocol, family: Family, backends: &[IpAddr], port: u16) -> String {
-    let to = format!(
-        "meta l4proto {} dnat {} to",
-        protocol.as_str(),
-        family.keyword()
-    );
-    if let [only] = backends {
-        return format!("{to} {}", SocketAddr::new(*only, port));
-    }
-    let choices: Vec<String> = (backends.iter().enumerate())
-        .map(|(i, backend)| format!("{i} : {backend} . {port}"))
-        .collect();
-    format!(
-        "{to} numgen inc mod {} map {{ {}\n}}",
-        choices.len(),
-        choices.join(", ")
-    )
+/// Builds the rules that redirect to the backends round-robin: with three backends, the first takes
+/// one in three connections, the second one in two of the rest, and the last all that remain.
+///
+/// A single rule with an anonymous map would refuse connections while it is replaced: see
+/// `findings/nftables-replaced-map-misses-packets.sh`.
+fn round_robin(protocol: Protocol, family: Family, backends: &[IpAddr], port: u16) -> Vec<String> {
+    let (protocol, family) = (protocol.as_str(), family.keyword());
+    let rule = |(left, backend): (usize, &IpAddr)| {
+        let share = match left {
+            1 => String::new(),
+            _ => format!(" numgen inc mod {left} 0"),
+        };
+        let target = SocketAddr::new(*backend, port);
+        format!("meta l4proto {protocol}{share} dnat {family} to {target}")
+    };
+    (1..=backends.len()).rev().zip(backends).map(rule).collect()
 }
 
-fn write_chain(text: &mut String, table: &str, chain: &str, rule: &str) {
-    let _ = writeln!(
-        text,
-        "add chain inet {table} {chain}\nflush chain inet {table} {chain}\nadd rule inet {table} {chain} {rule}"
-    );
+fn write_chain(text: &mut String, table: &str, chain: &str, rules: &[String]) {
+    let _ = writeln!(text, "add chain inet {table} {chain}");
+    let _ = writeln!(text, "flush chain inet {table} {chain}");
+    for rule in rules {
+        let _ = writeln!(text, "add rule inet {table} {chain} {rule}");
+    }
 }
 
 fn write_elements<'a>(

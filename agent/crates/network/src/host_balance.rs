@@ -15,7 +15,8 @@ use std::net::IpAddr;
 use wharfie_model::assignment::AssignedNetwork;
 use wharfie_sys::tasks;
 
-use super::firewall::HostBackends;
+use super::error::kernel;
+use super::record::HostBackends;
 use super::{NetworkError, Networks, conntrack};
 
 impl Networks {
@@ -23,7 +24,7 @@ impl Networks {
     ///
     /// # Errors
     ///
-    /// Fails if the rules cannot be loaded.
+    /// Fails if the rules cannot be recorded or loaded.
     pub async fn balance_host(&self, networks: &[AssignedNetwork]) -> Result<(), NetworkError> {
         let backends = choose_backends(networks);
         let before = self.state().host_backends.clone();
@@ -34,6 +35,8 @@ impl Networks {
         let moved: BTreeSet<IpAddr> = (before.keys().chain(backends.keys()).copied())
             .filter(|address| before.get(address) != backends.get(address))
             .collect();
+        (self.records.write_host_backends(&backends))
+            .map_err(kernel("record the virtual IPs of services"))?;
         let committed = self.update_and_commit(|state| state.host_backends = backends);
         if let Err(error) = committed.await {
             // The next call tries again.

@@ -92,7 +92,7 @@ pub use traffic::ContainerTraffic;
 use balance::Balanced;
 use bound_port::host_addresses;
 use error::kernel;
-use firewall::{Firewall, HostBackends, SourceAddress};
+use firewall::{Firewall, SourceAddress};
 use forwarding::ForwardingGuard;
 use ingress::IngressPorts;
 use interface_removal::{InterfaceDeleter, InterfaceRemovals};
@@ -101,7 +101,7 @@ use nftables::Nftables;
 use overlay::AppliedOverlay;
 use ports::HeldPort;
 use progress::InterfaceChange;
-use record::{ContainerRecord, NetworkRecord, Records};
+use record::{ContainerRecord, HostBackends, NetworkRecord, Records};
 
 mod address;
 mod balance;
@@ -229,6 +229,7 @@ impl Networks {
                 forwarding_guard: ForwardingGuard::detect(is_own_bridge),
                 networks,
                 containers: records.containers()?,
+                host_backends: records.host_backends()?,
                 ingress: IngressPorts::recorded(records.ingress_ports()?),
                 source_address: if preserves_client_ip() {
                     SourceAddress::Preserved
@@ -248,7 +249,7 @@ impl Networks {
             // An earlier process may have died while removing the last network.
             forwarding::switch_off().map_err(kernel("disable forwarding"))?;
         }
-        // Clients keep their access to services: the ingress ports stay published during a restart.
+        // Clients keep their access to services: ingress ports and virtual IPs stay in place during a restart.
         let published = state.ingress.wanted().to_vec();
         let firewall = Firewall::of(
             &state.networks,
@@ -257,6 +258,7 @@ impl Networks {
             state.source_address,
             &state.forwarding_guard,
         )
+        .with_virtual_addresses(&state.host_backends)
         .with_http_listener(state.http_listener);
         let nftables = Nftables::open(config.instance.table(), firewall).await?;
         let networks = Arc::new(Self {

@@ -64,7 +64,7 @@ pub(super) struct Nftables {
 }
 
 impl Nftables {
-    /// Creates the tables, replacing any left by an earlier agent process, and starts the writer.
+    /// Creates the tables, or refills those of an earlier agent process, and starts the writer.
     pub(super) async fn open(table: String, wanted: Firewall) -> Result<Self, NftError> {
         let monitor = match TableMonitor::open(&table) {
             Ok(monitor) => Some(monitor),
@@ -76,6 +76,7 @@ impl Nftables {
         let mut writer = Writer {
             table,
             applied: None,
+            may_inherit_tables: true,
             monitor,
             socket: None,
             tcp_targets: TcpTargets::default(),
@@ -111,6 +112,8 @@ struct Writer {
     table: String,
     /// The rules in the kernel; `None` if unknown.
     applied: Option<Firewall>,
+    /// Whether the tables of an earlier agent process may still be serving clients.
+    may_inherit_tables: bool,
     monitor: Option<TableMonitor>,
     /// Socket for changing set elements. It is kept open, because closing it blocks for about 10 ms
     /// on what was deleted.
@@ -216,20 +219,37 @@ impl Writer {
             return Ok(());
         }
         self.applied = None;
-        let text = if wanted.is_empty() {
-            wanted.destroy(&self.table)
-        } else if in_user_namespace() {
-            without_rewriting(&wanted.create(&self.table))
-        } else {
-            wanted.create(&self.table)
-        };
-        let nft_pid = load(&text).await?;
+        let nft_pid = self.load_all(wanted).await?;
         if let Some(monitor) = &mut self.monitor {
             // Deletions before this transaction no longer matter.
             monitor.drain(nft_pid);
         }
         self.applied = Some(wanted.clone());
         Ok(())
+    }
+
+    /// Loads the rules regardless of what the kernel has. Returns the pid of `nft`.
+    async fn load_all(&mut self, wanted: &Firewall) -> Result<Option<u32>, NftError> {
+        let may_inherit_tables = std::mem::take(&mut self.may_inherit_tables);
+        if wanted.is_empty() {
+            return load(&wanted.destroy(&self.table)).await;
+        }
+        let permitted = |text: String| {
+            if in_user_namespace() {
+                without_rewriting(&text)
+            } else {
+                text
+            }
+        };
+        if may_inherit_tables {
+            match load(&permitted(wanted.refill(&self.table))).await {
+                Ok(nft_pid) => return Ok(nft_pid),
+                Err(error) => {
+                    tracing::info!(%error, "cannot reuse the firewall tables; replacing them")
+                }
+            }
+        }
+        load(&permitted(wanted.create(&self.table))).await
     }
 
     async fn change_elements(&mut self, messages: Vec<BatchMessage>) -> Result<(), NftError> {

@@ -173,15 +173,21 @@ impl InterfaceRecord {
     }
 }
 
+/// The container behind each virtual IP.
+pub(super) type HostBackends = BTreeMap<IpAddr, IpAddr>;
+
 /// The directory of records.
 pub(super) struct Records {
     networks: PathBuf,
     containers: PathBuf,
     services: PathBuf,
+    host: PathBuf,
 }
 
 /// Name of the record that [`Records::write_ingress_ports`] writes.
 const PUBLISHED: &str = "published";
+/// Name of the record that [`Records::write_host_backends`] writes.
+const BACKENDS: &str = "backends";
 
 impl Records {
     /// Opens the directory, and deletes the records of an earlier boot.
@@ -191,18 +197,23 @@ impl Records {
             networks: root.join("networks"),
             containers: root.join("containers"),
             services: root.join("services"),
+            host: root.join("host"),
         };
-        if if_exists::text(root.join("boot_id"))? != boot {
-            for directory in [&records.networks, &records.containers, &records.services] {
+        let is_stale = if_exists::text(root.join("boot_id"))? != boot;
+        for directory in [
+            &records.networks,
+            &records.containers,
+            &records.services,
+            &records.host,
+        ] {
+            if is_stale {
                 match fs::remove_dir_all(directory) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
             }
+            fs::create_dir_all(directory)?;
         }
-        fs::create_dir_all(&records.networks)?;
-        fs::create_dir_all(&records.containers)?;
-        fs::create_dir_all(&records.services)?;
         fs::write(root.join("boot_id"), boot)?;
         Ok(records)
     }
@@ -233,6 +244,20 @@ impl Records {
         match ports {
             [] => remove(&self.services, PUBLISHED),
             ports => write(&self.services, PUBLISHED, &ports),
+        }
+    }
+
+    /// Returns the container that the host reaches through each virtual IP.
+    pub(super) fn host_backends(&self) -> io::Result<HostBackends> {
+        let records: Vec<HostBackends> = read_all(&self.host)?;
+        Ok(records.into_iter().flatten().collect())
+    }
+
+    pub(super) fn write_host_backends(&self, backends: &HostBackends) -> io::Result<()> {
+        if backends.is_empty() {
+            remove(&self.host, BACKENDS)
+        } else {
+            write(&self.host, BACKENDS, backends)
         }
     }
 

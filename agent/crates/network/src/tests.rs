@@ -24,6 +24,7 @@ mod coexistence;
 mod ipv6;
 mod lan;
 mod overlay;
+mod restart;
 mod tcp;
 mod tunnel;
 mod udp;

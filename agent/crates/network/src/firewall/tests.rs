@@ -92,6 +92,8 @@ fn ingress_port(host_ip: Option<&str>, backends: &[&str]) -> IngressPort {
     }
 }
 
+/// The chain has no anonymous map: with nftables 1.0.6 on Linux 7.3, packets miss one that is being
+/// replaced (`findings/nftables-replaced-map-misses-packets.sh`).
 #[test]
 fn an_ingress_port_has_a_chain_that_changes_with_its_containers() {
     let none = firewall(&[], &[]);
@@ -115,8 +117,8 @@ add element inet wharfie tcp_ingress { 80 : goto to_tcp_80 }
         "
 add chain inet wharfie to_tcp_80
 flush chain inet wharfie to_tcp_80
-add rule inet wharfie to_tcp_80 meta l4proto tcp dnat ip to numgen inc mod 2 map { 0 : 10.1.0.2 . 8080, 1 : 10.1.0.3 . 8080
-}
+add rule inet wharfie to_tcp_80 meta l4proto tcp numgen inc mod 2 0 dnat ip to 10.1.0.2:8080
+add rule inet wharfie to_tcp_80 meta l4proto tcp dnat ip to 10.1.0.3:8080
 add element inet wharfie hairpin { 10.1.0.3 . 10.1.0.3 }
 add element inet wharfie published { 10.1.0.3 . tcp . 8080 }
 ",
@@ -338,8 +340,8 @@ fn an_ingress_port_routes_to_containers_of_its_address_family() {
         "
 add chain inet wharfie to6_tcp_80
 flush chain inet wharfie to6_tcp_80
-add rule inet wharfie to6_tcp_80 meta l4proto tcp dnat ip6 to numgen inc mod 2 map { 0 : fd00:1::2 . 8080, 1 : fd00:1::3 . 8080
-}
+add rule inet wharfie to6_tcp_80 meta l4proto tcp numgen inc mod 2 0 dnat ip6 to [fd00:1::2]:8080
+add rule inet wharfie to6_tcp_80 meta l4proto tcp dnat ip6 to [fd00:1::3]:8080
 add element inet wharfie hairpin6 { fd00:1::2 . fd00:1::2, fd00:1::3 . fd00:1::3 }
 add element inet wharfie published6 { fd00:1::2 . tcp . 8080, fd00:1::3 . tcp . 8080 }
 add element inet wharfie tcp_ingress6 { 80 : goto to6_tcp_80 }
