@@ -343,7 +343,8 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
     let mut waiting = None;
     for (name, dependency) in conditions(service, needs.waits_for) {
         if let Some((rerun, other)) = needs.rerun.zip(state.service_named(stack, name))
-            && rerun.is_served(state, service, other, dependency.condition)
+            && (rerun.is_served(state, service, other, dependency.condition)
+                || rerun.skips(state, service, other))
         {
             continue;
         }

@@ -428,6 +428,21 @@ pub(crate) fn missing_everywhere(state: &State, service: &Service) -> Option<Str
     Some(first.explain())
 }
 
+/// Returns whether a task's data and constraints leave it no nodes but drained ones.
+pub(super) fn waits_for_drained_node(state: &State, service: &Service, task: &Task) -> bool {
+    let is_drained = |node: &Arc<Node>| node.availability == Availability::Drain;
+    if task.status.state >= TaskState::Assigned || !state.nodes.values().any(is_drained) {
+        return false;
+    }
+    let filter = spec_of(state, task).and_then(|spec| {
+        let data = data::requirements(state, service, spec, Some(task)).ok()?;
+        Filter::new(spec, &data).ok()
+    });
+    filter.is_some_and(|filter| {
+        (state.nodes.values()).all(|node| is_drained(node) || filter.unsuitable(node).is_some())
+    })
+}
+
 /// Returns the resource that a node lacks for a task.
 ///
 /// A prepared container may use its predecessor's resources. Without a predecessor, as with

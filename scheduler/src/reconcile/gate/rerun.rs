@@ -12,7 +12,7 @@ use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 use wharfie_model::time::Timestamp;
 
 use super::{is_live_on_ready_node, is_updating};
-use crate::reconcile::{owners, restart, slot};
+use crate::reconcile::{owners, place, restart, slot};
 use crate::state::State;
 
 /// The facts about a run on which the condition depends. Runs with equal facts share the result.
@@ -49,14 +49,25 @@ impl Rerun {
             return false;
         }
         let serves = |task: &Arc<Task>| meets(state, task, condition);
-        let is_owner = |_: &u32| {
-            (shared_with(&dependent.spec).iter()).any(|(_, owner)| *owner == dependency.spec.name)
-        };
-        match self.sharer.filter(is_owner) {
+        match self.sharer.filter(|_| is_owner(dependency, dependent)) {
             Some(number) => owner(state, dependent, number, dependency).is_some_and(serves),
             None => state.service_tasks(&dependency.id).any(serves),
         }
     }
+
+    /// Returns whether an automatic run starts without this dependency, which stays down for as long
+    /// as a node is drained.
+    pub(super) fn skips(self, state: &State, dependent: &Service, dependency: &Service) -> bool {
+        let mut tasks = slot::last_tasks(state, dependency).peekable();
+        self.requested_at.is_none()
+            && tasks.peek().is_some()
+            && tasks.all(|task| place::waits_for_drained_node(state, dependency, task))
+            && !is_owner(dependency, dependent)
+    }
+}
+
+fn is_owner(owner: &Service, sharer: &Service) -> bool {
+    (shared_with(&sharer.spec).iter()).any(|(_, name)| *name == owner.spec.name)
 }
 
 /// Returns the owner's container that the sharer in this slot joins.

@@ -405,3 +405,17 @@ fn a_stopped_dependency_does_not_keep_a_container_down_after_a_backup() {
     step(&mut fleet, CopyStep::Abort).unwrap();
     assert_eq!(fleet.serving("web"), "1:w1");
 }
+
+#[test]
+fn a_dependency_on_a_drained_node_does_not_keep_a_container_down_after_a_backup() {
+    for data in ["volume rows", ""] {
+        let mut fleet = Fleet::new("n1\nn2");
+        let web = "web w1 volume data needs db:started on node.hostname==n2";
+        fleet.up(&format!("db d1 {data} on node.hostname==n1\n{web}"));
+        fleet.drain("n1");
+        fleet.run(120);
+        step(&mut fleet, CopyStep::Begin { to: None }).unwrap();
+        step(&mut fleet, CopyStep::Abort).unwrap();
+        assert_eq!(fleet.serving("web"), "1:w1", "{data}");
+    }
+}
