@@ -43,6 +43,8 @@ pub(crate) struct Ledger {
     first_writes: BTreeMap<Key, u64>,
     /// The number of writes that preceded the placement of each container.
     placed_at: BTreeMap<ContainerId, u64>,
+    /// The order in which containers were created. Their timestamps come from different clocks.
+    ranks: BTreeMap<ContainerId, usize>,
     /// The host and process id of each run that has read its mounts.
     started: BTreeSet<(usize, u32)>,
     /// The containers that a manager has seen running before it decided to stop them.
@@ -100,6 +102,8 @@ impl Ledger {
     /// Records which commands have taken effect between two committed states.
     pub(crate) fn observe(&mut self, before: &State, after: &State) {
         for task in after.tasks.values() {
+            let rank = self.ranks.len();
+            self.ranks.entry(task.container.clone()).or_insert(rank);
             if task.node.is_some() {
                 self.placed_at
                     .entry(task.container.clone())
@@ -107,7 +111,7 @@ impl Ledger {
             }
             if task.status.state == TaskState::Running
                 && task.desired == DesiredState::Running
-                && !is_on_trial(after, task)
+                && !self.is_on_trial(after, task)
                 && !is_superseded(after, task)
             {
                 self.reported.insert(task.container.clone());
@@ -289,16 +293,16 @@ impl Ledger {
         }
         Ok(())
     }
-}
 
-/// Returns whether the container may still have to give way to an older one.
-fn is_on_trial(state: &State, task: &Task) -> bool {
-    state.service_tasks(&task.service).any(|old| {
-        old.slot == task.slot
-            && old.container_created_at < task.container_created_at
-            && old.desired != DesiredState::Remove
-            && slot::has_run(old)
-    })
+    /// Returns whether the container may still have to give way to an older one.
+    fn is_on_trial(&self, state: &State, task: &Task) -> bool {
+        state.service_tasks(&task.service).any(|old| {
+            old.slot == task.slot
+                && self.ranks.get(&old.container) < self.ranks.get(&task.container)
+                && old.desired != DesiredState::Remove
+                && slot::has_run(old)
+        })
+    }
 }
 
 /// Returns whether a later container of the slot has already been told to start.
