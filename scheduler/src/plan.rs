@@ -313,9 +313,9 @@ pub fn command(
     Ok(plan)
 }
 
-/// Returns the warnings about data that the plan of a command has, each after its service's name.
+/// Returns the warnings that the plan of a command has, each after its service's name.
 /// Only a rollback is simulated, because its warnings also say what runs again.
-pub fn warnings_about_data(state: &State, stack: &str, command: Command) -> Vec<String> {
+pub fn warnings_of(state: &State, stack: &str, command: Command) -> Vec<String> {
     let mut ids = IdGenerator::new(SEED);
     let mut draft = Draft::new(state, &mut ids, state.at);
     let direction = Direction::of(&command);

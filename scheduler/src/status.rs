@@ -74,8 +74,8 @@ pub struct ServiceStatus {
     /// Containers that a restart has not reached yet.
     #[serde(default)]
     pub pending_restarts: u32,
-    /// Whether the service was stopped before some of its containers were created. `start` creates
-    /// them.
+    /// Whether some stopped containers were never created, or were lost with their node. `start`
+    /// creates them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_withdrawn_containers: bool,
     /// Whether the pending restarts are waiting for a restarted container, or a dependency, that

@@ -33,7 +33,7 @@ use crate::control_plane::host_binding::bind_ports;
 use crate::plan;
 use crate::reconcile::allocate::virtual_ip;
 use crate::reconcile::data::host_paths::bind_mounts;
-use crate::reconcile::data::survey;
+use crate::reconcile::data::{loss, survey};
 use crate::reconcile::{place, rollout, slot};
 use crate::state::{Change, Draft, State};
 
@@ -532,8 +532,9 @@ fn set_service(
         spec.volume_templates.clone_from(&old.spec.volume_templates);
         check_container_name_replicas(&spec)?;
     }
-    if cause == DeploymentCause::Up {
-        mode::check_change(draft.state(), stack, &old, &spec)?;
+    match cause {
+        DeploymentCause::Up => mode::check_change(draft.state(), stack, &old, &spec)?,
+        DeploymentCause::RollBack(_) => mode::check_rollback(draft.state(), stack, &old, &spec)?,
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
     let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {
@@ -968,6 +969,7 @@ fn orphans(
             && !service.is_scheduled()
             && (tasks.peek().is_some() || !slot::withdrawn(state, service).is_empty())
             && tasks.all(|task| slot::is_held_back(task))
+            && !loss::has_anonymous_data(state, service)
     };
     let (useless, orphans): (Vec<_>, Vec<_>) =
         (orphans.into_iter()).partition(|service| is_step(service) || has_never_started(service));

@@ -729,6 +729,7 @@ pub(super) fn roll_back(
             });
         };
         changed.push(service.spec.name.clone());
+        mode::check_rollback(draft.state(), stack, &service, &back.spec)?;
         mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));

@@ -516,7 +516,7 @@ fn check_runs(files: [&str; 2], last: &Command) {
         Command::Deploy { stack, options } => deployment(state, stack, options, state.at),
         other => command(state, "shop", other, state.at),
     };
-    let warnings = warnings_about_data(state, "shop", last.clone());
+    let warnings = warnings_of(state, "shop", last.clone());
     world.take_trace();
     assert_eq!(world.command(last.clone()).is_ok(), planned.is_ok());
     let Ok(planned) = planned else {

@@ -39,6 +39,19 @@ pub(super) fn check_change(
     })
 }
 
+/// Like [`check_change`], but an update that has not finished can always be undone.
+pub(in crate::control_plane) fn check_rollback(
+    state: &State,
+    stack: &str,
+    old: &Service,
+    new: &ServiceSpec,
+) -> Result<(), CommandError> {
+    if !old.rollout.is_finished() {
+        return Ok(());
+    }
+    check_change(state, stack, old, new)
+}
+
 /// Rejects a change that leaves a container with anonymous volumes without a successor.
 pub(in crate::control_plane) fn keeps_anonymous_volumes(
     state: &State,

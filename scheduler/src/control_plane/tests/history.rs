@@ -438,7 +438,7 @@ fn a_rollback_replaces_stopped_and_finished_containers_without_starting_them() {
     run(&mut world, stop(&["worker"]));
     run(&mut world, rm("reset"));
     let command = rollback_of(&[], None);
-    let warnings = crate::plan::warnings_about_data(world.plane.state(), "shop", command);
+    let warnings = crate::plan::warnings_of(world.plane.state(), "shop", command);
     let is_named = |warning: &String| warning.starts_with("seed: it is not running");
     assert!(warnings.iter().any(is_named), "{warnings:?}");
     assert_eq!(started_by_rollback(&mut world), "web");

@@ -114,6 +114,13 @@ pub(crate) fn lose_anonymous_volumes(draft: &mut Draft<'_>, task: &Task, node: &
     }
 }
 
+/// Returns whether a service has anonymous volumes, present or lost, that its removal would give up.
+pub(crate) fn has_anonymous_data(state: &State, service: &Service) -> bool {
+    let is_own = |data: &Data| matches!(data, Data::AnonymousVolumes { service: Some(id), .. } if *id == service.id);
+    state.data.values().any(|record| is_own(&record.data))
+        || (state.service_tasks(&service.id)).any(|task| keeps_anonymous_volumes(service, task))
+}
+
 /// Returns the lost anonymous volumes of a slot that has another `container_name` by now. Only the
 /// first slot can have such a name.
 pub(super) fn under_former_name(

@@ -315,7 +315,10 @@ fn locate(
                 || has_no_rival()
         }
         // Read-only mounts still need what was written on another node. Files of the deploying host can be copied instead.
-        Some(Location::Node(home)) => home != origin && survey.may_have_files(home, path),
+        Some(Location::Node(home)) => {
+            let is_only_source = || holders.len() == 1 && !is_copied(stack, path);
+            survey.may_have_files(home, path) && (home != origin || is_only_source())
+        }
         Some(Location::Lost(_)) => is_stateful || holders.is_empty(),
         Some(Location::AnyOf(_)) | None => false,
     };
@@ -331,6 +334,13 @@ fn locate(
         return Some(Location::Node(origin.clone()));
     }
     (!holders.is_empty()).then_some(Location::AnyOf(holders))
+}
+
+/// Returns whether the deployment includes a copy of a path for nodes that lack it.
+fn is_copied(stack: &Stack, path: &str) -> bool {
+    (stack.services.values())
+        .flat_map(|service| bind_mounts(&service.container))
+        .any(|mount| mount.path == path && mount.has_copy)
 }
 
 /// Drops the records of paths that the stack no longer mounts, and that have no files on their node.

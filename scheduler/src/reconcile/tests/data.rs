@@ -490,7 +490,7 @@ fn the_plan_of_a_rollback_knows_about_anonymous_volumes() {
 
 /// Returns the warnings about data for a command, and checks that its plan has the same ones.
 fn data_warnings(fleet: &Fleet, command: Command) -> String {
-    let warnings = plan::warnings_about_data(&fleet.state, "shop", command.clone());
+    let warnings = plan::warnings_of(&fleet.state, "shop", command.clone());
     let plan = match command {
         Command::Deploy { stack, options } => {
             plan::deployment(&fleet.state, stack, options, fleet.now)
@@ -553,7 +553,7 @@ fn a_rollback_warns_about_constraints_that_the_node_of_the_data_does_not_meet() 
 }
 
 #[test]
-fn warnings_about_data_follow_volumes_from() {
+fn warnings_of_follow_volumes_from() {
     let check = |kind: &str, old: &str, new: &str, data: Option<&str>| {
         let file = |web: &str| format!("db v1 {kind}\nlink v1 borrows db\nweb v1 {web}");
         let mut fleet = with_db(kind);
@@ -562,7 +562,7 @@ fn warnings_about_data_follow_volumes_from() {
             stack: stack("shop", &file(new).replace("anonymous", "")),
             options: DeployOptions::default(),
         };
-        let warnings = plan::warnings_about_data(&fleet.state, "shop", command);
+        let warnings = plan::warnings_of(&fleet.state, "shop", command);
         let expected = data.map(|data| {
             format!("web: the data in {data} is left behind: the new containers do not mount it")
         });
@@ -819,6 +819,39 @@ fn a_mount_that_becomes_read_only_no_longer_ties_replicas_to_one_node() {
     assert_eq!(fleet.shown(), "n1: web.1 web.2 | n2:");
     up(&mut fleet, "web v1 x2 reads /shop/conf", files);
     shows(&fleet, "n2: web.");
+}
+
+#[test]
+fn the_only_node_with_written_files_is_remembered_while_they_are_read_only() {
+    let mut fleet = Fleet::new("n1\nn2");
+    for mount in ["writes", "reads"] {
+        up(
+            &mut fleet,
+            &format!("db v1 {mount} /shop/data"),
+            "n1:/shop/data",
+        );
+    }
+    down(&mut fleet);
+    fleet.down("n1");
+    up(&mut fleet, "db v1 writes /shop/data", "");
+    assert_eq!(fleet.serving("db"), "");
+}
+
+#[test]
+fn a_stopped_orphan_keeps_the_record_of_its_lost_volumes() {
+    let mut fleet = with_db("anonymous");
+    let stop = Command::StopServices {
+        stack: "shop".into(),
+        services: Vec::new(),
+        grace_seconds: None,
+    };
+    run(&mut fleet, stop).unwrap();
+    let (node, force) = ("n1".into(), Force::Yes);
+    run(&mut fleet, Command::RemoveNode { node, force }).unwrap();
+    assert_eq!(loss::lost(&fleet.state).len(), 1);
+    fleet.up("web v1");
+    fleet.up("db v1\nweb v1");
+    assert_eq!(fleet.serving("db"), "");
 }
 
 #[test]

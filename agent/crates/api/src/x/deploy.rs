@@ -218,11 +218,7 @@ impl Prepared {
         let has_routes = (stack.services.values()).any(|service| !service.routes.is_empty());
         let name = stack.name.clone();
         let command = Command::Deploy { stack, options };
-        warnings.extend(plan::warnings_about_data(
-            &context.state(),
-            &name,
-            command.clone(),
-        ));
+        warnings.extend(plan::warnings_of(&context.state(), &name, command.clone()));
         let answer = context.command(command).await?;
         if has_routes {
             warnings.extend(

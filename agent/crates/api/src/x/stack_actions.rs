@@ -79,11 +79,7 @@ pub(super) async fn run_action(
     let mut warnings = outdated_copies(&context.state(), name, &body);
     let command = command(name, action, body, by)?;
     if matches!(action, Action::RollBack | Action::AbortRollout) {
-        warnings.extend(plan::warnings_about_data(
-            &context.state(),
-            name,
-            command.clone(),
-        ));
+        warnings.extend(plan::warnings_of(&context.state(), name, command.clone()));
     }
     execute(context, command, warnings).await
 }
