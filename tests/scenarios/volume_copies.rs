@@ -216,7 +216,8 @@ fn the_command_after_a_backup_runs_last_and_its_failure_is_shown() {
     interrupt(&host);
     host.kill_agent();
     host.start_agent();
-    log_becomes(&host, "locking\nunlocked\n");
+    host.exec("app", "db", "sleep 1; touch /data/go").succeeds();
+    log_becomes(&host, "locking\nlocked\nunlocked\n");
     host.wharfie("-p app down -v -t 0").succeeds();
 }
 

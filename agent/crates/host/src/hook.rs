@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A marker file next to the bundle names the run whose `post_start` commands have finished.
-//! Without it, an agent that adopts the container runs them again.
+//! Without it, an agent that adopts the container resumes them: each command has an idempotency key,
+//! so none of them runs twice.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use tracing::warn;
 use wharfie_model::container::Hook;
 use wharfie_model::id::ContainerId;
+use wharfie_model::task::DesiredState;
 use wharfie_node::host::{Hooks, OpError, Run};
 use wharfie_runtime::{Containers, ExecRequest};
 
@@ -31,12 +33,13 @@ impl LinuxHost {
     /// Names the command that failed, with the last line of its output. Later commands are not run.
     pub(super) async fn post_start(&self, run: &Run) -> Result<(), OpError> {
         let id = &run.task.container;
-        for hook in &run.task.spec.post_start {
-            run_hook(&self.drivers.containers, id, "post_start", hook, None).await?;
+        for (number, hook) in (0..).zip(&run.task.spec.post_start) {
+            let containers = &self.drivers.containers;
+            run_hook(containers, id, "post_start", Some(number), hook, None).await?;
         }
         let written = tokio::fs::write(self.marker(id), run.task.id.as_str()).await;
         if let Err(error) = written {
-            warn!(container = %id, %error, "cannot record that post_start has run: it will run again after a restart of the agent");
+            warn!(container = %id, %error, "cannot record that post_start has run");
         }
         Ok(())
     }
@@ -45,10 +48,14 @@ impl LinuxHost {
     /// others nor the stop.
     pub(super) async fn pre_stop(&self, run: &Run, limit: Option<Duration>) {
         let id = &run.task.container;
+        // A stop that the node has decided on is forgotten if the agent dies, so the container may run on.
+        let is_resumed = run.task.desired != DesiredState::Running;
         let all = async {
-            for hook in &run.task.spec.pre_stop {
+            for (number, hook) in (0..).zip(&run.task.spec.pre_stop) {
+                let number = is_resumed.then_some(number);
                 let containers = &self.drivers.containers;
-                if let Err(error) = run_hook(containers, id, "pre_stop", hook, limit).await {
+                if let Err(error) = run_hook(containers, id, "pre_stop", number, hook, limit).await
+                {
                     warn!(%error, "a pre_stop command failed; stopping the container anyway");
                 }
             }
@@ -78,6 +85,8 @@ impl LinuxHost {
 }
 
 /// Runs one command in a container, for at most `limit`. `kind` is the name of the attribute that it comes from.
+/// If this run of the container has already started a command with the same `kind` and `number`, that one is
+/// waited for instead.
 ///
 /// # Errors
 ///
@@ -86,10 +95,15 @@ pub async fn run_hook(
     containers: &Containers,
     id: &ContainerId,
     kind: &str,
+    number: Option<u64>,
     hook: &Hook,
     limit: Option<Duration>,
 ) -> Result<(), OpError> {
-    let (ended, output) = run_inside(containers, id, request(hook), limit).await;
+    let request = ExecRequest {
+        idempotency_key: number.map(|number| format!("{kind} {number}")),
+        ..request(hook)
+    };
+    let (ended, output) = run_inside(containers, id, request, limit).await;
     let failure = match ended {
         Ok(Some(0)) => return Ok(()),
         Ok(Some(code)) => format!("exited with code {code}"),

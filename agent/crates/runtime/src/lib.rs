@@ -204,6 +204,10 @@ pub struct ExecRequest {
     pub privileged: bool,
     /// Terminal size, as rows and columns.
     pub size: Option<(u16, u16)>,
+    /// Makes the request safe to repeat after a restart of the agent. A second request with this key
+    /// in the same run of the container starts nothing: it gets the remaining output and the exit
+    /// code of the first.
+    pub idempotency_key: Option<String>,
 }
 
 /// The result of `create`: a container whose process waits at the gate.

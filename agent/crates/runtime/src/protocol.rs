@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! agent ── Create / Start / Watch / Attach / Resize / Exec / Signal ──► shim
-//! agent ◄── Created / Started / Ended / Terminal / ExecStarted / ExecExited / Done / Failed ── shim
+//! agent ◄── Created / Started / Ended / Terminal / Output / ExecStarted / ExecExited / Done / Failed ── shim
 //! ```
 
 use std::os::fd::AsFd;
@@ -86,6 +86,8 @@ pub(super) enum Reply {
     Ended(Exit),
     /// Sent with the engine's end of an exec's terminal.
     Terminal,
+    /// Sent with the standard output of an exec that is already running, and again with its standard error.
+    Output,
     ExecStarted {
         pid: u32,
     },

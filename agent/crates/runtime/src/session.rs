@@ -59,7 +59,7 @@ impl ExecSession {
         };
         let tty = request.tty;
         let request = Request::Exec(Box::new(request));
-        let pipes = if tty {
+        let mut pipes = if tty {
             connection.send_request(&request, &[]).await.map_err(lost)?;
             None
         } else {
@@ -76,14 +76,19 @@ impl ExecSession {
             Some(pipes)
         };
         let mut terminal = None;
+        let mut outputs = Vec::new();
         let pid = loop {
             match connection.receive_reply().await.map_err(lost)? {
                 (Reply::Terminal, master) => terminal = master,
+                (Reply::Output, pipe) => outputs.extend(pipe),
                 (Reply::ExecStarted { pid }, _) => break pid,
                 (Reply::Failed(error), _) => return Err(error.of_exec()),
                 (other, _) => return Err(unexpected_reply(container, &other)),
             }
         };
+        if let (Some(pipes), Ok([stdout, stderr])) = (&mut pipes, <[_; 2]>::try_from(outputs)) {
+            (pipes.stdout.0, pipes.stderr.0) = (stdout, stderr);
+        }
         let terminal = terminal
             .map(async_terminal)
             .transpose()

@@ -65,6 +65,7 @@ pub(crate) async fn create(context: &Context, mut request: ApiRequest, id: &str)
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     let detach_keys = parse_detach_keys(&body.detach_keys)?;
     let process = ExecRequest {
+        idempotency_key: None,
         args: body.cmd.0,
         env: body.env,
         working_dir: non_empty(body.working_dir),

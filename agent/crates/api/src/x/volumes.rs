@@ -8,6 +8,7 @@
 //!
 //! For a backup, containers go on if they can be paused, or have commands that make their files consistent.
 
+mod hooks;
 mod host;
 mod lease;
 mod users;

@@ -5,12 +5,13 @@
 //!     └────────────────────┴───── Failed ─────┴──────────────────────────────────────▲
 //! ```
 
-use std::collections::BTreeMap;
+mod execs;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::MsgFlags;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -19,12 +20,11 @@ use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::wall_time;
 use wharfie_sys::durable::Durability;
 
+use self::execs::{EndedExec, Exec};
 use super::Container;
 use super::client::{Client, ClientRole, accept};
 use super::streams::OutputRead;
 use super::would_block;
-use crate::ExecRequest;
-use crate::exec::RunningContainer;
 use crate::kernel;
 use crate::protocol;
 use crate::protocol::{
@@ -32,7 +32,6 @@ use crate::protocol::{
 };
 use crate::record;
 use crate::record::ExitRecord;
-use crate::runtime::Streams;
 use crate::runtime_error::RuntimeError;
 
 // After the container has exited, the shim waits this long for an attached client that is not
@@ -59,14 +58,6 @@ enum Stage {
     Failed(RuntimeError),
 }
 
-/// An exec: an additional program in the container.
-struct Exec {
-    pid: Pid,
-    client: u64,
-    /// `None` once the program has been executed.
-    progress: Option<OwnedFd>,
-}
-
 pub(super) struct Server {
     container: Container,
     request: CreateRequest,
@@ -74,6 +65,7 @@ pub(super) struct Server {
     clients: BTreeMap<u64, Client>,
     next_client: u64,
     execs: Vec<Exec>,
+    ended_execs: VecDeque<EndedExec>,
 }
 
 /// An event source of the loop.
@@ -99,6 +91,7 @@ impl Server {
             clients: BTreeMap::from([(0, first)]),
             next_client: 1,
             execs: Vec::new(),
+            ended_execs: VecDeque::new(),
         }
     }
 
@@ -410,87 +403,6 @@ impl Server {
         self.reply(id, &reply);
     }
 
-    fn exec(&mut self, id: u64, request: &ExecRequest, descriptors: Vec<OwnedFd>) {
-        match self.fork_exec(request, descriptors) {
-            Ok((pid, progress)) => {
-                self.set_role(id, ClientRole::Exec(pid));
-                self.execs.push(Exec {
-                    pid,
-                    client: id,
-                    progress: Some(progress),
-                });
-            }
-            Err(error) => self.reply(id, &Reply::Failed(error)),
-        }
-    }
-
-    fn fork_exec(
-        &self,
-        request: &ExecRequest,
-        descriptors: Vec<OwnedFd>,
-    ) -> Result<(Pid, OwnedFd), RuntimeError> {
-        if !matches!(self.stage, Stage::Running { .. }) {
-            return Err(RuntimeError::new(
-                "exec",
-                "",
-                "the container is not running",
-            ));
-        }
-        let streams = if request.tty {
-            Streams::Terminal(request.size)
-        } else {
-            let pipes = <[OwnedFd; 3]>::try_from(descriptors)
-                .map_err(|_| RuntimeError::new("exec", "", "three streams are required"))?;
-            Streams::Pipes(pipes)
-        };
-        let container = RunningContainer {
-            init: self.container.spawned.pid,
-            pidfd: &self.container.spawned.pidfd,
-            cgroup: &self.container.cgroup,
-            confinement: &self.container.confinement,
-            program: &self.container.program,
-        };
-        let spawned = container.fork(request, &streams)?;
-        Ok((spawned.pid, spawned.progress))
-    }
-
-    fn on_exec_progress(&mut self, pid: Pid) {
-        let Some(index) = self.execs.iter().position(|exec| exec.pid == pid) else {
-            return;
-        };
-        let Some(progress) = &self.execs[index].progress else {
-            return;
-        };
-        let client = self.execs[index].client;
-        match next_progress(progress) {
-            Received::Message(SetupProgress::Terminal, Some(master)) => {
-                if let Some(client) = self.clients.get_mut(&client) {
-                    client.reply_with_fd(&Reply::Terminal, master.as_fd());
-                }
-            }
-            Received::Message(SetupProgress::Failed(error), _) => {
-                self.reply(client, &Reply::Failed(error));
-                self.execs.remove(index);
-            }
-            Received::Eof => {
-                self.execs[index].progress = None;
-                let pid = pid.as_raw() as u32;
-                self.reply(client, &Reply::ExecStarted { pid });
-            }
-            Received::WouldBlock
-            | Received::Message(SetupProgress::Terminal | SetupProgress::Ready { .. }, _) => {}
-        }
-    }
-
-    /// Signals this connection's exec, and all processes in its process group.
-    fn signal_exec(&mut self, id: u64, signal: i32) {
-        let running = self.execs.iter().find(|exec| exec.client == id);
-        if let (Some(exec), Ok(signal)) = (running, Signal::try_from(signal)) {
-            // The exec is a child that has not been reaped, so its pid was not reused.
-            let _ = killpg(exec.pid, signal);
-        }
-    }
-
     /// Reaps all children that have exited. Returns the exit code if the container's first process is among them.
     fn reap(&mut self) -> Option<i32> {
         while let Ok(Some(_)) = self.container.signals.read_signal() {}
@@ -507,17 +419,6 @@ impl Server {
             } else {
                 self.on_exec_ended(pid, code);
             }
-        }
-    }
-
-    fn on_exec_ended(&mut self, pid: Pid, code: i32) {
-        // Up to two messages may be unread: the terminal, and the end of the setup.
-        for _ in 0..2 {
-            self.on_exec_progress(pid);
-        }
-        if let Some(index) = self.execs.iter().position(|exec| exec.pid == pid) {
-            let exec = self.execs.remove(index);
-            self.reply(exec.client, &Reply::ExecExited { code });
         }
     }
 

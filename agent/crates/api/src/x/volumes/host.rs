@@ -12,7 +12,6 @@
 //! process dies, the next one finishes the work ([`resume_paused`]).
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,29 +25,22 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::SyncIoBridge;
 use tracing::warn;
-use wharfie_api_types::x::host::{ContainerHooks, ReadRequest};
+use wharfie_api_types::x::host::ReadRequest;
 use wharfie_archive::pack::{Appends, pack_while_in_use};
 use wharfie_backup::format;
-use wharfie_host::run_hook;
-use wharfie_model::container::Hook;
 use wharfie_model::id::ContainerId;
-use wharfie_node::host::OpError;
-use wharfie_runtime::Containers;
 use wharfie_runtime::files::with_host_directory;
 use wharfie_sys::body::Body;
 use wharfie_sys::clock::wall_time;
-use wharfie_sys::durable;
 use wharfie_sys::error_chain::ErrorChain;
-use wharfie_sys::if_exists;
 use wharfie_sys::tasks;
 
+use super::hooks::{self, DueHooks};
 use crate::docker::archive::ChannelWriter;
 use crate::error::{EngineError, bad_request};
 use crate::upload::Upload;
 use crate::{Context, paused_for_copy};
 
-/// A directory in the data root, with a file for each container.
-const DUE_HOOKS: &str = "due-after-copy";
 /// Number of chunks buffered for a slow client.
 const CHUNK_QUEUE_LEN: usize = 16;
 /// Timeout for a post-backup command. A slower command continues without the client.
@@ -127,7 +119,7 @@ struct Quiet {
     paused: Vec<ContainerId>,
     /// The containers that must stay paused, whoever has paused them.
     watched: Vec<ContainerId>,
-    hooks: Vec<ContainerHooks>,
+    hooks: Vec<DueHooks>,
 }
 
 impl Quiet {
@@ -139,14 +131,10 @@ impl Quiet {
             hooks: Vec::new(),
         };
         for hooks in request.hooks {
-            let (service, container) = (hooks.service.clone(), hooks.container.clone());
-            let before = hooks.hooks.before.clone();
-            let due = serde_json::to_vec(&hooks).map_err(|error| EngineError::internal(&error))?;
-            remember(&hooks_file(&context, &container), &due)?;
-            quiet.hooks.push(hooks);
-            run(&context.containers, &container, "backup.before", before)
-                .await
-                .map_err(|error| EngineError::Conflict(format!("{service}: {}", error.reason)))?;
+            let due = DueHooks::begin(&context, hooks).await?;
+            let result = due.run_before(&context).await;
+            quiet.hooks.push(due);
+            result.map_err(EngineError::Conflict)?;
         }
         for container in request.pause {
             // A container that the user paused stays paused.
@@ -194,7 +182,7 @@ impl Quiet {
             }
             let mut failure = None;
             for hooks in hooks {
-                failure = failure.or(run_after(&context, hooks).await.err());
+                failure = failure.or(hooks.run_after(&context).await.err());
             }
             failure
         }))
@@ -207,59 +195,8 @@ impl Drop for Quiet {
     }
 }
 
-async fn run(
-    containers: &Containers,
-    id: &ContainerId,
-    kind: &str,
-    command: Vec<String>,
-) -> Result<(), OpError> {
-    let hook = Hook {
-        command,
-        ..Hook::default()
-    };
-    run_hook(containers, id, kind, &hook, None).await
-}
-
-async fn run_after(context: &Context, due: ContainerHooks) -> Result<(), String> {
-    let ContainerHooks {
-        service,
-        container,
-        hooks,
-    } = due;
-    let result = if hooks.after.is_empty() {
-        Ok(())
-    } else {
-        run(&context.containers, &container, "backup.after", hooks.after).await
-    };
-    // If the file stays, the next start runs the command once more.
-    let _ = std::fs::remove_file(hooks_file(context, &container));
-    result.map_err(|error| {
-        warn!(%container, %error, "a post-backup command of a volume failed");
-        format!("{service}: {}", error.reason)
-    })
-}
-
-fn remember(file: &Path, content: &[u8]) -> Result<(), EngineError> {
-    let written = std::fs::create_dir_all(file.parent().unwrap_or(file))
-        .and_then(|()| durable::replace(file, content));
-    written.map_err(|error| EngineError::internal(&error))
-}
-
-fn hooks_file(context: &Context, container: &ContainerId) -> PathBuf {
-    context.data_root.join(DUE_HOOKS).join(container.as_str())
-}
-
 /// Resumes the containers that were quiesced for a copy when the previous process died.
-pub(crate) async fn resume_paused(context: &Context) {
+pub(crate) async fn resume_paused(context: &Arc<Context>) {
     paused_for_copy::resume_all(context).await;
-    for file in if_exists::entries_or_warn(context.data_root.join(DUE_HOOKS)) {
-        let due = std::fs::read(file.path()).and_then(|text| Ok(serde_json::from_slice(&text)?));
-        match due {
-            // A failure is logged.
-            Ok(due) => drop(timeout(RESUME_TIMEOUT, run_after(context, due)).await),
-            Err(error) => {
-                warn!(%error, "cannot read the command to run after an interrupted backup")
-            }
-        }
-    }
+    hooks::resume_all(context).await;
 }
