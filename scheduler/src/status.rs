@@ -64,6 +64,9 @@ pub struct ServiceStatus {
     /// Names of the required dependencies that must complete successfully.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependencies_to_complete: Vec<String>,
+    /// For a `pre_start` step: the service that it belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pre_start_of: Option<String>,
     pub has_healthcheck: bool,
     /// Whether `up` prints the service's output.
     pub attach: bool,

@@ -1,6 +1,11 @@
 //! Tests container lifecycle hooks: `pre_start`, `post_start`, `pre_stop`.
 
-use crate::support::{Host, eventually};
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use crate::support::{Host, binary, eventually};
+use crate::swarm::docker;
 
 const DIARY: &str = "
 services:
@@ -77,27 +82,109 @@ fn a_one_off_container_runs_the_hooks_of_its_service() {
     host.leaves_nothing();
 }
 
+/// `./hook NAME` notes its beginning and its end, and prints until the file `NAME` exists.
+const SLOW_HOOK: &str = "echo +$1 >>diary
+for i in $(seq 600); do test -e $1 && break; echo waiting; sleep 0.1; done
+echo -$1 >>diary";
+
+const SLOW_HOOKS: &str = "
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    stop_grace_period: 60s
+    working_dir: /data
+    volumes: ['./data:/data', 'rows:/rows']
+    post_start: [{command: sh hook a}, {command: sh hook b}, {command: sh hook c}]
+    pre_stop: [{command: sh hook x}, {command: sh hook y}]
+    x-wharfie: {backup: {before: sh hook before, after: sh hook after}}
+volumes: {rows: }
+";
+
+/// Creates the containers of [`SLOW_HOOKS`], and returns their working directory.
+fn create_slow_hooks(host: &Host, quick: &str) -> PathBuf {
+    let data = host.project("app", SLOW_HOOKS).with_file_name("data");
+    std::fs::create_dir_all(&data).unwrap();
+    for name in quick.split(' ').chain(["hook"]) {
+        std::fs::write(data.join(name), SLOW_HOOK).unwrap();
+    }
+    host.compose("app", SLOW_HOOKS, "create").succeeds();
+    data
+}
+
+fn spawn(host: &Host, words: &str) -> Child {
+    let mut command = host.command(binary());
+    command
+        .args(words.split(' '))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    command.spawn().unwrap()
+}
+
+fn wait_for_entry(host: &Host, entry: &str) {
+    eventually(entry, || {
+        let text = diary(host);
+        text.lines()
+            .any(|line| line == entry)
+            .then_some(())
+            .ok_or(text)
+    });
+}
+
 #[test]
-fn post_start_hooks_are_not_lost_when_the_node_dies_meanwhile() {
-    let mut host = Host::new();
-    let text = DIARY.replace(
-        "echo $$WHO",
-        "test -e /data/go || { touch /data/waiting; sleep 1000000; }; echo $$WHO",
+fn hooks_run_once_and_in_order_when_the_node_dies_meanwhile() {
+    for ends_without_node in [false, true] {
+        let mut host = Host::new();
+        let data = create_slow_hooks(&host, "a c after x");
+        for (words, slow, last) in [
+            ("-p app start", "b", "-c"),
+            ("volume backup app_rows -", "before", "-after"),
+            ("-p app stop", "y", "-y"),
+        ] {
+            let mut client = spawn(&host, words);
+            wait_for_entry(&host, &format!("+{slow}"));
+            client.kill().unwrap();
+            client.wait().unwrap();
+            host.kill_agent();
+            if ends_without_node {
+                std::fs::write(data.join(slow), "").unwrap();
+                wait_for_entry(&host, &format!("-{slow}"));
+            }
+            host.start_agent();
+            // Leaves time for a command that would wrongly start now.
+            std::thread::sleep(Duration::from_secs(1));
+            std::fs::write(data.join(slow), "").unwrap();
+            wait_for_entry(&host, last);
+            if words.starts_with("-p") {
+                host.wharfie(words).succeeds();
+            }
+        }
+        host.wharfie("-p app down -v").succeeds();
+        let expected = "+a -a +b -b +c -c +before -before +after -after +x -x +y -y ";
+        assert_eq!(diary(&host).replace('\n', " "), expected);
+        host.leaves_nothing();
+    }
+}
+
+#[test]
+fn backups_with_hooks_take_turns() {
+    let host = Host::new();
+    let data = create_slow_hooks(&host, "a b c after x y");
+    host.wharfie("-p app start").succeeds();
+    let backups = [(); 2].map(|()| spawn(&host, "volume backup app_rows -"));
+    wait_for_entry(&host, "+before");
+    std::thread::sleep(Duration::from_secs(1));
+    std::fs::write(data.join("before"), "").unwrap();
+    for mut backup in backups {
+        assert!(backup.wait().unwrap().success());
+    }
+    let text = diary(&host).replace('\n', " ");
+    assert!(
+        text.ends_with(&"+before -before +after -after ".repeat(2)),
+        "{text}"
     );
-    host.compose("app", &text, "up -d --wait --wait-timeout 1")
-        .fails_with(1);
-    let data = host.project("app", &text).with_file_name("data");
-    eventually("the first hook waits", || {
-        std::fs::metadata(data.join("waiting")).map_err(|error| error.to_string())
-    });
-    host.kill_agent();
-    std::fs::write(data.join("go"), "").expect("a file for the container");
-    host.start_agent();
-    eventually("they have run", || {
-        reads(&host, "started 0 /tmp\nprivileged\n")
-    });
-    // The hook started by the node that died is still sleeping, and nothing waits for it.
-    host.compose("app", &text, "down").succeeds();
+    host.wharfie("-p app down -v").succeeds();
     host.leaves_nothing();
 }
 
@@ -238,5 +325,62 @@ services:
     host.compose("app", text, "up -d --wait").succeeds();
     assert!(data.join("never").exists());
     host.compose("app", text, "down").succeeds();
+    host.leaves_nothing();
+}
+
+/// A replica exits unless a step has prepared its volume.
+const PER_REPLICA: &str = "
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sh -c 'test -e /own/ready && exec sleep 1000000'
+    environment: {VERSION: v1}
+    volumes: ['./data:/data', 'own:/own', 'shared:/shared']
+    pre_start:
+      - command: sh -c 'sleep 0.3; touch /own/ready; echo $$VERSION $$(ls /other) >>/data/diary'
+        per_replica: true
+volumes: {own: {name: '{{.Service.Name}}-{{.Task.Slot}}'}, shared: }
+";
+
+#[test]
+fn commands_on_a_service_include_its_steps() {
+    let host = Host::new();
+    host.import_with("other:1", &[("other", "0:0 644", "")]);
+    let mut expected = String::new();
+    let mut check = |words: &str, entries: &str| {
+        expected += entries;
+        assert_eq!(diary(&host), expected, "{words}");
+    };
+    for (version, words, entries) in [
+        ("v1", "up -d --wait --scale web=2", "v1\nv1\n"),
+        ("v1", "scale web=3", "v1\n"),
+        ("v1", "scale web=1", ""),
+        ("v2", "up -d --wait", "v2\n"),
+        ("v2", "rollback web", ""),
+        ("v2", "up -d --wait", "v2\n"),
+        ("v2", "stop web", ""),
+        ("v2", "start web", ""),
+        ("v2", "rm -sf web", ""),
+        ("v2", "up -d --wait", "v2\n"),
+        ("v2", "rm -f", ""),
+        ("v2", "stop", ""),
+        ("v2", "start", ""),
+    ] {
+        host.compose("app", &PER_REPLICA.replace("v1", version), words)
+            .succeeds();
+        check(words, entries);
+    }
+    for words in [
+        "service update --image other:1 --env-add VERSION=v3 app_web",
+        "service scale app_web=2",
+    ] {
+        docker(&host, words).succeeds();
+        check(words, "v3 /other\n");
+    }
+    host.compose("app", PER_REPLICA, "down -v web").succeeds();
+    assert_eq!(host.wharfie("container ls -aq").stdout, "");
+    host.wharfie("volume ls").never_says("app_shared");
+    host.wharfie("-p app down -v").succeeds();
     host.leaves_nothing();
 }

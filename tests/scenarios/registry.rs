@@ -251,6 +251,40 @@ fn a_service_follows_its_image() {
 }
 
 #[test]
+fn a_followed_image_runs_its_migrations_first() {
+    let host = Host::new();
+    let registry = Registry::serve(&host, "http://127.0.0.1:5000", "", "", "");
+    registry.push(&host, "app", "1", "first");
+    let file = "
+x-app: &app {image: '127.0.0.1:5000/app:1', init: true, volumes: ['data:/data']}
+services:
+  migrate:
+    <<: *app
+    command: sh -c 'echo migrate $$(cat /marker) >>/data/log'
+  web:
+    <<: *app
+    command: sh -c 'echo web $$(cat /marker) >>/data/log; exec sleep 1000000'
+    pre_start: [{command: \"sh -c 'echo step $$(cat /marker) >>/data/log'\"}]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    x-wharfie: {follow: 1s}
+volumes: {data: }
+";
+    host.compose("shop", file, "up -d --wait").succeeds();
+    registry.push(&host, "app", "1", "second");
+    let log = eventually("the new image runs", || {
+        let log = host.exec("shop", "web", "cat /data/log").stdout;
+        log.contains("web second").then(|| log.clone()).ok_or(log)
+    });
+    assert!(
+        log.ends_with("web first\nmigrate second\nstep second\nweb second\n"),
+        "{log}"
+    );
+    host.wharfie("-p shop down -v -t0").succeeds();
+    drop(registry);
+    host.leaves_nothing();
+}
+
+#[test]
 fn up_pulls_what_is_missing_and_notices_a_new_image_after_a_pull() {
     let mut host = Host::bare();
     host.start_agent();

@@ -36,7 +36,10 @@ pub(crate) fn filled_for_slot(stack: &str, spec: &ServiceSpec, slot: u32) -> Arc
     }
     let data = ContainerData {
         service: ServiceData {
-            name: format!("{stack}_{}", spec.name),
+            name: format!(
+                "{stack}_{}",
+                spec.pre_start_of.as_ref().unwrap_or(&spec.name)
+            ),
             labels: spec.labels.clone(),
             ..ServiceData::default()
         },
@@ -131,12 +134,16 @@ fn mount_texts(mount: &mut Mount) -> impl Iterator<Item = &mut String> {
 
 pub(crate) fn container_data(state: &State, spec: &ServiceSpec, task: &Task) -> ContainerData {
     let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
-    let service = state.service_of(task);
+    let own = state.service_of(task);
+    // A `pre_start` step must arrive at the same mounts and variables as its service.
+    let main =
+        own.and_then(|step| state.service_named(step.stack.as_ref()?, spec.pre_start_of.as_ref()?));
+    let service = main.or(own);
     ContainerData {
         service: ServiceData {
-            id: task.service.to_string(),
+            id: main.map_or(&task.service, |main| &main.id).to_string(),
             name: service.map_or_else(String::new, |service| service.full_name()),
-            labels: spec.labels.clone(),
+            labels: main.map_or(spec, |main| &main.spec).labels.clone(),
         },
         node: node.map(|node| NodeData {
             id: node.id.to_string(),

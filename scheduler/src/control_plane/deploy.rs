@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::id::NetworkId;
+use wharfie_model::pre_start;
 use wharfie_model::rollout::{Rollout, RolloutPhase};
 use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
 use wharfie_model::stack::{Stack, StackRecord};
@@ -93,7 +94,11 @@ pub(super) fn deploy_because(
         if known.is_some_and(|service| service.rollout.is_paused()) {
             resumed.insert(name.clone());
         }
-        let forced = borrowers.contains(name).then(|| DeployOptions {
+        // The name of a step sorts after that of its service.
+        let is_due_step = cause == DeploymentCause::Up
+            && !(options.recreate == Recreate::Never && names_only_scaled(options))
+            && is_due_step(&before, &stack.name, spec, &replaced);
+        let forced = (is_due_step || borrowers.contains(name)).then(|| DeployOptions {
             recreate: Recreate::Always,
             services: Vec::new(),
             ..options.clone()
@@ -203,6 +208,21 @@ pub(super) fn deploy_because(
         stop_first,
         orphans,
         replaced_networks,
+    })
+}
+
+/// Returns whether this is a `pre_start` step whose service gets all new containers.
+fn is_due_step(
+    before: &State,
+    stack: &str,
+    step: &ServiceSpec,
+    replaced: &BTreeSet<String>,
+) -> bool {
+    let was_removed = |service: &Arc<Service>| {
+        !service.removed_slots.is_empty() && has_nothing_to_keep(before, service)
+    };
+    step.pre_start_of.as_ref().is_some_and(|name| {
+        replaced.contains(name) || before.service_named(stack, name).is_some_and(was_removed)
     })
 }
 
@@ -353,6 +373,12 @@ fn scale(stack: &mut Stack, options: &DeployOptions) -> Result<(), CommandError>
                     replicas: *replicas,
                 },
             };
+            let mode = spec.mode;
+            for step in stack.services.values_mut() {
+                if step.per_replica && pre_start::is_step_of(step, name) {
+                    step.mode = pre_start::mode(step, mode);
+                }
+            }
         }
     }
     stack

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use wharfie_model::deployment::DeploymentCause;
+use wharfie_model::pre_start;
 use wharfie_model::service::ServiceMode;
 use wharfie_model::task::StopRequest;
 
@@ -43,6 +44,17 @@ pub(super) fn scale(
         }
         // The previous row records which containers a user has stopped.
         services::rerun_ended(draft, &service, RerunScope::ExceptOneShots);
+        for step in before.stack_services(stack) {
+            if pre_start::is_step_of(&step.spec, &service.spec.name) {
+                services::update(draft, step, |step| {
+                    let mode = pre_start::mode(&step.spec, ServiceMode::Replicated { replicas });
+                    Arc::make_mut(&mut step.spec).mode = mode;
+                    step.versions.insert(step.version, step.spec.clone());
+                    step.clear_stopped_slots();
+                });
+                services::rerun_ended(draft, step, RerunScope::ExceptOneShots);
+            }
+        }
     }
     let entry = HistoryEntry {
         by,

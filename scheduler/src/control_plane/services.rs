@@ -7,6 +7,7 @@ use wharfie_model::content::StoredContent;
 use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::deployment::DeploymentCause;
 use wharfie_model::id::ContainerId;
+use wharfie_model::pre_start;
 use wharfie_model::rollout::{PAUSED_BY_USER, RolloutPhase};
 use wharfie_model::schedule::{Overlap, RunCause, WaitingRun};
 use wharfie_model::service::{RollingRestart, Service};
@@ -38,6 +39,7 @@ pub(super) fn remove_stack(
         remove_volumes: volumes != Volumes::Keep,
         ..StopRequest::default()
     };
+    let names = with_steps(draft.state(), stack, names);
     for service in of_stack(draft.state(), stack) {
         if names.is_empty() || names.contains(&service.spec.name) {
             remove(draft, &service, request.clone());
@@ -66,6 +68,13 @@ pub(super) fn remove_stack(
         }
     }
     Ok(Reply::Done)
+}
+
+/// Returns these names and those of the services' `pre_start` steps.
+fn with_steps(state: &State, stack: &str, names: &[String]) -> Vec<String> {
+    let specs = state.stack_services(stack).map(|service| &service.spec);
+    let steps = specs.filter(|spec| names.iter().any(|name| pre_start::is_step_of(spec, name)));
+    steps.map(|step| &step.name).chain(names).cloned().collect()
 }
 
 /// Returns all services of a stack, including those that represent a `run` container.
@@ -135,7 +144,8 @@ pub(super) fn stop(
         grace_seconds,
         ..StopRequest::default()
     };
-    for service in find(draft.state(), stack, names)? {
+    let names = with_steps(draft.state(), stack, names);
+    for service in find(draft.state(), stack, &names)? {
         stop_service(draft, &service, &request)?;
         // `kill` ends only the current run.
         update(draft, &service, |service| {
@@ -196,7 +206,8 @@ pub(super) fn kill(
         grace_seconds: Some(-1),
         ..StopRequest::default()
     };
-    for service in find(draft.state(), stack, names)? {
+    let names = with_steps(draft.state(), stack, names);
+    for service in find(draft.state(), stack, &names)? {
         stop_service(draft, &service, &request)?;
         for task in tasks(draft.state(), &service) {
             if slot::is_live(&task) && task.desired != DesiredState::Ready {

@@ -194,6 +194,7 @@ fn empty_status(service: &Service) -> ServiceStatus {
         has_failed_restart: false,
         pending_restarts: 0,
         has_withdrawn_containers: false,
+        pre_start_of: spec.pre_start_of.clone(),
         can_roll_back: false,
         rollout: None,
         job: service.job.clone().filter(|_| service.is_scheduled()),

@@ -33,7 +33,7 @@ pub(super) fn vary(choices: &mut Choices, spec: &mut ServiceSpec, storage: &Stor
         // These replace the containers, like `force_update`.
         content_digest: _,
         // A `pre_start` step is a migration that only the loader creates.
-        pre_start_of: _,
+        pre_start_of: _, per_replica: _,
         // Neither placement nor updates depend on these.
         routes: _, labels: _, attach: _,
     } = spec;

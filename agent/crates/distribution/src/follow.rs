@@ -7,9 +7,10 @@
 //!
 //! This is an ordinary update, with its policy and a history entry. An unresponsive registry is
 //! retried after the interval. An image that was rolled back is not deployed again, and a service
-//! that has done its work is not run again.
+//! that has done its work is not run again. The service's migrations and `pre_start` steps get the new
+//! image first, if they use it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use wharfie_cluster::manager::ManagerHandle;
 use wharfie_image::{Credentials, Platform};
 use wharfie_model::id::ServiceId;
 use wharfie_model::image::{ImagePin, registry_of};
-use wharfie_model::service::{Service, ServiceMode};
+use wharfie_model::service::{DependencyCondition, Service, ServiceMode};
+use wharfie_model::stack::Stack;
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::puller::{ImageRequest, Puller};
@@ -85,6 +87,22 @@ fn is_stopped(service: &Service) -> bool {
     !service.stopped_slots.is_empty() || service.job.as_ref().is_some_and(|job| job.is_stopped)
 }
 
+/// Returns a service and all the services that must complete before it starts.
+fn with_migrations(stack: &Stack, service: &str) -> BTreeSet<String> {
+    let (mut found, mut queue) = (BTreeSet::new(), vec![service]);
+    while let Some(name) = queue.pop() {
+        if found.insert(name.to_owned())
+            && let Some(spec) = stack.services.get(name)
+        {
+            let migrations = (spec.depends_on.iter()).filter(|(_, it)| {
+                it.condition == DependencyCondition::ServiceCompletedSuccessfully
+            });
+            queue.extend(migrations.map(|(name, _)| name.as_str()));
+        }
+    }
+    found
+}
+
 async fn follow(
     manager: &ManagerHandle,
     puller: &Puller,
@@ -125,10 +143,20 @@ async fn follow(
     };
     let name = service.spec.name.clone();
     info!(%service, image = %container.image, digest = %image.digest, "the image has changed");
+    let mut services = with_migrations(&last.definition, &name);
+    services.retain(|name| state.service_named(stack, name).is_some());
+    let pins: BTreeMap<String, ImagePin> = (last.definition.services.values())
+        .filter(|spec| services.contains(&spec.name))
+        .filter(|spec| spec.name == name || spec.container.image_key() == container.image_key())
+        .map(|spec| (spec.name.clone(), pin.clone()))
+        .collect();
+    if pins.len() <= 1 {
+        services = BTreeSet::from([name.clone()]);
+    }
     let mut options = DeployOptions {
-        services: vec![name.clone()],
+        services: services.into_iter().collect(),
         dependencies: Dependencies::Ignore,
-        pins: [(name.clone(), pin)].into(),
+        pins,
         by: format!("new image {}", container.image),
         ..DeployOptions::default()
     };

@@ -97,7 +97,8 @@ impl ServiceAction {
             before.services.iter().any(|service| service.name == name)
         })?;
         if self.stops_containers() && !self.request.services.is_empty() {
-            self.request.services = deployed(&self.request.services, &before);
+            let named = std::mem::take(&mut self.request.services);
+            self.request.services = deployed(&with_steps(named, &before), &before);
             if self.request.services.is_empty() {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -311,6 +312,17 @@ pub(crate) fn with_containers_or_schedule(stack: &StackStatus) -> impl Iterator<
 pub(crate) fn existing(services: &[String], stack: &StackStatus) -> Vec<String> {
     let exists = |name: &&String| stack.services.iter().any(|service| service.name == **name);
     services.iter().filter(exists).cloned().collect()
+}
+
+/// Adds the `pre_start` steps of the named services.
+pub(crate) fn with_steps(mut services: Vec<String>, stack: &StackStatus) -> Vec<String> {
+    for step in &stack.services {
+        let is_meant = (step.pre_start_of.as_ref()).is_some_and(|name| services.contains(name));
+        if is_meant && !services.contains(&step.name) {
+            services.push(step.name.clone());
+        }
+    }
+    services
 }
 
 /// Like [`existing`], but without the services of which there are only `run` containers.

@@ -85,6 +85,9 @@ pub struct ServiceSpec {
     /// that service, and not on `start`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pre_start_of: Option<String>,
+    /// For a `pre_start` step: whether it runs once for each replica of its service.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub per_replica: bool,
     /// Incrementing this counter replaces the containers even if nothing else has changed
     /// (`docker service update --force`).
     #[serde(skip_serializing_if = "is_zero")]

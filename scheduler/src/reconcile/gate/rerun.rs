@@ -55,12 +55,14 @@ impl Rerun {
         }
     }
 
-    /// Returns whether an automatic run starts without this dependency, which stays down for as long
-    /// as a node is drained.
+    /// Returns whether the run starts without this dependency: a `pre_start` step that `rm` has
+    /// removed or, for an automatic run, a service that stays down for as long as a node is drained.
     pub(super) fn skips(self, state: &State, dependent: &Service, dependency: &Service) -> bool {
         let mut tasks = slot::last_tasks(state, dependency).peekable();
+        if tasks.peek().is_none() {
+            return dependency.spec.pre_start_of.is_some() && !dependency.removed_slots.is_empty();
+        }
         self.requested_at.is_none()
-            && tasks.peek().is_some()
             && tasks.all(|task| place::waits_for_drained_node(state, dependency, task))
             && !is_owner(dependency, dependent)
     }

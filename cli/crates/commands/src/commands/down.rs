@@ -115,7 +115,7 @@ impl Args {
         let is_partial = !self.services.is_empty();
         let deployed = deploy::with_containers_or_schedule(&before);
         match names.select(&self.services, deployed, orphans) {
-            Some(services) => self.services = services,
+            Some(services) => self.services = deploy::with_steps(services, &before),
             // An earlier `down` has removed the containers.
             None => {
                 let networks = existing(&names.networks, &before.networks);

@@ -59,6 +59,7 @@ fn service(name: &str, shorthand: &str) -> ServiceStatus {
         copied_paths: Vec::new(),
         pending_restarts: 0,
         has_withdrawn_containers: false,
+        pre_start_of: None,
         has_failed_restart: false,
         can_roll_back: false,
         rollout: None,

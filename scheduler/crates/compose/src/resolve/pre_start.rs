@@ -11,12 +11,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wharfie_model::container::{
-    ContainerSpec, HealthTest, Healthcheck, NetworkAttachment, NetworkMode,
-};
-use wharfie_model::service::{
-    Dependency, DependencyCondition, Placement, RestartPolicy, ServiceMode, ServiceSpec,
-};
+use wharfie_model::container::{ContainerSpec, HealthTest, Healthcheck};
+use wharfie_model::pre_start;
+use wharfie_model::service::{Dependency, DependencyCondition, RestartPolicy, ServiceSpec};
 use wharfie_model::sha256::Sha256;
 
 use super::{Resolver, flag, text, texts};
@@ -65,36 +62,22 @@ impl Resolver<'_> {
         step: &Node,
         depends_on: BTreeMap<String, Dependency>,
     ) -> ServiceSpec {
-        let mode = match main.mode {
-            ServiceMode::Global | ServiceMode::GlobalJob if flag(step, "per_replica") => {
-                ServiceMode::GlobalJob
-            }
-            ServiceMode::Replicated { replicas } if flag(step, "per_replica") => job(replicas),
-            ServiceMode::Replicated { .. }
-            | ServiceMode::ReplicatedJob { .. }
-            | ServiceMode::Standalone { .. }
-            | ServiceMode::Global
-            | ServiceMode::GlobalJob => job(1),
-        };
-        ServiceSpec {
+        let per_replica = flag(step, "per_replica");
+        let mut spec = ServiceSpec {
             name,
             container: Arc::new(self.step_container(main, step)),
-            mode,
             depends_on,
             restart: RestartPolicy::default(),
-            placement: Placement {
-                max_replicas_per_node: 0,
-                ..main.placement.clone()
-            },
             attach: main.attach,
-            content_digest: main.content_digest.clone(),
             pre_start_of: Some(main.name.clone()),
+            per_replica,
             ..ServiceSpec::default()
-        }
+        };
+        pre_start::inherit(&mut spec, main);
+        spec
     }
 
-    /// Returns the container of a step. As in Docker Compose, it shares the networks, mounts and variables of its
-    /// service, but not the service's process settings, limits or privileges.
+    /// Returns the attributes that a step can set. The image and the variables default to those of its service.
     fn step_container(&self, main: &ServiceSpec, step: &Node) -> ContainerSpec {
         let service = ContainerSpec::clone(&main.container);
         let mut environment = service.environment;
@@ -113,38 +96,9 @@ impl Resolver<'_> {
                 test: Some(HealthTest::Disabled),
                 ..Healthcheck::default()
             }),
-            platform: service.platform,
-            pull_policy: service.pull_policy,
-            logging: service.logging,
-            network: without_identity(service.network),
-            dns: service.dns,
-            dns_search: service.dns_search,
-            dns_options: service.dns_options,
-            extra_hosts: service.extra_hosts,
-            mounts: service.mounts,
-            volumes_from: service.volumes_from,
-            secrets: service.secrets,
-            configs: service.configs,
-            // Files in the mounts must have the same owners in the step and in the service.
-            userns: service.userns,
             ..ContainerSpec::default()
         }
     }
-}
-
-/// Returns a service's networks without the aliases and addresses that clients use to reach it.
-fn without_identity(mut mode: NetworkMode) -> NetworkMode {
-    if let NetworkMode::Attached(networks) = &mut mode {
-        for network in networks {
-            *network = NetworkAttachment {
-                network: std::mem::take(&mut network.network),
-                priority: network.priority,
-                gateway_priority: network.gateway_priority,
-                ..NetworkAttachment::default()
-            };
-        }
-    }
-    mode
 }
 
 /// Returns the name of a service's `pre_start` step; steps are numbered from 1.
@@ -157,13 +111,6 @@ const COMPLETED: Dependency = Dependency {
     restart: false,
     required: true,
 };
-
-fn job(completions: u32) -> ServiceMode {
-    ServiceMode::ReplicatedJob {
-        completions,
-        concurrent: 0,
-    }
-}
 
 fn definition(main: &ServiceSpec) -> String {
     let text = serde_json::to_vec(&main.container).unwrap_or_default();

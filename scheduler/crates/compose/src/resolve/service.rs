@@ -75,6 +75,7 @@ impl Resolver<'_> {
             attach: node.get_bool("attach").unwrap_or(true),
             content_digest: files::digest(node, secrets, configs),
             pre_start_of: None,
+            per_replica: false,
             force_update: 0,
         }
     }

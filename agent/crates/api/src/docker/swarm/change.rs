@@ -17,6 +17,7 @@ use wharfie_model::cluster::Secret;
 use wharfie_model::container::FileGrant;
 use wharfie_model::content::ContentSpec;
 use wharfie_model::image::registry_of;
+use wharfie_model::pre_start;
 use wharfie_model::service::{ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::volume::VolumeSpec;
@@ -147,8 +148,7 @@ async fn roll_back(context: &Context, name: ServiceName, by: String) -> ApiResul
 pub(super) async fn delete(context: &Context, id: &str) -> ApiResult {
     let state = context.state();
     let (name, _) = services::find(&state, id)?;
-    let steps = steps(&state, &name).map(|step| step.name.clone());
-    let services = steps.chain([name.service.clone()]).collect();
+    let services = vec![name.service.clone()];
     let command = Command::RemoveStack {
         stack: name.stack.clone(),
         services,
@@ -222,7 +222,7 @@ fn steps<'a>(state: &'a State, name: &'a ServiceName) -> impl Iterator<Item = &'
     let services = state.stack_services(&name.stack);
     services
         .map(|service| &*service.spec)
-        .filter(|spec| spec.pre_start_of.as_ref() == Some(&name.service))
+        .filter(|spec| pre_start::is_step_of(spec, &name.service))
 }
 
 /// Deploys one service without touching the rest of its stack. Returns the first revision that
@@ -257,7 +257,11 @@ async fn deploy(
         ..Stack::default()
     };
     for step in steps(state, &name) {
-        stack.services.insert(step.name.clone(), step.clone());
+        let mut step = step.clone();
+        if let Some(old) = state.service_named(&name.stack, &name.service) {
+            pre_start::apply_change(&mut step, &old.spec, &spec);
+        }
+        stack.services.insert(step.name.clone(), step);
     }
     stack.services.insert(name.service.clone(), spec);
     stack.distribute_volume_templates();
