@@ -85,7 +85,9 @@ fn all_invariants_hold_under_faults() {
 /// generators change.
 #[test]
 fn earlier_failures_stay_fixed() {
-    for seed in [42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103] {
+    for seed in [
+        42_016, 43_047, 44_031, 46_019, 46_052, 46_054, 46_103, 130_917, 150_341, 150_895,
+    ] {
         run(seed, None).unwrap();
     }
 }

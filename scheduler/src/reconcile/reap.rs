@@ -159,12 +159,16 @@ fn has_data_to_pass_on(state: &State, service: &Service, old: &Task) -> bool {
             .is_some_and(|last| last.id == old.id || anonymous::are_missed_by(state, service, last))
 }
 
+/// Drops all but the latest runs of each container. The last one that has started stays too: it shows
+/// that the container may have data, and that clients know its addresses.
 fn drop_old_runs(draft: &mut Draft<'_>, tasks: &[Arc<Task>]) {
     let mut later: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut started = BTreeSet::new();
     for task in tasks.iter().rev() {
         let count = later.entry(task.container.as_str()).or_default();
         *count += 1;
-        if *count > KEPT_RUNS && task.status.state.is_terminal() {
+        let is_last_start = task.status.started_at.is_some() && started.insert(&task.container);
+        if *count > KEPT_RUNS && !is_last_start && task.status.state.is_terminal() {
             draft.push(Change::RemoveTask(task.id.clone()));
         }
     }

@@ -213,6 +213,8 @@ pub fn rerun(
     } else {
         desired
     };
+    // A restart would imply that the container has run.
+    let was_only_prepared = before.status.state == TaskState::Shutdown && !has_run(before);
     let (waits_for, failures, restarts, start_after) = match cause {
         RerunCause::User(waits_for) => (waits_for, 0, 0, Timestamp::EPOCH),
         RerunCause::Policy {
@@ -221,7 +223,7 @@ pub fn rerun(
         } => (
             WaitsFor::UnfailedDependencies,
             failures,
-            before.restarts + 1,
+            before.restarts + u32::from(!was_only_prepared),
             start_after,
         ),
     };
