@@ -116,7 +116,12 @@ impl Ledger {
             {
                 self.reported.insert(task.container.clone());
             }
-            if task.desired == DesiredState::Remove && !self.reported.contains(&task.container) {
+            // A node that is cut off may still start a container whose successor has started elsewhere.
+            let is_dropped = task.desired == DesiredState::Remove
+                || task.desired == DesiredState::Shutdown
+                    && task.status.state == TaskState::Assigned
+                    && is_superseded(after, task);
+            if is_dropped && !self.reported.contains(&task.container) {
                 self.disposable.insert(task.container.clone());
             }
         }

@@ -143,6 +143,11 @@ impl Machine {
         MutexGuard::map(self.state(), |state| &mut state.files)
     }
 
+    /// Allows a task that must run once to run once more.
+    pub(crate) fn forget_start(&self, task: &TaskId) {
+        self.state().starts.remove(task);
+    }
+
     /// Connects a new node process, which receives the machine's events.
     pub(crate) fn connect(&self, clock: Clock) -> mpsc::Receiver<HostEvent> {
         let (event_tx, event_rx) = mpsc::channel(EVENT_QUEUE_LEN);

@@ -1,9 +1,14 @@
 //! Shows the committed state and the machines to the checks of data and addresses.
 
+use std::sync::Arc;
+
 use scheduler::control_plane::Command;
 use scheduler::reconcile::data::survey::{self, Listing, Survey};
+use scheduler::reconcile::slot;
 use scheduler::state::State;
 use wharfie_model::id::NodeId;
+use wharfie_model::service::Service;
+use wharfie_model::task::{Task, TaskState};
 
 use super::{CLIENT_INTERVAL, Event, World};
 use crate::addresses::CurrentHost;
@@ -23,6 +28,22 @@ impl World {
         self.ledger.observe(&before, &after);
         self.clients.observe(&before, &after);
         copies::observe(self, &before, &after);
+        self.allow_new_placements(&before, &after);
+    }
+
+    /// Lets a container start again after it has lost its node together with its data, unless it is a
+    /// job or a migration.
+    fn allow_new_placements(&self, before: &State, after: &State) {
+        let is_on_node = |task: &Task| task.status.state >= TaskState::Assigned;
+        for task in after.tasks.values() {
+            let was_placed = (before.tasks.get(&task.id)).is_some_and(|old| is_on_node(old));
+            let may_repeat = |it: &Arc<Service>| !it.is_job() && !slot::is_one_shot(after, it);
+            if was_placed && !is_on_node(task) && after.service_of(task).is_some_and(may_repeat) {
+                for host in &self.hosts {
+                    host.node.machine.forget_start(&task.id);
+                }
+            }
+        }
     }
 
     /// Lets the clients of the services connect, and the copies of volumes proceed.
