@@ -71,6 +71,8 @@ fn old_containers_keep_their_host_port_and_name_until_another_service_takes_them
     let old = ["127.0.0.1:8091", "-H Host:old.test 127.0.0.1"];
     let all_answer = |expected| old.map(|request| answers(&host, request, expected));
     up("app", &web(WORKS, 8091, 80, "old.test")).succeeds();
+    up("app", &web(FAILS, 8091, 80, "new.test")).fails_with(1);
+    answers(&host, "-H Host:new.test 127.0.0.1", "");
     up("app", &web(FAILS, 8092, 81, "new.test"))
         .fails_with(1)
         .says(STILL_SERVING);

@@ -359,13 +359,18 @@ impl<'a> Backends<'a> {
         let with_own_route = |backend: &Backend<'a>| {
             let mut own = backend.spec.routes.iter();
             let same_name = own.clone().find(|own| is_same_route(route, own));
-            // The container has another domain for the same port, or has published that port.
+            // The container has served the domain on the same port, or has published that port. A new
+            // domain never reaches an old version.
+            let has_domain = |own: &HttpRoute| {
+                own.host == route.host
+                    || (own.host.strip_prefix('*'))
+                        .is_some_and(|suffix| route.host.ends_with(suffix))
+            };
             let mut targets = backend.spec.container.ports.iter().map(|port| port.target);
             let own = same_name
-                .or_else(|| own.find(|own| own.port == route.port))
+                .or_else(|| own.find(|own| own.port == route.port && has_domain(own)))
                 .or_else(|| {
-                    targets
-                        .any(|port| Some(port) == route.port)
+                    (backend.spec.routes.is_empty() && targets.any(|port| Some(port) == route.port))
                         .then_some(route)
                 })?;
             slot::is_serving(backend.task).then_some((*backend, own))
