@@ -14,7 +14,7 @@ mod followers;
 mod outlook;
 mod rollback_warnings;
 mod runs;
-mod scale_warnings;
+mod traffic_warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -241,6 +241,7 @@ pub fn deployment(
             )
         });
     }
+    traffic_warnings::mark_handovers(&mut plan, state, &deployed);
     followers::add_restarts(&mut plan, state, &deployed, draft.state());
     failures::add(&mut plan, state, &deployed, draft.state());
     Ok(plan)
@@ -308,6 +309,7 @@ pub fn command(
             Action::Create | Action::Update | Action::Remove | Action::Orphan => {}
         }
     }
+    traffic_warnings::mark_handovers(&mut plan, state, &commanded);
     followers::add_restarts(&mut plan, state, &commanded, draft.state());
     failures::add(&mut plan, state, &commanded, draft.state());
     Ok(plan)
@@ -347,7 +349,7 @@ fn warnings_by_service(
     let mut warnings = data_warnings::by_service(before, commanded, stack, direction);
     for service in commanded.stack_services(stack) {
         let own = warnings.entry(service.spec.name.clone()).or_default();
-        own.extend(scale_warnings::of(before, service));
+        own.extend(traffic_warnings::of(before, commanded, service));
     }
     if direction == Direction::Back {
         for service in commanded.stack_services(stack) {
@@ -670,11 +672,13 @@ fn compare_service(
     let stale = before
         .intersection(&after)
         .filter(|slot| !is_current(**slot));
-    // A change of the mode or the schedule gives the successors other numbers.
+    // A change of the mode, the schedule or a global service's nodes gives the successors other numbers.
     let renumbered = (before.difference(&after).count()).min(after.difference(&before).count());
     let changes_kind = new.is_some_and(|new| {
         !new.is_scheduled()
-            && (old.is_scheduled() || old.is_on_each_node() != new.is_on_each_node())
+            && (old.is_scheduled()
+                || old.is_on_each_node() != new.is_on_each_node()
+                || new.is_on_each_node() && new.version != old.version)
     });
     let renumbered = if changes_kind { renumbered } else { 0 };
     let containers_replaced = stale.count() + renumbered;

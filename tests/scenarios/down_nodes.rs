@@ -63,3 +63,44 @@ fn a_global_service_is_updated_without_a_down_node_and_on_it_when_it_returns() {
     });
     cluster.host(0).wharfie("-p app down -t 0").succeeds();
 }
+
+#[test]
+fn a_global_service_keeps_its_anonymous_volumes_on_a_drained_node_and_holds_up_no_command() {
+    let cluster = Cluster::of(1, 1);
+    let first = cluster.host(0);
+    let file = |version: u32| {
+        format!(
+            "services: {{g: {{image: busybox:1.35, {SLEEP}, environment: {{V: v{version}}}, volumes: [/data], deploy: {{mode: global}}}}}}"
+        )
+    };
+    let in_each = |command: &str| {
+        let run = |slot| first.wharfie(&format!("container exec app-g-{slot} {command}"));
+        [1, 2].map(|slot| run(slot).stdout).concat()
+    };
+    first.compose("app", &file(1), "up -d --wait").succeeds();
+    in_each("touch /data/kept");
+    first
+        .wharfie("node update --availability drain node1")
+        .succeeds();
+    for (version, words) in [
+        (1, "up -d --wait"),
+        (1, "restart"),
+        (2, "up -d --wait"),
+        (2, "stop"),
+        (2, "start"),
+        (3, "up -d --wait"),
+    ] {
+        first.compose("app", &file(version), words).succeeds();
+    }
+    first
+        .wharfie("node update --availability active node1")
+        .succeeds();
+    cluster.within(secs(60), "both containers are updated", || {
+        let shown = in_each("env");
+        (shown.matches("V=v3").count() == 2)
+            .then_some(())
+            .ok_or(shown)
+    });
+    assert_eq!(in_each("ls /data"), "kept\nkept\n");
+    first.wharfie("-p app down -v -t 0").succeeds();
+}

@@ -206,6 +206,10 @@ pub enum CommandError {
     )]
     DataOnEachNode { service: String, data: String },
     #[error(
+        "the constraints of global service `{service}` exclude every node that has its data in {data}"
+    )]
+    ConstraintsLeaveData { service: String, data: String },
+    #[error(
         "changing the mode or the schedule of service `{service}` would remove container {container}, and give up the data in its anonymous volumes"
     )]
     ModeDropsVolumes { service: String, container: String },
@@ -473,6 +477,9 @@ impl CommandError {
             ),
             Self::DataOnEachNode { service, .. } => Some(format!(
                 "To continue with the data of one node, run `wharfie down {service}` first."
+            )),
+            Self::ConstraintsLeaveData { service, .. } => Some(format!(
+                "Check the constraints. To start without the data on other nodes, run `wharfie down {service}` first."
             )),
             Self::ModeDropsVolumes { service, .. } => Some(format!(
                 "Copy the data to a named volume. To continue without it, run `wharfie down {service}` first, or use `up --renew-anon-volumes`."

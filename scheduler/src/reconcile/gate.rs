@@ -491,7 +491,14 @@ fn check_dependency(
             || dependent.is_job()
             || slot::is_one_shot(state, dependent)
     };
-    for slot in slot::layout(state, service).into_keys() {
+    let mut slots = slot::layout(state, service);
+    if service.spec.mode == ServiceMode::Global {
+        slots.retain(|slot, _| {
+            slot::last(state, service, *slot)
+                .is_none_or(|task| data::drained_node(state, task).is_none())
+        });
+    }
+    for slot in slots.into_keys() {
         let task = if needs_last_run {
             slot::last(state, service, slot)
         } else if service.rollout.has_ended() {

@@ -645,9 +645,13 @@ impl GlobalPlacement {
 
     /// Returns whether a node keeps its existing container.
     pub(super) fn keeps(&self, node: &Node) -> bool {
+        node.availability != Availability::Drain && self.suits(node)
+    }
+
+    /// Returns whether a node meets the requirements, whatever its status and availability.
+    pub(super) fn suits(&self, node: &Node) -> bool {
         let filter = self.filter.as_ref();
-        node.availability != Availability::Drain
-            && filter.is_ok_and(|filter| filter.unsuitable(node).is_none())
+        filter.is_ok_and(|filter| filter.unsuitable(node).is_none())
     }
 
     /// Returns whether a node gets a new container.

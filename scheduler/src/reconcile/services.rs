@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wharfie_model::id::ContainerId;
-use wharfie_model::service::{Service, ServiceMode};
+use wharfie_model::node::{Availability, Node};
+use wharfie_model::service::{Service, ServiceMode, UpdateOrder};
 use wharfie_model::task::{DesiredState, HealthStatus, Task, TaskState, WaitsFor};
 
 use super::gate::{self, Gate};
-use super::slot;
+use super::{rollout, slot};
 use crate::state::{Draft, State};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -172,10 +173,27 @@ fn trim(draft: &mut Draft<'_>, service: &Service) {
     let waits = !surplus.is_empty() && awaits_remaining_replica(state, service);
     for task in surplus {
         let latest = draft.state().container(&task.container);
+        let waits = waits || awaits_global_update(draft.state(), service, &task);
         if !(waits && latest.is_some_and(|run| slot::takes_requests(draft.state(), run))) {
             slot::dismiss(draft, service, &task, DesiredState::Remove);
         }
     }
+}
+
+/// Returns whether an unfinished update moves a global service away from this container's node. As in
+/// any update that starts the new containers first, the old ones serve until it has succeeded.
+fn awaits_global_update(state: &State, service: &Service, task: &Task) -> bool {
+    let is_left = |node: &Arc<Node>| {
+        let mut wanted = slot::layout(state, service).into_values().flatten();
+        node.availability != Availability::Drain && wanted.all(|id| id != node.id)
+    };
+    service.spec.mode == ServiceMode::Global
+        && task.version != service.version
+        && !service.rollout.is_finished()
+        && rollout::update_order(service) == UpdateOrder::StartFirst
+        && service.spec.shared_resource().is_none()
+        && !slot::active(state, service).is_empty()
+        && (task.node.as_ref().and_then(|id| state.nodes.get(id))).is_some_and(is_left)
 }
 
 /// Returns whether none of the replicas that remain after a scale-down serves, but one is about to.

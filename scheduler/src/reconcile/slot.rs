@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use wharfie_model::id::NodeId;
-use wharfie_model::node::NodeStatus;
+use wharfie_model::node::{Availability, NodeStatus};
 use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::schedule::JobRun;
 use wharfie_model::service::{DependencyCondition, RestartCondition, Service, ServiceMode};
@@ -41,8 +41,8 @@ pub enum RerunCause {
 /// Returns the slots that a service should have, with their node if it is fixed.
 ///
 /// A global service has one slot per eligible node: the existing slot, or otherwise the lowest free
-/// number. A node that is down keeps its slot, and so does a node where a job has completed. A
-/// paused node gets no new slot.
+/// number. A node that is down keeps its slot, and so does a node where a job has completed, or
+/// a drained node with anonymous volumes. A paused node gets no new slot.
 ///
 /// A scheduled service has the slots of its current run.
 pub fn layout(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId>> {
@@ -82,10 +82,18 @@ fn on_each_node(state: &State, service: &Service) -> BTreeMap<u32, Option<NodeId
             && task.version == service.version
             && runs_once(state, service)
     };
+    let waits_with_data =
+        |task: &Task, node| data::keeps_anonymous_volumes(service, task) && eligibility.suits(node);
     let mut layout = BTreeMap::new();
     for node in state.nodes.values() {
         let slot = match slots.get(&node.id) {
-            Some(task) if eligibility.keeps(node) || has_completed(task) => Some(task.slot),
+            Some(task)
+                if eligibility.keeps(node)
+                    || has_completed(task)
+                    || waits_with_data(task, node) =>
+            {
+                Some(task.slot)
+            }
             None if eligibility.accepts(node) => free.next(),
             _ => None,
         };
@@ -623,15 +631,19 @@ pub(crate) fn withdrawn(state: &State, service: &Service) -> BTreeSet<u32> {
         .collect()
 }
 
-/// Returns the slots of a global service whose node is down. No update, restart or command waits
-/// for them.
+/// Returns the slots of a global service whose node is down or drained. No update, restart or
+/// command waits for them.
 pub fn unreachable(state: &State, service: &Service) -> BTreeSet<u32> {
     if service.spec.mode != ServiceMode::Global {
         return BTreeSet::new();
     }
     let is_down = |task: &&Arc<Task>| {
         let node = task.node.as_ref().and_then(|node| state.nodes.get(node));
-        node.is_some_and(|node| node.status == NodeStatus::Down)
+        node.is_some_and(|node| {
+            node.status == NodeStatus::Down
+                || node.availability == Availability::Drain
+                    && data::keeps_anonymous_volumes(service, task)
+        })
     };
     let tasks = state.slots(&service.id).values();
     tasks.filter(is_down).map(|task| task.slot).collect()

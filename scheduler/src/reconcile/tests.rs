@@ -4,6 +4,7 @@ mod colocation;
 mod data;
 mod failed_updates;
 mod fleet;
+mod global;
 mod mode_changes;
 mod older_containers;
 mod overlapping_commands;

@@ -383,7 +383,10 @@ fn leftovers(state: &State, service: &Service, wanted: &BTreeSet<u32>) -> PhaseA
         let is_live = !task.status.state.is_terminal();
         let can_wait =
             task.desired >= DesiredState::Shutdown || service.spec.mode == ServiceMode::Global;
-        let phase = if can_wait && is_on_down_node(state, task) {
+        let is_suspended = service.spec.mode == ServiceMode::Global
+            && task.status.state < TaskState::Assigned
+            && data::drained_node(state, task).is_some();
+        let phase = if is_suspended || can_wait && is_on_down_node(state, task) {
             PhaseAndReason::SETTLED
         } else if is_live && task.version != service.version {
             old_version(state, service, task).or_worse(waits_for_node(state, service, task))

@@ -129,3 +129,14 @@ fn a_failed_change_to_global_can_be_rolled_back() {
     fleet.run(60);
     assert_eq!(fleet.shown(), "n1: db.1 | n2:");
 }
+
+#[test]
+fn a_plan_announces_the_downtime_of_a_port_that_changes_hands() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("a v1 port 80\nb v1 port 81");
+    let swapped = stack("shop", "a v1 port 81\nb v1 port 80");
+    let plan =
+        plan::deployment(&fleet.state, swapped, DeployOptions::default(), fleet.now).unwrap();
+    assert!(plan.services[0].replacement.as_ref().unwrap().interrupts);
+    assert!(plan.services[0].warnings[0].starts_with("port 80/tcp moves to b"));
+}

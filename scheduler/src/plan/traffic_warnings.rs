@@ -1,0 +1,94 @@
+//! Warns about changes that may leave clients without a container, whatever the update order.
+
+use std::collections::BTreeSet;
+
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
+
+use super::Plan;
+use crate::reconcile::slot;
+use crate::state::State;
+
+/// `service` is the row after the command.
+pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {
+    let mut warnings = handovers(before, commanded, service);
+    warnings.extend(scale_down(before, service));
+    warnings.extend(no_node(before, commanded, service));
+    warnings
+}
+
+/// Marks the replacements during which a port or a domain may have no container.
+pub(super) fn mark_handovers(plan: &mut Plan, before: &State, commanded: &State) {
+    for service in &mut plan.services {
+        let row = commanded.service_named(&plan.stack, &service.name);
+        if let (Some(how), Some(row)) = (&mut service.replacement, row) {
+            how.interrupts |= !handovers(before, commanded, row).is_empty();
+        }
+    }
+}
+
+/// Warns about the ports and domains that a service passes on to another one. Their updates do not
+/// wait for each other.
+fn handovers(before: &State, commanded: &State, service: &Service) -> Vec<String> {
+    let (Some(old), Some(stack)) = (before.service(&service.id), &service.stack) else {
+        return Vec::new();
+    };
+    let mut dropped = entrances(&old.spec);
+    if service.removal.is_none() {
+        dropped = &dropped - &entrances(&service.spec);
+    }
+    let serves = || (before.service_tasks(&old.id)).any(|task| slot::takes_requests(before, task));
+    if dropped.is_empty() || !serves() {
+        return Vec::new();
+    }
+    let mut warnings = Vec::new();
+    for other in commanded.stack_services(stack) {
+        let is_kept = (before.service(&other.id)).is_some_and(|old| old.version == other.version);
+        if other.removal.is_none() && !is_kept {
+            let name = &other.spec.name;
+            warnings.extend(entrances(&other.spec).intersection(&dropped).map(|entrance| {
+                format!("{entrance} moves to {name}, and may be unavailable until the new containers of {name} are healthy")
+            }));
+        }
+    }
+    warnings
+}
+
+/// Names the host ports and the domains of a definition.
+fn entrances(spec: &ServiceSpec) -> BTreeSet<String> {
+    let ports = (spec.container.ports.iter()).filter_map(|port| {
+        Some(format!(
+            "port {}/{}",
+            port.ingress_port()?,
+            port.protocol.as_str()
+        ))
+    });
+    let routes = (spec.routes.iter()).map(|route| format!("{}{}", route.host, route.path));
+    ports.chain(routes).collect()
+}
+
+fn no_node(before: &State, commanded: &State, service: &Service) -> Option<String> {
+    let old = before.service(&service.id)?;
+    let loses_all = service.spec.mode == ServiceMode::Global
+        && !service.is_scheduled()
+        && slot::layout(commanded, service).is_empty()
+        && !slot::layout(before, old).is_empty();
+    loses_all.then(|| "no node is eligible, so all of its containers are removed".to_owned())
+}
+
+fn scale_down(before: &State, service: &Service) -> Option<String> {
+    let ServiceMode::Replicated {
+        replicas: replicas @ 1..,
+    } = service.spec.mode
+    else {
+        return None;
+    };
+    before
+        .service(&service.id)
+        .filter(|old| !old.is_scheduled() && !service.is_scheduled())?;
+    let serving =
+        (before.service_tasks(&service.id)).filter(|task| slot::takes_requests(before, task));
+    let first = serving.map(|task| task.slot).min()?;
+    (first > replicas).then(|| {
+        "the scale-down removes all of its serving containers: the replicas with the lowest numbers remain, and none of them is serving now".to_owned()
+    })
+}
