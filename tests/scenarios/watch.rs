@@ -1,6 +1,7 @@
 //! Tests `watch`: local file changes are synced into the containers.
 
 use std::fs;
+use std::io::Write as _;
 use std::process::{Child, Stdio};
 
 use crate::support::{Host, binary, eventually};
@@ -193,5 +194,34 @@ fn a_changed_source_is_built_and_its_container_replaced() {
     inside(&host, "the second one runs", "cat /src/version", "second");
     drop(watching);
     host.compose("app", text, "down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_mounted_file_is_not_copied_onto_itself() {
+    let host = Host::new();
+    let text = "
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    volumes: ['./src/data:/app/data']
+    develop: {watch: [{path: ./src, action: sync, target: /app, initial_sync: true}]}
+";
+    let file = host.project("app", text);
+    let source = file.with_file_name("src");
+    fs::create_dir_all(source.join("data")).unwrap();
+    fs::write(source.join("main"), "copied").unwrap();
+    let mut log = fs::File::create(source.join("data/log")).unwrap();
+    let mut command = host.command(binary());
+    command.args(["-f", file.to_str().unwrap(), "watch"]);
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let watching = Watching(command.spawn().unwrap());
+    inside(&host, "other files are copied", "cat /app/main", "copied");
+    log.write_all(b"kept").unwrap();
+    assert_eq!(fs::read_to_string(source.join("data/log")).unwrap(), "kept");
+    drop(watching);
+    host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }

@@ -14,6 +14,7 @@ use wharfie_api_types::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use wharfie_client::{Client, body_of, url};
 use wharfie_model::container::Hook;
 use wharfie_model::notation::variable;
+use wharfie_model::quantity::plural;
 
 use super::super::cp::pack::{Ownership, PackError, Symlinks, pack_all};
 use super::pattern::Patterns;
@@ -40,6 +41,30 @@ pub(super) async fn apply_changes(
         "" => target.to_owned(),
         name => format!("{}/{name}", target.trim_end_matches('/')),
     };
+    // Such a copy would replace its own source while programs write to it, and count as a new change.
+    let to_copy = |names: &[String]| {
+        let is_mounted = |name: &&String| {
+            host_path(container, &target_path(name)).is_some_and(|path| path.starts_with(source))
+        };
+        names
+            .iter()
+            .filter(|name| !is_mounted(name))
+            .cloned()
+            .collect()
+    };
+    let total = changes.len();
+    let changes = Changes {
+        written: to_copy(&changes.written),
+        removed: to_copy(&changes.removed),
+    };
+    if changes.len() < total {
+        wharfie_output::note(format!(
+            "warning: skipped {} below {}: {} has these files as a bind mount",
+            plural(total - changes.len(), "change"),
+            source.display(),
+            container.name()
+        ));
+    }
     if !changes.removed.is_empty() {
         let mut command = vec!["rm".to_owned(), "-rf".to_owned(), "--".to_owned()];
         let removed: BTreeSet<String> = (changes.removed.iter())
@@ -72,6 +97,18 @@ pub(super) async fn apply_changes(
         changes.written.iter().map(file).collect(),
     )
     .await
+}
+
+/// Returns the path on this host that a container has mounted at `target`, or around it.
+fn host_path(container: &ContainerSummary, target: &str) -> Option<PathBuf> {
+    let around = container.mounts.iter().filter_map(|mount| {
+        Some((
+            mount,
+            Path::new(target).strip_prefix(&mount.destination).ok()?,
+        ))
+    });
+    let (innermost, rest) = around.max_by_key(|(mount, _)| mount.destination.len())?;
+    Some(Path::new(&innermost.source).canonicalize().ok()?.join(rest))
 }
 
 /// Returns the removed file, or its topmost ancestor directory that was also removed or replaced
