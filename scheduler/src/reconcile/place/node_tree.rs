@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use wharfie_model::id::NodeId;
 use wharfie_model::node::Node;
-use wharfie_model::service::ServiceSpec;
+use wharfie_model::service::{Placement, ServiceSpec};
 
 use super::filter::Filter;
 use crate::reconcile::data::Requirement;
@@ -29,6 +29,7 @@ use crate::reconcile::place::unschedulable::{IneligibleReason, Unschedulable};
 pub(super) struct PlacementRequirements {
     constraints: Vec<String>,
     platform: Option<String>,
+    platforms: Vec<String>,
     pub(super) data: Vec<Requirement>,
     spread: Vec<String>,
 }
@@ -60,11 +61,19 @@ enum Preference {
 
 impl PlacementRequirements {
     pub(super) fn of(spec: &ServiceSpec, data: &[Requirement]) -> Self {
+        // Services with equal requirements share a tree, so no field may be forgotten here.
+        let Placement {
+            constraints,
+            spread,
+            platforms,
+            max_replicas_per_node: _,
+        } = spec.placement.clone();
         Self {
-            constraints: spec.placement.constraints.clone(),
+            constraints,
+            platforms,
             platform: spec.container.platform.clone(),
             data: data.to_vec(),
-            spread: spec.placement.spread.clone(),
+            spread,
         }
     }
 }
