@@ -337,7 +337,7 @@ pub fn warnings_of(state: &State, stack: &str, command: Command) -> Vec<String> 
     lines
 }
 
-/// Returns the warnings about data, and those about what a rollback runs or does not start, given
+/// Returns the warnings about data, about traffic, and about what a rollback runs or does not start, given
 /// the states before the command, right after it, and at the end.
 fn warnings_by_service(
     before: &State,

@@ -359,8 +359,8 @@ impl<'a> Backends<'a> {
         let with_own_route = |backend: &Backend<'a>| {
             let mut own = backend.spec.routes.iter();
             let same_name = own.clone().find(|own| is_same_route(route, own));
-            // The container has served the domain on the same port, or has published that port. A new
-            // domain never reaches an old version.
+            // The container has served the domain on the same port, or has published that port
+            // without any domain.
             let has_domain = |own: &HttpRoute| {
                 own.host == route.host
                     || (own.host.strip_prefix('*'))

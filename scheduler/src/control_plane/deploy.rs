@@ -94,7 +94,7 @@ pub(super) fn deploy_because(
         if known.is_some_and(|service| service.rollout.is_paused()) {
             resumed.insert(name.clone());
         }
-        // The name of a step sorts after that of its service.
+        // A step's name sorts after its service's name, so `replaced` already has the service.
         let is_due_step = cause == DeploymentCause::Up
             && !(options.recreate == Recreate::Never && names_only_scaled(options))
             && is_due_step(&before, &stack.name, spec, &replaced);

@@ -178,7 +178,7 @@ fn waits_for_node(state: &State, service: &Service, task: &Task) -> bool {
             || service.rollout.has_ended()
             || slot::may_run_again(state, service, task))
         && !service.stopped_slots.contains(&task.slot)
-&& (!service.is_on_each_node() || data::keeps_anonymous_volumes(service, task))
+        && (!service.is_on_each_node() || data::keeps_anonymous_volumes(service, task))
         && !service.is_standalone()
         // A job's former runs are left as they ended.
         && slot::is_wanted(state, service, task.slot)

@@ -64,7 +64,7 @@ pub(super) struct Nftables {
 }
 
 impl Nftables {
-    /// Creates the tables, or refills those of an earlier agent process, and starts the writer.
+    /// Creates the tables, or refills them after an agent restart, and starts the writer.
     pub(super) async fn open(table: String, wanted: Firewall) -> Result<Self, NftError> {
         let monitor = match TableMonitor::open(&table) {
             Ok(monitor) => Some(monitor),

@@ -215,7 +215,7 @@ impl Dependencies {
             let steps = stack.services.values();
             queue.extend(
                 steps
-                    .filter(|step| step.pre_start_of.as_deref() == Some(name))
+                    .filter(|step| crate::pre_start::is_step_of(step, name))
                     .map(|step| step.name.as_str()),
             );
             if self == Self::Include {

@@ -1,5 +1,8 @@
-//! Checks a change of `deploy.mode` or of whether a service has a schedule. A global service has
-//! separate data on each node, whereas replicas share the data on one node. Jobs keep no anonymous volumes.
+//! Checks a change of `deploy.mode` or of whether a service has a schedule, and new constraints of a
+//! global service.
+//!
+//! A global service has separate data on each node, whereas replicas share the data on one node.
+//! Jobs keep no anonymous volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -77,7 +77,7 @@ impl Resolver<'_> {
         spec
     }
 
-    /// Returns the attributes that a step can set. The image and the variables default to those of its service.
+    /// Returns the attributes that a step can set. It inherits its service's image and variables by default.
     fn step_container(&self, main: &ServiceSpec, step: &Node) -> ContainerSpec {
         let service = ContainerSpec::clone(&main.container);
         let mut environment = service.environment;

@@ -33,7 +33,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Record {
     #[serde(flatten)]
     target: ContainerHooks,
-    /// Tells this backup's commands from those of earlier backups.
+    /// Identifies this backup in the idempotency keys of its commands.
     number: Option<u64>,
 }
 
