@@ -337,6 +337,22 @@ pub fn warnings_of(state: &State, stack: &str, command: Command) -> Vec<String> 
     lines
 }
 
+/// Returns whether a command stops containers without waiting for their successors, because it
+/// removes a service or replaces a network. A command that is rejected stops nothing.
+pub fn stops_containers_at_once(state: &State, stack: &str, command: Command) -> bool {
+    let mut ids = IdGenerator::new(SEED);
+    let mut draft = Draft::new(state, &mut ids, state.at);
+    if execute(&mut draft, command).is_err() {
+        return false;
+    }
+    let after = draft.state();
+    let mut services = (state.stack_services(stack)).filter(|old| old.removal.is_none());
+    services.any(|old| {
+        (after.service(&old.id)).is_none_or(|new| new.removal.is_some())
+            || slot::last_tasks(state, old).any(|task| loses_network(after, task))
+    })
+}
+
 /// Returns the warnings about data, about traffic, and about what a rollback runs or does not start, given
 /// the states before the command, right after it, and at the end.
 fn warnings_by_service(

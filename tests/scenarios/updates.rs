@@ -762,3 +762,32 @@ fn an_update_that_fixes_an_unhealthy_service_succeeds() {
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn nothing_is_removed_for_a_version_whose_image_cannot_be_pulled() {
+    const FILE: &str = "\
+services:
+  web: {image: 'busybox:1.35', command: sleep 1000000, init: true, volumes: ['data:/data']}
+networks:
+  default: {ipam: {config: [{subnet: 10.71.0.0/24}]}}
+volumes:
+  data: {driver_opts: {type: tmpfs, device: tmpfs, o: size=1m}}
+";
+    let host = Host::new();
+    host.compose("app", FILE, "up -d").succeeds();
+    host.wharfie("-p app exec -T web touch /data/row /dev/shm/run")
+        .succeeds();
+    let unpullable = FILE.replace("busybox:1.35", "localhost:1/missing");
+    for (from, to, command) in [
+        ("web:", "renamed:", "up -d --remove-orphans"),
+        ("10.71.", "10.72.", "up -d"),
+        ("size=1m", "size=2m", "up -d --yes"),
+    ] {
+        let up = host.compose("app", &unpullable.replace(from, to), command);
+        up.fails_with(1).says("localhost:1");
+        host.wharfie("-p app exec -T web ls /data/row /dev/shm/run")
+            .succeeds();
+    }
+    host.wharfie("-p app down -v").succeeds();
+    host.leaves_nothing();
+}

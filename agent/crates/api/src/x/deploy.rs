@@ -21,7 +21,7 @@ use wharfie_model::service::ServiceSpec;
 use wharfie_model::stack::Stack;
 use wharfie_sys::clock::wall_time;
 
-use super::image_resolution::{Baseline, ResolvedImages};
+use super::image_resolution::{Baseline, Resolution, ResolvedImages};
 use super::pull_override::FilePolicies;
 use super::{deploy_check, exposed_port, host_paths, image_resolution, login};
 use crate::Context;
@@ -184,6 +184,33 @@ impl Prepared {
         replaced
     }
 
+    /// Pulls the images that are still unknown, if the deployment stops containers before their
+    /// successors have pulled them. A failed pull must leave the previous version serving.
+    async fn pull_ahead(
+        &self,
+        context: &Context,
+        selected: &BTreeSet<String>,
+        pins: &mut BTreeMap<String, ImagePin>,
+    ) -> Result<(), EngineError> {
+        let (state, stack) = (context.state(), &self.stack);
+        let unknown = image_resolution::unknown(&state, stack, selected, pins);
+        let command = || Command::Deploy {
+            stack: stack.clone(),
+            options: self.options.clone(),
+        };
+        if unknown.is_empty() || !plan::stops_containers_at_once(&state, &stack.name, command()) {
+            return Ok(());
+        }
+        for (pin_key, spec) in unknown {
+            let resolution = Resolution::new(&spec, &self.logins);
+            pins.insert(
+                pin_key,
+                image_resolution::pull(context, &resolution, None).await?,
+            );
+        }
+        Ok(())
+    }
+
     pub(super) async fn deploy(mut self, context: &Context) -> Result<Accepted, EngineError> {
         let mut images = self.resolve_images(context).await?;
         let selected = (self.options.dependencies).select(&self.stack, &self.options.services);
@@ -197,6 +224,8 @@ impl Prepared {
             )
             .await?;
         self.fill_in_ports(context, &images.pins).await?;
+        self.pull_ahead(context, &selected, &mut images.pins)
+            .await?;
         self.file_policies.restore(&mut self.stack);
         let Self {
             stack,

@@ -107,14 +107,7 @@ pub(super) async fn resolve_all(
             continue;
         }
         let deployed = state.service_named(&stack.name, name);
-        let own = (name.clone(), ContainerSpec::clone(&service.container));
-        let mounted = service.container.mounted_images().map(|image| {
-            (
-                mount_pin_key(name, image),
-                service.container.of_mounted_image(image),
-            )
-        });
-        for (pin_key, spec) in [own].into_iter().chain(mounted) {
+        for (pin_key, spec) in images_of(name, &service.container) {
             let is_mounted = pin_key != *name;
             let of_service =
                 deployed.and_then(|deployed| image_of_service(deployed, &spec, is_mounted));
@@ -150,6 +143,39 @@ pub(super) async fn resolve_all(
         }
     }
     Ok(images)
+}
+
+/// Returns a service's own image and the images that it mounts, each with the key of its pin.
+fn images_of(service: &str, container: &ContainerSpec) -> Vec<(String, ContainerSpec)> {
+    let own = (service.to_owned(), container.clone());
+    let mounted = (container.mounted_images()).map(|image| {
+        (
+            mount_pin_key(service, image),
+            container.of_mounted_image(image),
+        )
+    });
+    [own].into_iter().chain(mounted).collect()
+}
+
+/// Returns the images of the selected services that are neither in `pins` nor deployed, each with
+/// the key of its pin. Only a pull can tell whether they exist.
+pub(super) fn unknown(
+    state: &State,
+    stack: &Stack,
+    selected: &BTreeSet<String>,
+    pins: &BTreeMap<String, ImagePin>,
+) -> Vec<(String, ContainerSpec)> {
+    let mut unknown = Vec::new();
+    for (name, service) in (stack.services.iter()).filter(|(name, _)| selected.contains(*name)) {
+        let deployed = state.service_named(&stack.name, name);
+        for (pin_key, spec) in images_of(name, &service.container) {
+            let known = deployed.and_then(|it| image_of_service(it, &spec, pin_key != *name));
+            if known.is_none() && !pins.contains_key(&pin_key) {
+                unknown.push((pin_key, spec));
+            }
+        }
+    }
+    unknown
 }
 
 /// Returns the image that the stack's deployments have resolved the name to.

@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use futures::future::LocalBoxFuture;
 use hyper::Method;
 use scheduler::control_plane::command::{DeployOptions, Orphans, Recreate, Start};
-use scheduler::status::StackStatus;
+use scheduler::status::{ServicePhase, StackStatus};
 use wharfie_api_types::x::stack::DeployRequest;
 use wharfie_client::{Client, credentials};
 use wharfie_compose::Project;
@@ -355,14 +355,21 @@ impl Args {
             .select(&project.stack, &self.services)
             .into_iter()
             .collect();
+        let containers = scope
+            .iter()
+            .filter(|name| !built.contains(name))
+            .filter_map(|name| project.stack.services.get(name))
+            .map(|service| service.container.as_ref());
+        let policy = self.pull.and_then(Pull::policy);
         if context.parallel() != usize::MAX {
-            let containers = scope
-                .iter()
-                .filter(|name| !built.contains(name))
-                .filter_map(|name| project.stack.services.get(name))
-                .map(|service| service.container.as_ref());
-            let policy = self.pull.and_then(Pull::policy);
-            pull::pull_ahead(context, &client, containers, policy, self.quiet_pull).await?;
+            pull::pull_ahead(
+                context,
+                &client,
+                containers.clone(),
+                policy,
+                self.quiet_pull,
+            )
+            .await?;
         }
         let mut before = converge::status(&client, &project.name).await?;
         let changed =
@@ -376,6 +383,13 @@ impl Args {
                 ..self.request(stack, options.clone())
             };
             plan::ask(&client, &request).await?;
+            // Nor for one whose new images cannot be pulled.
+            let is_deployed = |image: &str| {
+                (before.services.iter())
+                    .any(|it| it.image == image && it.phase == ServicePhase::Settled)
+            };
+            let new = containers.filter(|container| !is_deployed(&container.image));
+            pull::pull_ahead(context, &client, new, policy, self.quiet_pull).await?;
             changed_volumes::remove(context, &client, &project.stack, &changed).await?;
             before = converge::status(&client, &project.name).await?;
         }
