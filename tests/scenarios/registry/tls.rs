@@ -32,12 +32,16 @@ openssl x509 -req -in registry.csr -CA ca.crt -CAkey ca.key -CAcreateserial -day
     host
 }
 
-fn registry(host: &Host, auth: &str, curl: &str) -> Registry {
-    let http = format!(
+fn tls_settings(host: &Host) -> String {
+    format!(
         ", tls: {{certificate: {}, key: {}}}",
         host.path("registry.crt").display(),
         host.path("registry.key").display()
-    );
+    )
+}
+
+fn registry(host: &Host, auth: &str, curl: &str) -> Registry {
+    let http = tls_settings(host);
     let curl = format!("--cacert {} {curl}", host.path("ca.crt").display());
     Registry::serve(host, &format!("https://{ADDRESS}"), &http, auth, &curl)
 }
@@ -71,6 +75,22 @@ fn an_unknown_ca_is_reported_with_a_fix_and_is_trusted_once_installed() {
     assert_eq!(marker(&host), "sealed");
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
+}
+
+#[test]
+fn a_registry_that_rejects_plain_http_is_reported_with_a_fix() {
+    let host = host();
+    let _registry = Registry::serve(
+        &host,
+        "https://127.0.0.1:5443",
+        &tls_settings(&host),
+        "",
+        "",
+    );
+    let pull = host.wharfie("image pull 127.0.0.1:5443/tools/box:1");
+    pull.fails_with(1)
+        .says("requires TLS")
+        .says("certs.d/127.0.0.1:5443/ca.crt");
 }
 
 #[test]

@@ -493,6 +493,13 @@ impl Registry {
             (StatusCode::NOT_FOUND, RequestedContent::Blob(digest)) => {
                 RegistryError::BlobUnknown { registry, digest }
             }
+            // Go's server and nginx both name the protocol that they expected.
+            (StatusCode::BAD_REQUEST, _)
+                if self.base.scheme() == "http"
+                    && String::from_utf8_lossy(&body).contains("HTTPS") =>
+            {
+                RegistryError::TlsRequired { registry }
+            }
             _ => RegistryError::Status {
                 registry,
                 status: status.as_u16(),

@@ -37,6 +37,10 @@ pub enum RegistryError {
         "the certificate of registry {registry} is not trusted: {reason}; to trust it, put the certificate of its CA into /etc/wharfie/certs.d/{registry}/ca.crt"
     )]
     Untrusted { registry: String, reason: String },
+    #[error(
+        "registry {registry} requires TLS, but insecure and loopback registries are contacted over plain HTTP; to use TLS, put the certificate of its CA into /etc/wharfie/certs.d/{registry}/ca.crt"
+    )]
+    TlsRequired { registry: String },
     #[error("cannot use certificate {path}: {cause}")]
     Certificate {
         path: PathBuf,
