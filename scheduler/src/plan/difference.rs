@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use wharfie_model::container::{
-    BindCopy, Mount, MountSource, NetworkMode, PublishMode, PublishedPort,
+    BindCopy, Mount, MountSource, NetworkAttachment, NetworkMode, PublishMode, PublishedPort,
 };
 use wharfie_model::http_route::HttpRoute;
 use wharfie_model::image::ImagePin;
@@ -153,7 +153,10 @@ fn fields(spec: &ServiceSpec) -> BTreeMap<String, Field> {
             }
             "network" => match network_mode(&container.network) {
                 Some(mode) => add("network_mode", mode.into(), None),
-                None => add("networks", value, None),
+                None => {
+                    let networks = container.requested_networks().iter().map(attachment);
+                    add("networks", value, Some(networks.collect()));
+                }
             },
             name => add(name, value, None),
         }
@@ -205,6 +208,22 @@ fn network_mode(network: &NetworkMode) -> Option<String> {
         NetworkMode::Container(name) => Some(format!("container:{name}")),
         NetworkMode::Service(name) => Some(format!("service:{name}")),
     }
+}
+
+/// Formats a network with the options that are not the default: `shop_back (aliases: db, sql)`.
+fn attachment(attachment: &NetworkAttachment) -> Value {
+    let defaults = object(&NetworkAttachment::default());
+    let mut shown = attachment.network.clone();
+    for (name, value) in object(attachment) {
+        if name != "network" && defaults.get(&name) != Some(&value) {
+            let values = value
+                .as_array()
+                .map_or(std::slice::from_ref(&value), Vec::as_slice);
+            let values: Vec<String> = values.iter().map(text).collect();
+            shown += &format!(" ({name}: {})", values.join(", "));
+        }
+    }
+    shown.into()
 }
 
 fn port(port: &PublishedPort) -> Value {

@@ -79,6 +79,20 @@ fn previews_what_is_created_replaced_and_kept() {
 }
 
 #[test]
+fn a_changed_network_is_shown_by_its_name_and_options() {
+    let spec = |attachment: Value| {
+        let service = json!({"container": {"network": {"attached": [attachment]}}});
+        serde_json::from_value::<ServiceSpec>(service).unwrap()
+    };
+    let before = spec(json!({"network": "front"}));
+    let after = spec(json!({"network": "back", "aliases": ["db", "sql"]}));
+    let found = &differences(&before, &after)[0];
+    assert_eq!(found.attribute, "networks");
+    assert_eq!(found.before.as_deref(), Some("front"));
+    assert_eq!(found.after.as_deref(), Some("back (aliases: db, sql)"));
+}
+
+#[test]
 fn every_changed_attribute_is_named() {
     let check = |before: Value, after: Value, expected: &[&str]| {
         let spec = |value: Value| serde_json::from_value::<ServiceSpec>(value).unwrap();
