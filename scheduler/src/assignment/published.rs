@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use wharfie_model::assignment::{AssignedCertificate, AssignedRoute, IngressPort};
 use wharfie_model::container::{NetworkMode, Protocol, PublishedPort};
-use wharfie_model::http_route::{HttpRoute, INGRESS_PORTS};
+use wharfie_model::http_route::{HttpRoute, INGRESS_PORTS, wildcard};
 use wharfie_model::id::{NetworkId, NodeId};
 use wharfie_model::node::{Node, NodeStatus};
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
@@ -362,9 +362,7 @@ impl<'a> Backends<'a> {
             // The container has served the domain on the same port, or has published that port
             // without any domain.
             let has_domain = |own: &HttpRoute| {
-                own.host == route.host
-                    || (own.host.strip_prefix('*'))
-                        .is_some_and(|suffix| route.host.ends_with(suffix))
+                own.host == route.host || wildcard(&route.host).as_ref() == Some(&own.host)
             };
             let mut targets = backend.spec.container.ports.iter().map(|port| port.target);
             let own = same_name

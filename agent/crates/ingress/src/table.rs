@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustls::sign::CertifiedKey;
 use wharfie_model::assignment::{AssignedRoute, HttpIngress, HttpsPolicy};
-use wharfie_model::http_route::BackendProtocol;
+use wharfie_model::http_route::{BackendProtocol, wildcard};
 use wharfie_sys::error_chain::ErrorChain;
 
 use super::certificate::{certified_key, challenge_key, preference};
@@ -264,12 +264,6 @@ fn decode(text: &[u8]) -> Vec<u8> {
         }
     }
     decoded
-}
-
-/// Returns the matching wildcard, e.g. `*.example.com` for `app.example.com`.
-fn wildcard(host: &str) -> Option<String> {
-    let (_, domain) = host.split_once('.')?;
-    Some(format!("*.{domain}"))
 }
 
 /// Returns the domain from an authority or a `Host` header: lowercase, without the port or trailing

@@ -89,6 +89,13 @@ impl HttpRoute {
     }
 }
 
+/// Returns the wildcard that matches a domain: `*.example.com` for `app.example.com`. It stands for
+/// exactly one label (RFC 9525, section 6.3).
+pub fn wildcard(host: &str) -> Option<String> {
+    let (_, domain) = host.split_once('.')?;
+    Some(format!("*.{domain}"))
+}
+
 /// A domain's certificate issued by an ACME authority, or the attempt to obtain one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
