@@ -114,7 +114,10 @@ impl DueHooks {
 
 async fn lock(context: &Context, target: &ContainerHooks) -> Result<File, TryLockError> {
     let path = context.containers.directory(&target.container).join(LOCK);
-    let file = File::create(path).map_err(TryLockError::Error)?;
+    let file = File::create(&path).map_err(|error| {
+        let message = format!("cannot create {}: {error}", path.display());
+        TryLockError::Error(io::Error::new(error.kind(), message))
+    })?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
