@@ -135,6 +135,13 @@ impl Ledger {
                 self.last_writes.remove(&Key::Anonymous { service, slot });
             }
         }
+        // A service may have no task left when it is removed.
+        self.last_writes.retain(|key, _| {
+            let Key::Anonymous { service, .. } = key else {
+                return true;
+            };
+            (after.services.values()).any(|it| it.spec.name == *service && it.removal.is_none())
+        });
         let deleted =
             (after.volumes.values()).filter(|volume| volume.removing && self.has_asked_to_delete);
         self.deleted = deleted.map(|volume| volume.spec.name.clone()).collect();
