@@ -22,6 +22,7 @@ use wharfie_model::task::{
 };
 use wharfie_model::time::Timestamp;
 
+use super::allocate::reuse;
 use super::data::{self, anonymous};
 use super::{gate, place, rollout};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -252,7 +253,11 @@ pub fn rerun(
         created_at: draft.now,
         ..before.clone()
     };
-    draft.set_task(task);
+    draft.set_task(task.clone());
+    // This may be the first start of a successor that was stopped while it was only prepared.
+    if desired == DesiredState::Running {
+        reuse::before_start(draft, &task);
+    }
 }
 
 /// Returns whether an earlier container in the slot is still alive.
