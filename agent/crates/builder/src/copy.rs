@@ -282,17 +282,18 @@ impl Destination {
             let is_directory = file
                 .and_then(|file| fstat(&file).ok())
                 .is_some_and(|stat| file_type(&stat) == SFlag::S_IFDIR);
-            Self {
-                path: resolved.unwrap_or_else(|| follow_dangling(root, path.cleaned)),
+            Some(Self {
+                path: resolved.or_else(|| follow_dangling(root, path.cleaned))?,
                 is_directory: is_directory || says_directory,
-            }
+            })
         });
-        Ok(found.await?)
+        (found.await?).ok_or_else(|| FileError::LinkLoop(text.to_owned()).into())
     }
 }
 
-/// Resolves a dangling symlink to its missing target. Any other path is returned unchanged.
-fn follow_dangling(root: &Root, path: PathBuf) -> PathBuf {
+/// Resolves a dangling symlink to its missing target. Any other path is returned unchanged,
+/// except for a symlink loop, which has no target.
+fn follow_dangling(root: &Root, path: PathBuf) -> Option<PathBuf> {
     /// `MAXSYMLINKS` of Linux.
     const MAX_LINKS: usize = 40;
     let follow = |link: &PathBuf| {
@@ -301,10 +302,9 @@ fn follow_dangling(root: &Root, path: PathBuf) -> PathBuf {
         let target = root.path_of(&parent)?.join(target);
         Some(ContainerPath::new(target.to_str()?).cleaned)
     };
-    let mut targets = std::iter::successors(Some(path.clone()), follow);
+    let mut targets = std::iter::successors(Some(path), follow);
     let last = targets.by_ref().take(MAX_LINKS).last();
-    // A symlink loop has no target.
-    last.filter(|_| targets.next().is_none()).unwrap_or(path)
+    last.filter(|_| targets.next().is_none())
 }
 
 /// Resolves an owner such as `0:0`, `www` or `1000` to IDs. As in BuildKit, an unknown user is

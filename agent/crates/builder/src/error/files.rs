@@ -18,6 +18,8 @@ pub enum FileError {
         "{0:?} matches a symbolic link whose target is missing or ignored: remove the link, or add it to .dockerignore"
     )]
     DanglingLink(String),
+    #[error("cannot copy to {0}: too many levels of symbolic links")]
+    LinkLoop(String),
     #[error("cannot read {path}: {cause}")]
     Read { path: String, cause: io::Error },
     #[error("cannot read {path} for the SBOM: {cause}")]
