@@ -132,7 +132,14 @@ fn former(
     let Some((first, addresses)) = attached.next() else {
         let lease = lease::find(state, network, &LeaseHolder::Service(service.full_name()))?;
         let addresses = (lease.address, lease.ipv6);
-        return pool.reuse(state, network, addresses, (service.id.clone(), VIRTUAL));
+        // An older container may have taken over the lease, and not have started yet.
+        let heir = state.service_tasks(&service.id).find(|task| {
+            task.version != service.version
+                && (task.attachments.iter())
+                    .any(|it| it.network == network.id && it.address == lease.address)
+        });
+        let holder = (service.id.clone(), heir.map_or(VIRTUAL, |task| task.slot));
+        return pool.reuse(state, network, addresses, holder);
     };
     let is_same = |(task, _): (&Task, Addresses)| task.container == first.container;
     if first.version == service.version || !attached.all(is_same) {
