@@ -39,6 +39,10 @@ pub(crate) struct Project {
     pub(crate) choices: Choices,
     services: BTreeMap<&'static str, (ServiceSpec, Storage)>,
     back_prefix_len: u8,
+    /// The choices about networks, which do not shift the sequence of the other choices.
+    network_choices: Choices,
+    /// The MTU of the default and of the back network. A change replaces the network.
+    mtus: [u16; 2],
 }
 
 /// Decides which features a seed uses, and when they change.
@@ -84,6 +88,11 @@ impl Choices {
 impl Project {
     /// Creates a project that uses these features, and others by chance.
     pub(crate) fn new(random: Random, features: &[&'static str]) -> Self {
+        let network_choices = Choices {
+            random: Random::new(random.clone().number()),
+            features: BTreeMap::new(),
+            changes: Vec::new(),
+        };
         let mut choices = Choices {
             random,
             features: features.iter().map(|name| (*name, true)).collect(),
@@ -99,6 +108,8 @@ impl Project {
             back_prefix_len: *choices.random.pick(&[24, 27]),
             choices,
             services,
+            network_choices,
+            mtus: [1500; 2],
         }
     }
 
@@ -110,6 +121,13 @@ impl Project {
                 attributes::vary(&mut self.choices, spec, storage);
             }
         }
+        let choices = &mut self.network_choices;
+        for (feature, mtu) in ["default MTU", "back MTU"].into_iter().zip(&mut self.mtus) {
+            if choices.uses("replaced networks") {
+                choices.vary(feature, mtu, |random| *random.pick(&[1400, 1500]));
+            }
+        }
+        self.choices.changes.append(&mut choices.changes);
         let mut specs = Vec::new();
         for (name, (spec, _)) in &self.services {
             let may_omit = LEAVES.contains(name) && self.choices.uses("omitted services");
@@ -157,12 +175,16 @@ impl Project {
     }
 
     fn stack(&self, specs: Vec<ServiceSpec>) -> Stack {
+        let [default_options, back_options] = (self.mtus)
+            .map(|mtu| [("com.docker.network.driver.mtu".to_owned(), mtu.to_string())].into());
         let default = NetworkSpec {
+            driver_opts: default_options,
             name: DEFAULT_NETWORK.to_owned(),
             ..NetworkSpec::default()
         };
         let back = NetworkSpec {
             name: BACK_NETWORK.to_owned(),
+            driver_opts: back_options,
             subnet: format!("10.9.0.0/{}", self.back_prefix_len).parse().ok(),
             ..NetworkSpec::default()
         };
