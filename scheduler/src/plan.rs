@@ -241,7 +241,7 @@ pub fn deployment(
             )
         });
     }
-    traffic_warnings::mark_handovers(&mut plan, state, &deployed);
+    traffic_warnings::mark_interruptions(&mut plan, state, &deployed);
     followers::add_restarts(&mut plan, state, &deployed, draft.state());
     failures::add(&mut plan, state, &deployed, draft.state());
     Ok(plan)
@@ -309,7 +309,7 @@ pub fn command(
             Action::Create | Action::Update | Action::Remove | Action::Orphan => {}
         }
     }
-    traffic_warnings::mark_handovers(&mut plan, state, &commanded);
+    traffic_warnings::mark_interruptions(&mut plan, state, &commanded);
     followers::add_restarts(&mut plan, state, &commanded, draft.state());
     failures::add(&mut plan, state, &commanded, draft.state());
     Ok(plan)
@@ -349,7 +349,7 @@ pub fn stops_containers_at_once(state: &State, stack: &str, command: Command) ->
     let mut services = (state.stack_services(stack)).filter(|old| old.removal.is_none());
     services.any(|old| {
         (after.service(&old.id)).is_none_or(|new| new.removal.is_some())
-            || slot::last_tasks(state, old).any(|task| loses_network(after, task))
+            || loses_network(state, after, old)
     })
 }
 
@@ -448,19 +448,28 @@ fn add_own_restarts(plan: &mut Plan, before: &State, deployed: &State, after: &S
         if starts_again && restarts.contains_key(&service.name) {
             service.action = Action::Keep;
         }
+        let is_shown = match service.action {
+            Action::Keep => true,
+            Action::Update => {
+                service.containers_after > 0
+                    && row.is_some_and(|row| loses_network(before, deployed, row))
+            }
+            Action::Create | Action::Replace | Action::Remove | Action::Orphan => false,
+        };
         service.restart = restarts
             .get(&service.name)
-            .filter(|_| service.action == Action::Keep && service.one_shot != Some(OneShot::HasRun))
+            .filter(|_| is_shown && service.one_shot != Some(OneShot::HasRun))
             .cloned();
     }
 }
 
-/// Returns whether a container is on a network that the deployment replaces.
-fn loses_network(deployed: &State, task: &Task) -> bool {
-    slot::is_live(task)
-        && (task.attachments.iter())
-            .filter_map(|attachment| deployed.networks.get(&attachment.network))
-            .any(|network| network.successor.is_some())
+/// Returns whether a service has a container on a network that the deployment replaces.
+fn loses_network(before: &State, deployed: &State, service: &Service) -> bool {
+    (before.service_tasks(&service.id))
+        .filter(|task| slot::is_live(task))
+        .flat_map(|task| &task.attachments)
+        .filter_map(|attachment| deployed.networks.get(&attachment.network))
+        .any(|network| network.successor.is_some())
 }
 
 /// Returns the services that the deployment itself starts again, with the reason. [`followers`]
@@ -474,7 +483,7 @@ fn restarts(state: &State, deployed: &State, stack: &str) -> BTreeMap<String, St
             let has_failed = |task: &Arc<Task>| rollout::failure(state, task).is_some();
             let reason = if slot::last_tasks(state, service).any(has_failed) {
                 "it failed"
-            } else if slot::last_tasks(state, service).any(|task| loses_network(deployed, task)) {
+            } else if loses_network(state, deployed, service) {
                 "its network is replaced"
             } else if slot::is_one_shot(deployed, service) {
                 "its dependencies or its mounted files may have changed"
@@ -895,6 +904,9 @@ fn resources(state: &State, stack: &str) -> BTreeMap<(&'static str, String), Str
 }
 
 fn compare_resources(before: &State, after: &State, stack: &str) -> Vec<ResourcePlan> {
+    let is_same_network = |name: &str| {
+        (before.network_named(name)).is_some_and(|old| after.networks.contains_key(&old.id))
+    };
     let (before, after) = (resources(before, stack), resources(after, stack));
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let changes = keys.into_iter().filter_map(|key| {
@@ -902,6 +914,7 @@ fn compare_resources(before: &State, after: &State, stack: &str) -> Vec<Resource
             (Some(before), Some(after)) if before == after => return None,
             // Only the labels of a volume can change: it keeps its data.
             (Some(_), Some(_)) if key.0 == "volume" => "update",
+            (Some(_), Some(_)) if key.0 == "network" && is_same_network(&key.1) => "update",
             (Some(_), Some(_)) => "replace",
             (Some(_), None) => "remove",
             (None, _) => "create",

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
 
-use super::Plan;
+use super::{Plan, loses_network};
 use crate::reconcile::slot;
 use crate::state::State;
 
@@ -16,12 +16,18 @@ pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<St
     warnings
 }
 
-/// Marks the replacements during which a port or a domain may have no container.
-pub(super) fn mark_handovers(plan: &mut Plan, before: &State, commanded: &State) {
+/// Marks the replacements that interrupt clients whatever their order: a port or a domain moves to
+/// another service, or a network is replaced.
+pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &State) {
     for service in &mut plan.services {
         let row = commanded.service_named(&plan.stack, &service.name);
         if let (Some(how), Some(row)) = (&mut service.replacement, row) {
             how.interrupts |= !handovers(before, commanded, row).is_empty();
+            if loses_network(before, commanded, row) {
+                how.order = UpdateOrder::StopFirst;
+                how.interrupts = true;
+                how.reason = Some("its network is replaced".to_owned());
+            }
         }
     }
 }
