@@ -235,6 +235,9 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     let service = &catch_up(draft, service);
     let service = &replace_canaries(draft, service);
     remember_serving_version(draft, service);
+    if has_suspended_server(draft.state(), service) {
+        record_replacement(draft, service);
+    }
     drop_superseded(draft, service);
     make_way_for_displaced(draft, service);
     let mut slots = slots::of(draft.state(), service, RolloutMode::Active);
@@ -604,23 +607,36 @@ fn stop(draft: &mut Draft<'_>, service: &Service, slot: &Slot, old: &[Arc<Task>]
 }
 
 fn stop_containers(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
-    if old.iter().any(|task| task.version != service.version) {
-        record_replacement(draft, service, old);
+    if old.iter().any(|task| task.version != service.version)
+        && old.iter().any(|task| slot::is_serving(task))
+    {
+        record_replacement(draft, service);
     }
     for task in old {
         slot::dismiss(draft, service, task, DesiredState::Shutdown);
     }
 }
 
+/// Returns whether an old server is down only for a moment: for a restart, a backup or a new network.
+/// The update then replaces a working version, although it finds nothing to stop.
+fn has_suspended_server(state: &State, service: &Service) -> bool {
+    let is_suspended = |task: &Arc<Task>| {
+        task.version != service.version
+            && task.desired == DesiredState::Running
+            && task.status.state < TaskState::Running
+            && task.restarts == 0
+            && slot::has_container_run(state, task)
+    };
+    state.service_tasks(&service.id).any(is_suspended) && !slot::runs_once(state, service)
+}
+
 /// Records that the new version has replaced a version that was serving.
-fn record_replacement(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) {
+fn record_replacement(draft: &mut Draft<'_>, service: &Service) {
     let known = draft.state().services.get(&service.id).cloned();
     let is_new = |known: &Arc<Service>| {
         known.rollout.phase == RolloutPhase::Updating && !known.rollout.has_replaced
     };
-    if let Some(known) = known.filter(is_new)
-        && old.iter().any(|task| slot::is_serving(task))
-    {
+    if let Some(known) = known.filter(is_new) {
         let mut changed = (*known).clone();
         changed.rollout.has_replaced = true;
         draft.push(Change::SetService(Arc::new(changed)));

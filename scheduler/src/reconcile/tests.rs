@@ -6,6 +6,7 @@ mod failed_updates;
 mod fleet;
 mod global;
 mod mode_changes;
+mod network_changes;
 mod older_containers;
 mod overlapping_commands;
 mod restarts;
