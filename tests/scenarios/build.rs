@@ -748,3 +748,20 @@ fn an_output_leaves_the_stored_images_as_they_are() {
         .succeeds()
         .says("{\"id\":");
 }
+
+/// The BuildKit of dockerd 20.10 fails with "too many links".
+#[test]
+fn a_copy_onto_a_symlink_loop_fails() {
+    const FILE: &str = "\
+services:
+  web:
+    build:
+      dockerfile_inline: |
+        FROM busybox:1.35
+        RUN ln -s loop /loop
+        COPY compose.yaml /loop
+";
+    let host = Host::new();
+    let build = host.compose("app", FILE, "build");
+    build.fails_with(1).says("cannot copy to /loop");
+}
