@@ -85,13 +85,18 @@ fn attach(
         {
             return Ok(task);
         }
-    } else if !task.attachments.is_empty() {
+    } else if is_placed(&networks, &task) {
         return Ok(task);
     }
     let mut attachments = Vec::new();
     for (request, network) in requested.iter().zip(&networks) {
-        let attachment = new_attachment(draft.state(), pool, network, request, &task)?;
-        attachments.push(attachment);
+        // Only one of its networks may have been replaced. A standalone container's addresses are
+        // not reserved while it is stopped.
+        let mut known = (task.attachments.iter()).filter(|_| !service.is_standalone());
+        attachments.push(match known.find(|known| known.network == network.id) {
+            Some(known) => known.clone(),
+            None => new_attachment(draft.state(), pool, network, request, &task)?,
+        });
     }
     let mut task = Arc::unwrap_or_clone(task);
     task.attachments = attachments;

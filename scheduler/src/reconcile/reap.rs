@@ -324,7 +324,7 @@ fn networks(draft: &mut Draft<'_>) {
 }
 
 /// Replaces a network with its successor once no task runs on it. Other tasks get their new
-/// addresses on their next run.
+/// addresses on their next run, and keep their addresses on other networks.
 fn switch_to_successor(draft: &mut Draft<'_>, network: &Network) {
     let Some(successor) = &network.successor else {
         return;
@@ -340,7 +340,7 @@ fn switch_to_successor(draft: &mut Draft<'_>, network: &Network) {
     }
     for task in attached {
         let mut task = (*task).clone();
-        task.attachments.clear();
+        task.attachments.retain(|it| it.network != network.id);
         draft.set_task(task);
     }
     let services: Vec<Arc<Service>> = draft

@@ -1,5 +1,8 @@
 //! A deployment that replaces a network, combined with other changes.
 
+use std::sync::Arc;
+
+use wharfie_model::container::{NetworkAttachment, NetworkMode};
 use wharfie_model::stack::Stack;
 
 use super::fleet::{Fate, Fleet};
@@ -115,6 +118,32 @@ fn a_plan_announces_the_downtime_for_a_new_network() {
     fleet.run(60);
     let back = plan::command(&fleet.state, "shop", rollback_of(&[], None), fleet.now);
     assert!(interrupts(back.unwrap()));
+}
+
+#[test]
+fn a_container_keeps_its_address_on_a_network_that_is_not_replaced() {
+    let on_both = |mut stack: Stack| {
+        let request = |name: &str| NetworkAttachment {
+            network: name.into(),
+            ..NetworkAttachment::default()
+        };
+        let web = Arc::make_mut(&mut stack.services.get_mut("web").unwrap().container);
+        web.network = NetworkMode::Attached(["shop_default", "shop_proxy"].map(request).into());
+        stack
+    };
+    let file = |image| format!("web {image} named app network proxy");
+    for image in ["v1", "v2"] {
+        let mut fleet = Fleet::new("n1");
+        deploy(&mut fleet, on_both(stack("shop", &file("v1"))));
+        fleet.run(60);
+        let old = fleet.task("v1");
+        deploy(&mut fleet, on_both(on_new_network(&file(image))));
+        fleet.run(60);
+        let new = &fleet.state.slots(&old.service)[&1];
+        assert_eq!(fleet.serving("web"), format!("1:{image}"));
+        assert_ne!(new.attachments[0].network, old.attachments[0].network);
+        assert_eq!(new.attachments[1], old.attachments[1], "{image}");
+    }
 }
 
 #[test]
