@@ -31,7 +31,9 @@ pub enum NetworkError {
         "a rootless node may not bind port {port} (root can allow it with `sysctl net.ipv4.ip_unprivileged_port_start={port}`)"
     )]
     PrivilegedPort { port: u16 },
-    #[error("cannot publish on {address}: the host does not have this address")]
+    #[error(
+        "cannot publish on {address}: the host does not have this address; in a cluster, add a placement constraint for the node that has it"
+    )]
     NotOurAddress { address: IpAddr },
     #[error(
         "network `{network}` needs IPv6, which is disabled on this host (net.ipv6.conf.all.disable_ipv6 is 1, or the kernel has no IPv6)"
