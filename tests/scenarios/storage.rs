@@ -206,3 +206,25 @@ fn up_reports_common_beginner_mistakes() {
     host.wharfie("-p app down").succeeds();
     host.leaves_nothing();
 }
+
+#[test]
+fn restart_warns_that_it_does_not_apply_an_edited_secret() {
+    const FILE: &str = "\
+services:
+  web: {image: 'busybox:1.35', command: sleep 1000000, init: true, secrets: [key]}
+secrets:
+  key: {file: key}
+";
+    let host = Host::new();
+    let key = host.project("app", FILE).with_file_name("key");
+    let run = |command| host.compose("app", FILE, command);
+    std::fs::write(&key, "old").unwrap();
+    run("up -d").succeeds();
+    run("restart").succeeds().never_says("have changed");
+    std::fs::write(&key, "new").unwrap();
+    run("restart").succeeds().says("Run `wharfie up -d web`");
+    std::fs::remove_file(&key).unwrap();
+    run("restart").succeeds();
+    run("down").succeeds();
+    host.leaves_nothing();
+}

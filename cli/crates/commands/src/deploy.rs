@@ -135,6 +135,7 @@ impl ServiceAction {
                 .iter()
                 .flat_map(|service| &service.copied_paths);
             self.request.path_digests = bind_copy::digests(paths);
+            self.request.content_digests = context.content_digests(&names)?;
         }
         let path = stack_path(&project, &format!("/{}", self.verb));
         let accepted = send_request(&client, Method::POST, &path, &self.request).await?;

@@ -460,6 +460,26 @@ impl Context {
         self.load(selection, steps, Warnings::Hidden)
     }
 
+    /// Returns the digest of the secrets and configs of each service that has some. There is nothing
+    /// to compare if they cannot be read: a running project does not need their files any more.
+    pub(crate) fn content_digests(
+        &self,
+        names: &ProjectNames,
+    ) -> Result<BTreeMap<String, String>, CliError> {
+        // With `-p` alone, no Compose file is read.
+        if names.services.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let options =
+            self.load_options(ServiceSelection::ALL, Steps::default(), Warnings::Hidden)?;
+        let project = wharfie_compose::load(&options, &self.disk).into_iter();
+        let services = project.flat_map(|project| project.stack.services);
+        Ok(services
+            .filter(|(_, spec)| spec.pre_start_of.is_none() && !spec.content_digest.is_empty())
+            .map(|(name, spec)| (name, spec.content_digest))
+            .collect())
+    }
+
     /// Fails if a path in a fetched project escapes that project.
     pub(crate) fn check_confined(&self, path: &Path) -> Result<(), CliError> {
         let checked = self.disk.check_confined(path);

@@ -90,6 +90,8 @@ pub struct ServicesRequest {
     /// `start` and `restart`: the current digests of the client's files at the paths that the
     /// services copied.
     pub path_digests: BTreeMap<String, String>,
+    /// `start` and `restart`: the current digests of the client's secrets and configs, by service.
+    pub content_digests: BTreeMap<String, String>,
 }
 
 /// `run`: a one-off container for a service of the stack.

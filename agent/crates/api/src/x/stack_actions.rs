@@ -77,6 +77,7 @@ pub(super) async fn run_action(
     let by = user_of(context, &request);
     let body = read_current(context, &mut request, name).await?;
     let mut warnings = outdated_copies(&context.state(), name, &body);
+    warnings.extend(outdated_contents(&context.state(), name, &body));
     let command = command(name, action, body, by)?;
     if matches!(action, Action::RollBack | Action::AbortRollout) {
         warnings.extend(plan::warnings_of(&context.state(), name, command.clone()));
@@ -116,6 +117,22 @@ fn outdated_copies(state: &State, stack: &str, request: &ServicesRequest) -> Vec
             format!("{service}: {path} has changed, but other nodes still have the earlier copy. Run `wharfie up -d {service}` to update it.")
         })
         .collect()
+}
+
+/// Warns about secrets and configs that have changed since the deployment. Docker Compose mounts
+/// their files, so its users expect a restart to apply them.
+fn outdated_contents(state: &State, stack: &str, request: &ServicesRequest) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, digest) in &request.content_digests {
+        let is_chosen = request.services.is_empty() || request.services.contains(name);
+        let deployed = state.service_named(stack, name).filter(|_| is_chosen);
+        if deployed.is_some_and(|service| service.spec.content_digest != *digest) {
+            warnings.push(format!(
+                "{name}: its secrets or configs have changed, but its containers keep the earlier contents. Run `wharfie up -d {name}` to update them."
+            ));
+        }
+    }
+    warnings
 }
 
 /// `POST /x/stacks/{name}/plan/{action}`: changes nothing.
