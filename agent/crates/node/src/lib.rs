@@ -57,16 +57,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use wharfie_model::assignment::Assignment;
 use wharfie_model::data::Data;
-use wharfie_model::id::TaskId;
+use wharfie_model::id::{ContainerId, TaskId};
 use wharfie_model::run::Exit;
-use wharfie_model::task::TaskStatus;
+use wharfie_model::task::{DesiredState, TaskStatus};
 use wharfie_model::task_report::{FormerPath, Report};
 use wharfie_model::time::Timestamp;
 use wharfie_sys::clock::Clock;
 
 use crate::assignment_store::{LastKnown, OfflineRestarts};
 use crate::host::{
-    ContainerPhase, Draining, Hooks, Host, HostContainer, HostEvent, ObjectRef, Observed, OpError,
+    ContainerPhase, Draining, Hooks, Host, HostContainer, HostEvent, ObjectRef, Observed, Op,
+    OpError,
 };
 use crate::plan::{AssignmentSource, Wanted, plan};
 
@@ -413,6 +414,29 @@ impl<H: Host> NodeLoop<H> {
         wake_at
     }
 
+    /// Returns whether a start must wait for a container of the same service that this node has
+    /// restarted on its own. The leader may know only of its exit, and have passed on its data and
+    /// its addresses.
+    fn would_overlap(&self, op: &Op) -> bool {
+        let uncounted = self.offline_restarter.restarts();
+        let (Op::Start(run), Some(wanted)) = (op, &self.wanted) else {
+            return false;
+        };
+        let may_run = |id: &ContainerId| {
+            (self.observed.containers.get(id)).is_some_and(|it| it.phase.is_alive())
+                || self
+                    .in_flight
+                    .contains_key(&ObjectRef::Container(id.clone()))
+        };
+        !uncounted.is_empty()
+            && wanted.assignment.tasks.iter().any(|old| {
+                uncounted.contains_key(&old.id)
+                    && old.desired > DesiredState::Running
+                    && (&old.stack, &old.service) == (&run.task.stack, &run.task.service)
+                    && may_run(&old.container)
+            })
+    }
+
     /// Starts every planned step that can start now. Returns when to plan again.
     fn reconcile(&mut self) -> Option<Timestamp> {
         let now = self.clock.now();
@@ -428,7 +452,10 @@ impl<H: Host> NodeLoop<H> {
         self.clear_operation_errors(&planned);
         for step in plan.steps {
             let object = step.op.subject();
-            if self.in_flight.contains_key(&object) || self.is_network_in_use(&step.op) {
+            if self.in_flight.contains_key(&object)
+                || self.is_network_in_use(&step.op)
+                || self.would_overlap(&step.op)
+            {
                 continue;
             }
             if let Some(backoff) = self.backoffs.get(&object)

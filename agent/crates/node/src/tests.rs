@@ -624,3 +624,30 @@ async fn a_container_that_has_lost_an_interface_is_connected_again() {
         .executes("Container(web) change the networks of a container", 1)
         .await;
 }
+
+#[tokio::test]
+async fn a_successor_waits_for_a_container_whose_restart_the_leader_has_missed() {
+    let mut bench = Bench::new(Observed::default());
+    bench.policy = always();
+    bench.wants(DesiredState::Running, "postgres");
+    bench.reports(TaskState::Running).await;
+    bench.lose_managers();
+    bench.crash_container().await;
+    bench.executes("Container(web) start a container", 2).await;
+
+    bench.host.fail("signal a container", u32::MAX);
+    bench.connect(2);
+    let mut update = assignment(2, shorthand::task("web:1", DesiredState::Shutdown));
+    update.tasks.push(Arc::new(AssignedTask {
+        service: "web".into(),
+        ..shorthand::task("new:2", DesiredState::Running)
+    }));
+    bench.assigns(update);
+    bench
+        .executes("Container(new) prepare a container", 1)
+        .await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    bench.executes("Container(new) start a container", 0).await;
+    bench.crash_container().await;
+    bench.executes("Container(new) start a container", 1).await;
+}
