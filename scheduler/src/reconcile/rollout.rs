@@ -622,10 +622,18 @@ fn stop_containers(draft: &mut Draft<'_>, service: &Service, old: &[Arc<Task>]) 
 fn has_suspended_server(state: &State, service: &Service) -> bool {
     let is_suspended = |task: &Arc<Task>| {
         task.version != service.version
-            && task.desired == DesiredState::Running
-            && task.status.state < TaskState::Running
-            && task.restarts == 0
-            && slot::has_container_run(state, task)
+            && match task.desired {
+                DesiredState::Running => {
+                    task.status.state < TaskState::Running
+                        && task.restarts == 0
+                        && slot::has_container_run(state, task)
+                }
+                // It gets no next run if its successor already exists.
+                DesiredState::Shutdown => {
+                    slot::is_serving(task) && !service.stopped_slots.contains(&task.slot)
+                }
+                DesiredState::Ready | DesiredState::Remove => false,
+            }
     };
     state.service_tasks(&service.id).any(is_suspended) && !slot::runs_once(state, service)
 }
