@@ -42,6 +42,7 @@ pub(crate) fn begin(world: &mut World, number: u64) -> Option<Command> {
     let to = node(world.random.index(world.hosts.len()));
     let may_move = volume.node.as_ref() != Some(&to)
         && !volume.found_on.contains(&to)
+        && volume_copies::cut_off_borrower(state, &name, &to).is_none()
         && volume_copies::left_behind(state, std::slice::from_ref(&name), &to).is_none();
     let to = may_move.then_some(to);
     Some(Command::CopyVolume {

@@ -5,7 +5,7 @@
 //!   update.
 //!
 //! Containers that are unhealthy, restarted, on a node that is down or drained, or surplus stop for
-//! other reasons. So do the users of a volume that is being copied.
+//! other reasons. So do the users of a volume that is being copied, or of a network that is replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -106,11 +106,15 @@ fn describe_task(task: &Task) -> String {
 
 fn stops_for_update(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.as_ref().and_then(|id| state.nodes.get(id));
+    let loses_network = (task.attachments.iter())
+        .filter_map(|attachment| state.networks.get(&attachment.network))
+        .any(|network| network.successor.is_some());
     task.version != service.version
         && node.is_some_and(|node| node.status == NodeStatus::Ready)
         && node.is_some_and(|node| node.availability != Availability::Drain)
         && (state.container(&task.container)).is_some_and(|latest| latest.id == task.id)
         && state.volumes.values().all(|volume| volume.copy.is_none())
+        && !loses_network
         && task.stopped_as_unhealthy.is_none()
         && service.removal.is_none()
         && !service.is_job()

@@ -7,7 +7,7 @@ use wharfie_model::assignment::AssignedTask;
 use wharfie_model::id::ContainerId;
 use wharfie_model::join::Namespace;
 use wharfie_model::service::RestartCondition;
-use wharfie_model::task::{Health, HealthStatus};
+use wharfie_model::task::{BorrowedVolumes, Health, HealthStatus};
 use wharfie_model::time::Timestamp;
 use wharfie_node::host::{
     AnonymousVolumes, ContainerPhase, Done, Hooks, HostEvent, NamespaceIds, Op, OpError, Run,
@@ -97,12 +97,13 @@ impl MachineState {
             probe_at: None,
             exit: None,
         };
+        let borrowed_volumes = container.borrowed_volumes();
         self.containers.insert(id.clone(), container);
         let image_id = format!("sha256:{}", run.task.spec.image);
         Ok(Done::Prepared {
             image_id,
             anonymous_volumes: self.files.anonymous_of(id).is_some(),
-            borrowed_volumes: None,
+            borrowed_volumes,
         })
     }
 
@@ -227,6 +228,15 @@ impl MachineState {
 }
 
 impl Container {
+    /// Returns the named volumes that the container has through `volumes_from`.
+    fn borrowed_volumes(&self) -> Option<BorrowedVolumes> {
+        let names = self.mounts.iter().filter_map(|mount| match &mount.place {
+            Place::Volume(name) if mount.is_borrowed => Some(name.clone()),
+            _ => None,
+        });
+        (!self.task.spec.volumes_from.is_empty()).then(|| BorrowedVolumes::new(names.collect()))
+    }
+
     fn started(&self, pid: u32, started_at: Timestamp, hooks: Hooks) -> Done {
         Done::Started {
             pid,
@@ -238,7 +248,7 @@ impl Container {
             networks: (self.task.interfaces.iter())
                 .map(|interface| interface.network.clone())
                 .collect(),
-            borrowed_volumes: None,
+            borrowed_volumes: self.borrowed_volumes(),
             warnings: Vec::new(),
         }
     }
