@@ -92,7 +92,11 @@ type Providers = Vec<(NodeId, SocketAddr)>;
 
 /// Lists the nodes whose containers run the image, then managers, which users push images to, then
 /// all others. Each group is shuffled, to spread the load.
-fn providers(state: &State, image: &str, requester: &NodeId) -> Providers {
+///
+/// Returns `None` if the state lacks the requester. A new manager can get tasks and requests before
+/// it has received the log, and must not conclude that no node has the image.
+fn providers(state: &State, image: &str, requester: &NodeId) -> Option<Providers> {
+    state.nodes.get(requester)?;
     let nodes_running_it: BTreeSet<&NodeId> = (state.tasks.values())
         .filter(|task| task.status.image_id.as_deref() == Some(image))
         .filter_map(|task| task.node.as_ref())
@@ -116,7 +120,7 @@ fn providers(state: &State, image: &str, requester: &NodeId) -> Providers {
     groups.iter_mut().for_each(|group| group.shuffle(&mut rng));
     let mut providers = groups.concat();
     providers.truncate(MAX_PROVIDERS);
-    providers
+    Some(providers)
 }
 
 /// Returns whether a node may pull the image: it is a manager, or a worker with a task that needs
@@ -135,8 +139,10 @@ fn may_pull(state: &State, node: &NodeId, image: &str) -> bool {
 impl PeerImages {
     /// Returns the nodes that may have an image, according to this manager or another one.
     pub(super) async fn providers(&self, image: &str) -> Result<Vec<PeerAddress>, PeerImageError> {
-        let providers = match self.states.get() {
-            Some(states) => providers(&states.borrow(), image, self.membership.node()),
+        let known = (self.states.get())
+            .and_then(|states| providers(&states.borrow(), image, self.membership.node()));
+        let providers = match known {
+            Some(providers) => providers,
             None => {
                 let request = ProvidersRequest {
                     image: image.to_owned(),
@@ -311,7 +317,13 @@ pub(super) async fn serve_providers(
     match peer::read_json::<ProvidersRequest>(request.into_body()).await {
         Ok(request) => {
             let state = states.borrow().clone();
-            peer::answer(&providers(&state, &request.image, &caller.node))
+            match providers(&state, &request.image, &caller.node) {
+                Some(providers) => peer::answer(&providers),
+                None => peer::refuse(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "this manager has not caught up yet",
+                ),
+            }
         }
         Err(error) => error.refusal(),
     }

@@ -71,13 +71,20 @@ fn providers_are_ordered_by_running_nodes_then_managers_then_workers() {
         "c=x d=x f=y",
     );
     let listed = |requester: &str| {
-        let providers = providers(&state, "x", &NodeId::new(requester));
+        let providers = providers(&state, "x", &NodeId::new(requester)).unwrap();
         let nodes: Vec<&str> = providers.iter().map(|(node, _)| node.as_str()).collect();
         nodes.join(" ")
     };
     let orders: BTreeSet<String> = (0..64).map(|_| listed("b")).collect();
     let both = ["c a e f", "c e a f"].map(str::to_owned);
     assert_eq!(orders, BTreeSet::from(both));
+}
+
+#[test]
+fn a_manager_that_has_not_caught_up_lists_no_providers() {
+    for behind in [State::default(), state("a:manager", "a=x")] {
+        assert_eq!(providers(&behind, "x", &NodeId::new("new")), None);
+    }
 }
 
 #[test]
