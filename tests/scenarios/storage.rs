@@ -228,3 +228,21 @@ secrets:
     run("down").succeeds();
     host.leaves_nothing();
 }
+
+/// Docker Compose 5.5.1 keeps the second container instead.
+#[test]
+fn a_scale_down_warns_if_it_gives_up_data_to_fill_a_gap() {
+    const FILE: &str = "\
+services:
+  web: {image: 'busybox:1.35', command: sleep 1000000, init: true, volumes: [/data]}
+";
+    let host = Host::new();
+    let run = |command| host.compose("app", FILE, command);
+    run("up -d --scale web=3").succeeds();
+    run("scale web=2").succeeds().never_says("given up");
+    host.wharfie("container rm -f app-web-1").succeeds();
+    run("up -d")
+        .succeeds()
+        .says("anonymous volumes of app-web-2 is given up");
+    run("down -v").succeeds();
+}

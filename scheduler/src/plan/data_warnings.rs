@@ -6,7 +6,8 @@ use std::path::Path;
 
 use wharfie_model::container::{ContainerSpec, Mount, MountSource, Sibling};
 use wharfie_model::id::ServiceId;
-use wharfie_model::service::{AnonymousVolumes, Service, ServiceSpec};
+use wharfie_model::service::{AnonymousVolumes, Service, ServiceMode, ServiceSpec};
+use wharfie_model::task::DesiredState;
 use wharfie_model::volume::is_generated_name;
 
 use crate::control_plane::command::Command;
@@ -118,6 +119,7 @@ pub(super) fn by_service(
         if let Some(old) = old {
             warnings.extend(borrowed_from_removed(before, after, old));
             warnings.extend(borrowed_from_scaled(before, after, old));
+            warnings.extend(renumbered(before, old, new));
             let is_kept = old.version == new.version;
             let (old, new) = (Mounts::of(before, old), Mounts::of(after, new));
             let is_stopped = |source: &&Service| slot::active(after, source).is_empty();
@@ -164,6 +166,24 @@ fn left_by_global_service(state: &State, service: &Service) -> Vec<String> {
         .named_volumes()
         .filter_map(warning)
         .collect()
+}
+
+/// Warns if a scale-down fills a gap in the replica numbers, and removes a container with data
+/// instead. Docker Compose would keep that container.
+fn renumbered(before: &State, old: &Service, new: &Service) -> Option<String> {
+    let ServiceMode::Replicated { replicas } = new.spec.mode else {
+        return None;
+    };
+    let existing =
+        || slot::last_tasks(before, old).filter(|task| task.desired != DesiredState::Remove);
+    let surplus =
+        existing().find(|task| task.slot > replicas && data::keeps_anonymous_volumes(old, task))?;
+    let gap = (1..=replicas).find(|number| existing().all(|task| task.slot != *number))?;
+    Some(format!(
+        "the data in the anonymous volumes of {} is given up: a scale-down keeps the lowest numbers, so {} is created with new ones",
+        surplus.name,
+        new.container_name(gap)
+    ))
 }
 
 fn has_anonymous_volumes(state: &State, service: &Service) -> bool {

@@ -11,18 +11,20 @@ use crate::state::State;
 /// `service` is the row after the command.
 pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {
     let mut warnings = handovers(before, commanded, service);
+    warnings.extend(separated(before, commanded, service));
     warnings.extend(scale_down(before, service));
     warnings.extend(no_node(before, commanded, service));
     warnings
 }
 
 /// Marks the replacements that interrupt clients whatever their order: a port or a domain moves to
-/// another service, or a network is replaced.
+/// another service, services move to another network, or a network is replaced.
 pub(super) fn mark_interruptions(plan: &mut Plan, before: &State, commanded: &State) {
     for service in &mut plan.services {
         let row = commanded.service_named(&plan.stack, &service.name);
         if let (Some(how), Some(row)) = (&mut service.replacement, row) {
-            how.interrupts |= !handovers(before, commanded, row).is_empty();
+            how.interrupts |= !handovers(before, commanded, row).is_empty()
+                || separated(before, commanded, row).is_some();
             if loses_network(before, commanded, row) {
                 how.order = UpdateOrder::StopFirst;
                 how.interrupts = true;
@@ -57,6 +59,40 @@ fn handovers(before: &State, commanded: &State, service: &Service) -> Vec<String
         }
     }
     warnings
+}
+
+/// Warns if a service moves to another network along with others. They are updated one after the
+/// other, so old and new containers cannot reach each other in between.
+fn separated(before: &State, commanded: &State, service: &Service) -> Option<String> {
+    let serving = |new: &Service| {
+        let mut tasks = before.service_tasks(&new.id);
+        (before.service(&new.id))
+            .filter(|_| new.removal.is_none() && tasks.any(|task| slot::is_serving(task)))
+    };
+    let old = serving(service).filter(|old| old.version != service.version)?;
+    let is_cut_off = |peer: &Service| {
+        serving(peer).is_some_and(|old_peer| {
+            share_network(old, old_peer)
+                && share_network(service, peer)
+                && !share_network(service, old_peer)
+        })
+    };
+    let peers: Vec<&str> = (commanded.stack_services(service.stack.as_deref()?))
+        .filter(|peer| peer.id != service.id && is_cut_off(peer))
+        .map(|peer| peer.spec.name.as_str())
+        .collect();
+    (!peers.is_empty()).then(|| {
+        format!(
+            "its new containers share no network with the old containers of {}; to avoid downtime, add the new network first, and remove the old one in a second update",
+            peers.join(", ")
+        )
+    })
+}
+
+fn share_network(one: &Service, other: &Service) -> bool {
+    let others = other.spec.container.requested_networks();
+    (one.spec.container.requested_networks().iter())
+        .any(|own| others.iter().any(|other| other.network == own.network))
 }
 
 /// Names the host ports and the domains of a definition.

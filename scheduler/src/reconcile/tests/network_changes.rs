@@ -147,6 +147,20 @@ fn a_container_keeps_its_address_on_a_network_that_is_not_replaced() {
 }
 
 #[test]
+fn a_plan_announces_the_downtime_of_services_that_move_to_another_network_together() {
+    let fleet = running("proxy p1\nweb v1 x3");
+    for (file, interrupts) in [
+        ("proxy p1 network two\nweb v1 x3 network two", true),
+        ("proxy p1\nweb v1 x3 network two", false),
+        ("proxy p2\nweb v2 x3", false),
+    ] {
+        let web = &plan_of(&fleet, stack("shop", file)).services[1];
+        assert_eq!(web.replacement.as_ref().unwrap().interrupts, interrupts);
+        assert_eq!(web.warnings.concat().contains("of proxy"), interrupts);
+    }
+}
+
+#[test]
 fn new_labels_do_not_replace_a_network() {
     let fleet = running("web v1");
     let mut labeled = stack("shop", "web v1");
