@@ -358,6 +358,8 @@ fn commands_on_a_service_include_its_steps() {
         ("v1", "scale web=1", ""),
         ("v2", "up -d --wait", "v2\n"),
         ("v2", "rollback web", ""),
+        ("v2", "scale web=2", "v1\n"),
+        ("v2", "scale web=1", ""),
         ("v2", "up -d --wait", "v2\n"),
         ("v2", "stop web", ""),
         ("v2", "start web", ""),
@@ -382,5 +384,45 @@ fn commands_on_a_service_include_its_steps() {
     assert_eq!(host.wharfie("container ls -aq").stdout, "");
     host.wharfie("volume ls").never_says("app_shared");
     host.wharfie("-p app down -v").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
+fn a_rejected_step_does_not_run_again() {
+    const FILE: &str = "\
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    environment: {V: good}
+    command: sh -c 'test $$V != crashing && exec sleep 1000000'
+    pre_start: [{command: [sh, -c, 'echo $$V >>/log/steps; test $${V%-*} != bad'], per_replica: PER_REPLICA}]
+    volumes: ['./log:/log']
+    deploy: {update_config: {failure_action: rollback, monitor: 3s}}
+";
+    let host = Host::new();
+    let log = host.project("app", FILE).with_file_name("log/steps");
+    for (per_replica, version, words, code, steps) in [
+        ("false", "good", "up -d", 0, "good\n"),
+        ("false", "bad-1", "up -d", 1, "bad-1\n"),
+        ("false", "bad-2", "up -d", 1, "bad-2\n"),
+        ("false", "good", "rollback web", 0, ""),
+        ("false", "good", "stop", 0, ""),
+        ("false", "good", "start", 0, ""),
+        ("false", "good", "scale web=2", 0, "good\n"),
+        ("false", "bad-3", "up -d", 1, "bad-3\n"),
+        ("false", "good", "scale web=3", 0, ""),
+        ("false", "good", "down", 0, ""),
+        ("true", "good", "up -d", 0, "good\n"),
+        ("true", "crashing", "up -d", 1, "crashing\n"),
+        ("true", "good", "scale web=2", 0, "good\n"),
+        ("true", "good", "down", 0, ""),
+    ] {
+        let file = (FILE.replace("PER_REPLICA", per_replica)).replace("good", version);
+        let ran = host.compose("app", &file, words);
+        let logged = std::fs::read_to_string(&log).unwrap();
+        assert_eq!((ran.code, logged.as_str()), (code, steps), "{ran}");
+        std::fs::write(&log, "").unwrap();
+    }
     host.leaves_nothing();
 }

@@ -137,7 +137,10 @@ pub(super) fn deploy_because(
                 // `scale` and a rollback do not retry the update of a migration on the side.
                 let is_aside = cause != DeploymentCause::Up
                     || names_only_scaled(options) && !options.services.contains(name);
-                if is_aside && migrations::has_paused_update(draft.state(), &service) {
+                if is_aside
+                    && (migrations::has_paused_update(draft.state(), &service)
+                        || rollout::pre_start::is_of_paused_update(draft.state(), &service))
+                {
                     continue;
                 }
                 let scope = if options.rerun.contains(name) {

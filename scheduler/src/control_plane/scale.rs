@@ -45,14 +45,19 @@ pub(super) fn scale(
         // The previous row records which containers a user has stopped.
         services::rerun_ended(draft, &service, RerunScope::ExceptOneShots);
         for step in before.stack_services(stack) {
-            if pre_start::is_step_of(&step.spec, &service.spec.name) {
+            // A rollback may have restored a version with fewer steps.
+            if pre_start::is_step_of(&step.spec, &service.spec.name)
+                && service.spec.depends_on.contains_key(&step.spec.name)
+            {
                 services::update(draft, step, |step| {
                     let mode = pre_start::mode(&step.spec, ServiceMode::Replicated { replicas });
                     Arc::make_mut(&mut step.spec).mode = mode;
                     step.versions.insert(step.version, step.spec.clone());
                     step.clear_stopped_slots();
                 });
-                services::rerun_ended(draft, step, RerunScope::ExceptOneShots);
+                if !service.rollout.is_paused() {
+                    services::rerun_ended(draft, step, RerunScope::ExceptOneShots);
+                }
             }
         }
     }

@@ -744,6 +744,7 @@ pub(super) fn roll_back(
         mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));
+        rollout::pre_start::roll_back(draft, &back, names);
         // A container that the update never replaced may have exited since.
         if back.stopped_slots.is_empty() {
             rerun_ended(draft, &back, RerunScope::ExceptOneShots);

@@ -16,6 +16,7 @@ mod dependents;
 pub mod exited;
 mod order;
 mod outcome;
+pub(crate) mod pre_start;
 mod progress;
 mod sidecars;
 mod slots;
@@ -134,6 +135,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                                 && let Some(back) = draft.state().service(&service.id).cloned()
                             {
                                 exited::hold(draft, &back);
+                                pre_start::roll_back(draft, &back, &[]);
                             }
                         }
                         None
