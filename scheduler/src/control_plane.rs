@@ -68,7 +68,7 @@ use crate::state::{Batch, Change, Draft, RequestId, State};
 
 pub use cluster::find_node;
 pub use command::{Command, DeployOptions, Reply};
-pub(crate) use deploy::stop_first;
+pub(crate) use deploy::{steps, stop_first};
 pub use error::{CommandError, NodeBusyReason};
 pub use quorum::{RaftProgress, RaftStatus};
 

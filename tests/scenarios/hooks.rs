@@ -426,3 +426,46 @@ services:
     }
     host.leaves_nothing();
 }
+
+#[test]
+fn added_and_removed_steps_follow_the_deployed_version() {
+    const FILE: &str = "\
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    environment: {V: VERSION}
+    command: sleep 1000000
+    volumes: ['./log:/log']
+";
+    const STEP: &str =
+        "    pre_start: [{command: [sh, -c, 'echo $$V >>/log/steps'], per_replica: true}]\n";
+    let host = Host::new();
+    let log = host.project("app", FILE).with_file_name("log/steps");
+    host.compose("app", FILE, "up -d").succeeds();
+    for (version, step, words, steps) in [
+        ("v2", STEP, "scale web=2", ""),
+        ("v2", STEP, "up -d --no-recreate", ""),
+        ("v2", STEP, "up -d", "v2\n"),
+        ("v2", STEP, "rollback web", ""),
+        ("v2", STEP, "scale web=2", ""),
+        ("v3", STEP, "up -d", "v3\n"),
+        ("v4", "", "scale web=2", "v3\n"),
+        ("v4", "", "up -d", ""),
+        ("v4", "", "rollback web", ""),
+        ("v4", "", "stop", ""),
+        ("v4", "", "start", ""),
+        ("v5", STEP, "up -d --no-recreate --scale web=2", "v3\nv3\n"),
+        ("v4", "", "down", ""),
+    ] {
+        std::fs::write(&log, "").unwrap();
+        let file = FILE.replace("VERSION", version) + step;
+        host.compose("app", &file, words).succeeds();
+        assert_eq!(
+            std::fs::read_to_string(&log).unwrap(),
+            steps,
+            "{version}: {words}"
+        );
+    }
+    host.leaves_nothing();
+}

@@ -7,6 +7,7 @@ mod images;
 pub(super) mod migrations;
 pub(super) mod mode;
 pub(super) mod rollback;
+pub(crate) mod steps;
 mod takeover;
 
 pub(super) use check::{Used, ports_are_free, rollback_is_possible};
@@ -62,6 +63,7 @@ pub(super) fn deploy_because(
     cause: DeploymentCause,
 ) -> Result<Reply, CommandError> {
     let before = draft.state().clone();
+    steps::keep_deployed(&before, &mut stack, options);
     let selected = select(&stack, options)?;
     scale(&mut stack, options)?;
     bind_ports(&before, &mut stack);
@@ -139,7 +141,8 @@ pub(super) fn deploy_because(
                     || names_only_scaled(options) && !options.services.contains(name);
                 if is_aside
                     && (migrations::has_paused_update(draft.state(), &service)
-                        || rollout::pre_start::is_of_paused_update(draft.state(), &service))
+                        || steps::owner(draft.state(), &service)
+                            .is_some_and(|it| it.rollout.is_paused()))
                 {
                     continue;
                 }
@@ -541,9 +544,7 @@ fn set_service(
         new_service(draft, stack, &spec, options);
         return Ok(ServiceChange::New);
     };
-    // `scale` must not run the file's new migration under the deployed application, or the reverse.
-    let keeps_containers = options.recreate == Recreate::Never && !names_only_scaled(options);
-    if keeps_containers && has_nothing_to_keep(draft.state(), &old) {
+    if options.recreate == Recreate::Never && !keeps_definition(draft.state(), &old, options) {
         let options = DeployOptions {
             recreate: Recreate::IfChanged,
             ..options.clone()
@@ -649,6 +650,15 @@ fn set_service(
     } else {
         ServiceChange::Kept
     })
+}
+
+/// Returns whether a service keeps its deployed containers' definition. `scale` must not run the
+/// file's new migration under the deployed application, or the reverse.
+fn keeps_definition(state: &State, service: &Service, options: &DeployOptions) -> bool {
+    options.recreate == Recreate::Never
+        && (names_only_scaled(options)
+            || !has_nothing_to_keep(state, service)
+            || steps::owner(state, service).is_some_and(|owner| !has_nothing_to_keep(state, owner)))
 }
 
 /// Returns whether the deployment names services and scales each of them, as `scale` does.

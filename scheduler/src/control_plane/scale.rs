@@ -45,10 +45,7 @@ pub(super) fn scale(
         // The previous row records which containers a user has stopped.
         services::rerun_ended(draft, &service, RerunScope::ExceptOneShots);
         for step in before.stack_services(stack) {
-            // A rollback may have restored a version with fewer steps.
-            if pre_start::is_step_of(&step.spec, &service.spec.name)
-                && service.spec.depends_on.contains_key(&step.spec.name)
-            {
+            if step.removal.is_none() && pre_start::is_step_of(&step.spec, &service.spec.name) {
                 services::update(draft, step, |step| {
                     let mode = pre_start::mode(&step.spec, ServiceMode::Replicated { replicas });
                     Arc::make_mut(&mut step.spec).mode = mode;

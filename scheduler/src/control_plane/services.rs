@@ -22,6 +22,7 @@ use super::deploy::{
 use super::history::HistoryEntry;
 use super::{container, history, replacement};
 use crate::control_plane::error::CommandError;
+use crate::control_plane::steps;
 use crate::reconcile::gate::wave;
 use crate::reconcile::{reap, rollout, slot};
 use crate::state::{Change, Draft, State, is_on_node};
@@ -744,7 +745,7 @@ pub(super) fn roll_back(
         mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));
-        rollout::pre_start::roll_back(draft, &back, names);
+        steps::roll_back(draft, &back, names);
         // A container that the update never replaced may have exited since.
         if back.stopped_slots.is_empty() {
             rerun_ended(draft, &back, RerunScope::ExceptOneShots);

@@ -16,7 +16,6 @@ mod dependents;
 pub mod exited;
 mod order;
 mod outcome;
-pub(crate) mod pre_start;
 mod progress;
 mod sidecars;
 mod slots;
@@ -42,6 +41,7 @@ use super::allocate::reuse;
 use super::gate::{self, Gate};
 use super::place::{self, AvoidedNodes, Displaced, IneligibleReason};
 use super::{data, nodes, owners, slot, volume_copies};
+use crate::control_plane::steps;
 use crate::reconcile::cache::ReconcileCache;
 use crate::state::{Change, Draft, State, is_on_node};
 
@@ -135,7 +135,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                                 && let Some(back) = draft.state().service(&service.id).cloned()
                             {
                                 exited::hold(draft, &back);
-                                pre_start::roll_back(draft, &back, &[]);
+                                steps::roll_back(draft, &back, &[]);
                             }
                         }
                         None

@@ -6,7 +6,8 @@
 use wharfie_model::service::Service;
 
 use super::cycles::break_cycles;
-use super::{pre_start, store};
+use super::store;
+use crate::control_plane::steps;
 use crate::reconcile::{owners, slot};
 use crate::state::Draft;
 
@@ -40,7 +41,7 @@ pub(super) fn roll_back(draft: &mut Draft<'_>, owner: &Service) {
     for mut back in reverted {
         // The new version has never served, so it is no target for a later rollback.
         back.rollout.previous = None;
-        pre_start::roll_back(draft, &back, &[]);
+        steps::roll_back(draft, &back, &[]);
         store(draft, back);
     }
 }

@@ -1,0 +1,137 @@
+//! Keeps a service's `pre_start` steps in line with its deployed version. They are services of their
+//! own, so `scale` or `start` would otherwise run a step of another version on live data.
+
+use std::sync::Arc;
+
+use wharfie_model::pre_start::{self, is_step_of};
+use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::stack::Stack;
+use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
+
+use super::{keeps_definition, new_service};
+use crate::control_plane::command::DeployOptions;
+use crate::control_plane::{history, services};
+use crate::reconcile::slot;
+use crate::state::{Change, Draft, State};
+
+/// Undoes the file's additions and removals of steps, for each service that keeps its deployed
+/// definition.
+pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOptions) {
+    let kept = (state.stack_services(&stack.name))
+        .filter(|old| old.removal.is_none() && keeps_definition(state, old, options));
+    for old in kept {
+        let Some(mut main) = stack.services.get(&old.spec.name).cloned() else {
+            continue;
+        };
+        stack.services.retain(|name, spec| {
+            let is_added = is_step_of(spec, &main.name) && !old.spec.depends_on.contains_key(name);
+            if is_added {
+                main.depends_on.remove(name);
+            }
+            !is_added
+        });
+        for step in deployed(state, old) {
+            let name = &step.spec.name;
+            let Some(condition) = old.spec.depends_on.get(name) else {
+                continue;
+            };
+            main.depends_on.insert(name.clone(), *condition);
+            let mut spec = ServiceSpec::clone(&step.spec);
+            // The file must stay valid. The step keeps its deployed container all the same.
+            pre_start::inherit(&mut spec, &main);
+            spec.depends_on
+                .retain(|name, _| stack.services.contains_key(name));
+            stack.services.entry(name.clone()).or_insert(spec);
+        }
+        stack.services.insert(main.name.clone(), main);
+    }
+}
+
+/// Gives a service the steps of the version that it has just begun to roll back to, without running
+/// them. The steps in `named` are rolled back on their own.
+pub(crate) fn roll_back(draft: &mut Draft<'_>, back: &Service, named: &[String]) {
+    let stack = back.stack.as_deref().unwrap_or_default();
+    for step in deployed(draft.state(), back) {
+        if !back.spec.depends_on.contains_key(&step.spec.name) && !named.contains(&step.spec.name) {
+            services::remove(draft, &step, StopRequest::default());
+        }
+    }
+    for name in (back.spec.depends_on.keys()).filter(|name| !named.contains(name)) {
+        let earlier = earlier_definition(draft.state(), back, name);
+        let Some(mut spec) = earlier
+            .filter(|it| is_step_of(it, &back.spec.name))
+            .cloned()
+        else {
+            continue;
+        };
+        pre_start::inherit(&mut spec, &back.spec);
+        if draft.state().service_named(stack, name).is_none() {
+            new_service(draft, stack, &spec, &DeployOptions::default());
+        }
+        if let Some(step) = draft.state().service_named(stack, name).cloned() {
+            redefine(draft, &step, spec);
+        }
+    }
+}
+
+/// Replaces a step's definition. It keeps its version number, since a new one would run it.
+fn redefine(draft: &mut Draft<'_>, step: &Service, spec: ServiceSpec) {
+    let state = draft.state();
+    let mut changed = step.clone();
+    changed.removal = None;
+    changed.spec = Arc::new(spec);
+    changed.versions.insert(step.version, changed.spec.clone());
+    let has_completed = |task: &Arc<Task>| {
+        task.version == step.version
+            && task.status.state == TaskState::Complete
+            && task.desired != DesiredState::Remove
+    };
+    let slots = slot::layout(state, &changed);
+    let mut unfinished: Vec<Arc<Task>> = Vec::new();
+    if !(slots.keys()).all(|number| slot::last(state, step, *number).is_some_and(has_completed)) {
+        // As after `rm`, the step stays out of the way until a command needs it.
+        unfinished.extend(state.service_tasks(&step.id).cloned());
+        changed.stopped_slots.extend(slots.keys());
+        changed.removed_slots.extend(slots.keys());
+    }
+    draft.push(Change::SetService(Arc::new(changed)));
+    for task in unfinished {
+        slot::dismiss(draft, step, &task, DesiredState::Remove);
+    }
+}
+
+/// Returns a dependency as it was deployed along with the restored version. Its own previous version
+/// serves only once the history has dropped that deployment, since it may have failed too.
+fn earlier_definition<'a>(
+    state: &'a State,
+    back: &'a Service,
+    name: &str,
+) -> Option<&'a ServiceSpec> {
+    let stack = back.stack.as_deref()?;
+    let is_restored = |spec: &ServiceSpec| {
+        spec.container.with_current_names() == back.spec.container.with_current_names()
+            && spec.content_digest == back.spec.content_digest
+    };
+    let recorded = history::deployments(state, stack)
+        .map(|deployment| &deployment.definition.services)
+        .filter(|services| services.get(&back.spec.name).is_some_and(is_restored))
+        .filter_map(|services| services.get(name));
+    recorded.last().or_else(|| {
+        let step = state.service_named(stack, name)?;
+        step.versions
+            .get(&step.rollout.previous?)
+            .map(AsRef::as_ref)
+    })
+}
+
+fn deployed(state: &State, service: &Service) -> Vec<Arc<Service>> {
+    let services = state.stack_services(service.stack.as_deref().unwrap_or_default());
+    let steps = services
+        .filter(|step| step.removal.is_none() && is_step_of(&step.spec, &service.spec.name));
+    steps.cloned().collect()
+}
+
+/// Returns the service that a step belongs to, or `None` if this is no step.
+pub(super) fn owner<'a>(state: &'a State, step: &Service) -> Option<&'a Arc<Service>> {
+    state.service_named(step.stack.as_deref()?, step.spec.pre_start_of.as_deref()?)
+}
