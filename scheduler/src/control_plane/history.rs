@@ -437,8 +437,13 @@ fn previous_release<'a>(
 fn release(deployment: &Deployment) -> Stack {
     let mut definition = deployment.definition.clone();
     for spec in definition.services.values_mut() {
-        if let ServiceMode::Replicated { replicas } = &mut spec.mode {
-            *replicas = 0;
+        match &mut spec.mode {
+            ServiceMode::Replicated { replicas } => *replicas = 0,
+            ServiceMode::ReplicatedJob { completions, .. } if spec.per_replica => *completions = 0,
+            ServiceMode::ReplicatedJob { .. }
+            | ServiceMode::Global
+            | ServiceMode::GlobalJob
+            | ServiceMode::Standalone { .. } => {}
         }
     }
     definition
