@@ -469,3 +469,42 @@ services:
     }
     host.leaves_nothing();
 }
+
+#[test]
+fn per_replica_steps_survive_scaling_and_each_kind_of_rollback() {
+    const FILE: &str = "\
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    environment: {V: VERSION}
+    command: sleep 1000000
+    volumes: ['./log:/log']
+    pre_start:
+";
+    const ONCE: &str = "      - command: sh -c 'echo once-$$V >>/log/steps; test $$V != bad'\n";
+    const EACH: &str = "      - {command: [sh, -c, 'echo $$V >>/log/steps'], per_replica: true}\n";
+    let host = Host::new();
+    let log = host.project("app", FILE).with_file_name("log/steps");
+    for (version, first, words, code, steps) in [
+        ("v1", "", "up -d", 0, "v1\n"),
+        ("v2", "", "up -d", 0, "v2\n"),
+        ("v2", "", "scale web=2", 0, "v2\n"),
+        ("v2", "", "rollback", 0, "v1\nv1\n"),
+        ("v3", ONCE, "up -d", 0, "once-v3\nv3\n"),
+        ("v3", ONCE, "rollback web", 0, ""),
+        ("v3", ONCE, "scale web=2", 0, "v1\n"),
+        ("v4", ONCE, "up -d", 0, "once-v4\nv4\n"),
+        ("bad", ONCE, "up -d", 1, "once-bad\n"),
+        ("bad", ONCE, "rollback web web-pre-start-1", 0, ""),
+        ("bad", ONCE, "scale web=2", 0, "once-v4\nv4\nv4\n"),
+        ("bad", ONCE, "down", 0, ""),
+    ] {
+        let file = FILE.replace("VERSION", version) + first + EACH;
+        let ran = host.compose("app", &file, words);
+        let logged = std::fs::read_to_string(&log).unwrap();
+        assert_eq!((ran.code, logged.as_str()), (code, steps), "{ran}");
+        std::fs::write(&log, "").unwrap();
+    }
+    host.leaves_nothing();
+}

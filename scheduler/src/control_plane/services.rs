@@ -731,7 +731,8 @@ pub(super) fn roll_back(
         // refer to anything else.
         let is_meant = !service.is_standalone()
             || !names.is_empty() && before.service_named(stack, &service.spec.name).is_none();
-        if phase == RolloutPhase::RollingBack || !is_meant {
+        let follows_service = (names.iter()).any(|name| pre_start::is_step_of(&service.spec, name));
+        if phase == RolloutPhase::RollingBack || !is_meant || follows_service {
             continue;
         }
         let reason = "requested by the user".to_owned();
@@ -745,7 +746,7 @@ pub(super) fn roll_back(
         mode::keeps_anonymous_volumes(draft.state(), &service, &back)?;
         let back = Arc::new(back);
         draft.push(Change::SetService(back.clone()));
-        steps::roll_back(draft, &back, names);
+        steps::roll_back(draft, &back);
         // A container that the update never replaced may have exited since.
         if back.stopped_slots.is_empty() {
             rerun_ended(draft, &back, RerunScope::ExceptOneShots);

@@ -135,7 +135,7 @@ pub(super) fn evaluate(draft: &mut Draft<'_>, cache: &mut ReconcileCache) -> Opt
                                 && let Some(back) = draft.state().service(&service.id).cloned()
                             {
                                 exited::hold(draft, &back);
-                                steps::roll_back(draft, &back, &[]);
+                                steps::roll_back(draft, &back);
                             }
                         }
                         None

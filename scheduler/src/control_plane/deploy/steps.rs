@@ -14,7 +14,7 @@ use crate::control_plane::{history, services};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
-/// Undoes the file's additions and removals of steps, for each service that keeps its deployed
+/// Replaces the file's steps with the deployed ones, for each service that keeps its deployed
 /// definition.
 pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOptions) {
     let kept = (state.stack_services(&stack.name))
@@ -41,22 +41,22 @@ pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOp
             pre_start::inherit(&mut spec, &main);
             spec.depends_on
                 .retain(|name, _| stack.services.contains_key(name));
-            stack.services.entry(name.clone()).or_insert(spec);
+            stack.services.insert(name.clone(), spec);
         }
         stack.services.insert(main.name.clone(), main);
     }
 }
 
 /// Gives a service the steps of the version that it has just begun to roll back to, without running
-/// them. The steps in `named` are rolled back on their own.
-pub(crate) fn roll_back(draft: &mut Draft<'_>, back: &Service, named: &[String]) {
+/// them.
+pub(crate) fn roll_back(draft: &mut Draft<'_>, back: &Service) {
     let stack = back.stack.as_deref().unwrap_or_default();
     for step in deployed(draft.state(), back) {
-        if !back.spec.depends_on.contains_key(&step.spec.name) && !named.contains(&step.spec.name) {
+        if !back.spec.depends_on.contains_key(&step.spec.name) {
             services::remove(draft, &step, StopRequest::default());
         }
     }
-    for name in (back.spec.depends_on.keys()).filter(|name| !named.contains(name)) {
+    for name in back.spec.depends_on.keys() {
         let earlier = earlier_definition(draft.state(), back, name);
         let Some(mut spec) = earlier
             .filter(|it| is_step_of(it, &back.spec.name))

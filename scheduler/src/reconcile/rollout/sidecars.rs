@@ -41,7 +41,7 @@ pub(super) fn roll_back(draft: &mut Draft<'_>, owner: &Service) {
     for mut back in reverted {
         // The new version has never served, so it is no target for a later rollback.
         back.rollout.previous = None;
-        steps::roll_back(draft, &back, &[]);
+        steps::roll_back(draft, &back);
         store(draft, back);
     }
 }
