@@ -483,7 +483,7 @@ services:
     pre_start:
 ";
     const ONCE: &str = "      - command: sh -c 'echo once-$$V >>/log/steps; test $$V != bad'\n";
-    const EACH: &str = "      - {command: [sh, -c, 'echo $$V >>/log/steps'], per_replica: true}\n";
+    const EACH: &str = "      - {command: [sh, -c, 'echo $$V >>/log/steps; test ! -e /log/fail'], per_replica: true}\n";
     let host = Host::new();
     let log = host.project("app", FILE).with_file_name("log/steps");
     for (version, first, words, code, steps) in [
@@ -496,8 +496,12 @@ services:
         ("v3", ONCE, "scale web=2", 0, "v1\n"),
         ("v4", ONCE, "up -d", 0, "once-v4\nv4\n"),
         ("bad", ONCE, "up -d", 1, "once-bad\n"),
+        ("bad", ONCE, "scale web=2", 1, ""),
         ("bad", ONCE, "rollback web web-pre-start-1", 0, ""),
         ("bad", ONCE, "scale web=2", 0, "once-v4\nv4\nv4\n"),
+        ("bad", ONCE, "exec -T web touch /log/fail", 0, ""),
+        ("bad", ONCE, "scale web=3", 1, "v4\n"),
+        ("bad", ONCE, "exec -T --index 3 web true", 1, ""),
         ("bad", ONCE, "down", 0, ""),
     ] {
         let file = FILE.replace("VERSION", version) + first + EACH;

@@ -567,6 +567,11 @@ fn set_service(
         DeploymentCause::RollBack(_) => mode::check_rollback(draft.state(), stack, &old, &spec)?,
     }
     let replace = must_replace(draft.state(), &base, &spec, options);
+    let stays_unfinished =
+        options.recreate == Recreate::Never || old.rollout.phase == RolloutPhase::Canary;
+    if stays_unfinished && !replace && !returns {
+        steps::check_scale(draft.state(), &old, spec.mode)?;
+    }
     let staying = if replace && !must_recreate(draft.state(), &base, &spec, options) {
         staying_tasks(draft.state(), &base, &spec)
     } else {
@@ -680,6 +685,9 @@ pub(super) fn check_scale(state: &State, service: &Service) -> Result<(), Comman
     let stack = service.stack.as_deref().unwrap_or_default();
     check::check_generated_names(state, stack, &service.spec)?;
     check::ports_are_free(state, service)?;
+    if let Some(old) = state.service(&service.id) {
+        steps::check_scale(state, old, service.spec.mode)?;
+    }
     match service.rollout.phase {
         RolloutPhase::Canary => check_canaries(state, service),
         _ => Ok(()),

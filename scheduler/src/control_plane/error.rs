@@ -202,6 +202,10 @@ pub enum CommandError {
     #[error("with a scale of {replicas}, only canaries of service `{service}` would be left")]
     OnlyCanaries { service: String, replicas: u32 },
     #[error(
+        "cannot add replicas to service `{service}` until its update has finished: its `per_replica` steps already belong to the new version"
+    )]
+    StepsAhead { service: String },
+    #[error(
         "service `{service}` cannot stop being global: several nodes have their own data in {data}, and replicas would share that of one node"
     )]
     DataOnEachNode { service: String, data: String },
@@ -483,6 +487,9 @@ impl CommandError {
             )),
             Self::ModeDropsVolumes { service, .. } => Some(format!(
                 "Copy the data to a named volume. To continue without it, run `wharfie down {service}` first, or use `up --renew-anon-volumes`."
+            )),
+            Self::StepsAhead { service } => Some(format!(
+                "Finish the update, or run `wharfie rollback {service}` first."
             )),
             Self::OnlyCanaries { service, .. } => Some(format!(
                 "First run `wharfie rollout promote {service}` or `wharfie rollout abort {service}`."

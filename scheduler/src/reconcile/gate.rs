@@ -358,7 +358,9 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         match gate {
             Gate::Open => {}
             // An optional dependency, or a migration during a rollback, is waited for only until it fails.
-            Gate::Failed(_) if wave::can_do_without(service, &dependency) => {}
+            Gate::Failed(_)
+                if wave::can_do_without(service, &dependency)
+                    && !prepares_added_replica(state, service, name, needs) => {}
             Gate::Failed(reason) => return Gate::Failed(reason),
             Gate::Waiting(_) if !dependency.required && is_unhealthy(state, stack, name) => {}
             Gate::Waiting(reason) => {
@@ -367,6 +369,20 @@ fn check_dependencies(state: &State, service: &Service, needs: Needs, depth: usi
         }
     }
     waiting.map_or(Gate::Open, Gate::Waiting)
+}
+
+/// Returns whether a dependency is the `per_replica` step of a replica that is added after a rollout
+/// has finished. An earlier rollback is no reason to start it unprepared.
+fn prepares_added_replica(
+    state: &State,
+    service: &Service,
+    dependency: &str,
+    needs: Needs,
+) -> bool {
+    let step = (service.stack.as_deref()).and_then(|stack| state.service_named(stack, dependency));
+    needs == Needs::ALL
+        && service.rollout.is_finished()
+        && step.is_some_and(|step| step.spec.per_replica && step.removed_slots.is_empty())
 }
 
 /// Checks a stopped source of `volumes_from` that a rollback or `--no-deps` does not start. Its

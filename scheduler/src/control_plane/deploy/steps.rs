@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use wharfie_model::pre_start::{self, is_step_of};
-use wharfie_model::service::{Service, ServiceSpec};
+use wharfie_model::service::{Service, ServiceMode, ServiceSpec};
 use wharfie_model::stack::Stack;
 use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState};
 
 use super::{keeps_definition, new_service};
 use crate::control_plane::command::DeployOptions;
-use crate::control_plane::{history, services};
+use crate::control_plane::{CommandError, history, services};
 use crate::reconcile::slot;
 use crate::state::{Change, Draft, State};
 
@@ -45,6 +45,33 @@ pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOp
         }
         stack.services.insert(main.name.clone(), main);
     }
+}
+
+/// Rejects a scale-up in the middle of an update, if the service has `per_replica` steps. An added
+/// replica may get the old version, whose steps are gone.
+pub(super) fn check_scale(
+    state: &State,
+    old: &Service,
+    new: ServiceMode,
+) -> Result<(), CommandError> {
+    let (ServiceMode::Replicated { replicas: before }, ServiceMode::Replicated { replicas }) =
+        (old.spec.mode, new)
+    else {
+        return Ok(());
+    };
+    let is_old =
+        |task: &Arc<Task>| task.version != old.version && task.desired == DesiredState::Running;
+    if replicas > before
+        && old.rollout.is_unfinished_update()
+        && state.service_tasks(&old.id).any(is_old)
+        && deployed(state, old)
+            .iter()
+            .any(|step| step.spec.per_replica)
+    {
+        let service = old.spec.name.clone();
+        return Err(CommandError::StepsAhead { service });
+    }
+    Ok(())
 }
 
 /// Gives a service the steps of the version that it has just begun to roll back to, without running
