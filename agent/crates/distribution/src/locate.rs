@@ -1,7 +1,8 @@
 //! Finds the nodes that may have an image, decides which nodes may pull it, and resolves image names
 //! on other nodes.
 //!
-//! A manager answers the first two from the replicated state; a worker asks a manager.
+//! A manager answers the first two from the replicated state; a worker asks a manager. A new manager
+//! also asks another one for the nodes, until it has received the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
