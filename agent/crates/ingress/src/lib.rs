@@ -48,6 +48,7 @@
 mod access_log;
 mod body;
 mod certificate;
+mod client_stream;
 mod connection;
 mod control;
 mod driver;

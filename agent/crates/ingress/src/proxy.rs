@@ -277,6 +277,8 @@ impl Proxy {
             let reason = "the container's response has a transfer coding other than `chunked`";
             return text(StatusCode::BAD_GATEWAY, reason);
         }
+        // An HTTP/1.0 response would not be chunked, so the client could not tell if it is truncated.
+        *response.version_mut() = Version::HTTP_11;
         let protocol = headers::remove_hop_by_hop(response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some((protocol, client)) = protocol.zip(client)

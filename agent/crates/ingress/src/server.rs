@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, StatusCode, Version};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -36,6 +36,7 @@ use wharfie_sys::listener::{self, ConnectionPermit, ConnectionPermits, PermitLim
 use wharfie_sys::tasks;
 
 use super::access_log::AccessLog;
+use super::client_stream::{ClientStream, Reset};
 use super::headers::MAX_HEADERS;
 use super::proxy::{Origin, Proxy};
 use super::table::RouteTable;
@@ -195,6 +196,11 @@ impl Server {
         permit: ConnectionPermit,
         draining: Draining,
     ) {
+        let reset = Reset::default();
+        let stream = ClientStream {
+            stream,
+            reset: reset.clone(),
+        };
         if is_tls {
             let accepted = timeout(HEAD_TIMEOUT, self.tls.accept(stream)).await;
             if let Ok(Ok(stream)) = accepted
@@ -202,12 +208,12 @@ impl Server {
                 && stream.get_ref().1.alpn_protocol() != Some(ACME_TLS)
             {
                 let origin = Origin::new(client, "https", permit);
-                self.serve_http(TokioIo::new(stream), origin, draining)
+                self.serve_http(TokioIo::new(stream), origin, reset, draining)
                     .await;
             }
         } else {
             let origin = Origin::new(client, "http", permit);
-            self.serve_http(TokioIo::new(stream), origin, draining)
+            self.serve_http(TokioIo::new(stream), origin, reset, draining)
                 .await;
         }
     }
@@ -216,20 +222,25 @@ impl Server {
         self: Arc<Self>,
         stream: TokioIo<S>,
         origin: Origin,
+        reset: Reset,
         mut draining: Draining,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let shared = Arc::new((self.clone(), origin, draining.clone()));
+        let shared = Arc::new((self.clone(), origin, reset, draining.clone()));
         let has_request = Arc::new(AtomicBool::new(false));
         let saw_request = has_request.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             saw_request.store(true, Ordering::Relaxed);
             let shared = shared.clone();
             async move {
-                let (server, origin, draining) = &*shared;
+                let (server, origin, reset, draining) = &*shared;
                 let is_http1 = request.version() < Version::HTTP_2;
+                let has_chunks = request.version() > Version::HTTP_10;
                 let mut response = server.proxy.answer(request, origin).await;
+                if !has_chunks && response.body().size_hint().exact().is_none() {
+                    reset.arm();
+                }
                 let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                 if is_http1 && !is_upgrade && *draining.borrow() {
                     let close = HeaderValue::from_static("close");
@@ -298,6 +309,9 @@ fn connection_limits() -> PermitLimits {
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+    use wharfie_model::assignment::{AssignedRoute, HttpsPolicy};
+    use wharfie_model::http_route::BackendProtocol;
+
     use super::*;
 
     const REQUEST: &[u8] = b"HEAD / HTTP/1.1\r\nHost: web\r\n\r\n";
@@ -314,11 +328,15 @@ mod tests {
     /// Sends a request, and returns the head of the response.
     async fn ask(client: &mut TcpStream) -> String {
         client.write_all(REQUEST).await.unwrap();
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            head.push(client.read_u8().await.unwrap().into());
+        read_until(client, "\r\n\r\n").await
+    }
+
+    async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+        let mut text = String::new();
+        while !text.ends_with(end) {
+            text.push(stream.read_u8().await.unwrap().into());
         }
-        head
+        text
     }
 
     #[tokio::test]
@@ -334,6 +352,59 @@ mod tests {
             assert!(ask(client).await.contains("connection: close"));
         }
         closed.await;
+    }
+
+    /// Relays a response of unknown length, and returns whether the client takes it for complete.
+    async fn looks_complete(client_version: &str, server_version: &str, is_aborted: bool) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let routes = vec![AssignedRoute {
+            host: "web".into(),
+            path: "/".into(),
+            service: "web".into(),
+            stack: None,
+            protocol: BackendProtocol::Http,
+            https: HttpsPolicy::Never,
+            backends: vec![listener.local_addr().unwrap()],
+        }];
+        let http = HttpIngress {
+            routes,
+            ..HttpIngress::default()
+        };
+        let servers = Servers::on_this_thread(&http).unwrap();
+        let mut client = connect(&servers).await;
+        let request =
+            format!("GET / HTTP/{client_version}\r\nHost: web\r\nConnection: close\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let (mut container, _) = listener.accept().await.unwrap();
+        read_until(&mut container, "\r\n\r\n").await;
+        let response = format!("HTTP/{server_version} 200 OK\r\n\r\nbody");
+        container.write_all(response.as_bytes()).await.unwrap();
+        let mut received = read_until(&mut client, "body").await;
+        if is_aborted {
+            container.set_zero_linger().unwrap();
+        }
+        drop(container);
+        client.read_to_string(&mut received).await.is_ok()
+            && (!received.contains("chunked") || received.ends_with("0\r\n\r\n"))
+    }
+
+    #[tokio::test]
+    async fn an_aborted_response_never_looks_complete() {
+        for (client, server) in [
+            ("1.0", "1.0"),
+            ("1.0", "1.1"),
+            ("1.1", "1.0"),
+            ("1.1", "1.1"),
+        ] {
+            assert!(
+                looks_complete(client, server, false).await,
+                "{client} {server}"
+            );
+            assert!(
+                !looks_complete(client, server, true).await,
+                "{client} {server}"
+            );
+        }
     }
 
     #[tokio::test]
