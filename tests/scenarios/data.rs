@@ -780,6 +780,28 @@ fn a_move_does_not_overwrite_data_that_it_did_not_put_there() {
 }
 
 #[test]
+fn a_copy_warns_about_the_containers_that_it_has_killed() {
+    let cluster = Cluster::of(1, 1);
+    let host = cluster.host(0);
+    let common = "image: busybox:1.35, command: sleep 1000000, volumes: ['data:/data']";
+    let file = format!(
+        "services: {{quick: {{{common}, init: true}}, slow: {{{common}, stop_grace_period: 1s}}}}\nvolumes: {{data: }}"
+    );
+    host.compose("app", &file, "up -d").succeeds();
+    host.wharfie("volume move app_data node0").succeeds();
+    let backup = host.path("backup").display().to_string();
+    for line in [
+        "volume move app_data node1".to_owned(),
+        format!("volume backup app_data {backup}-1"),
+        format!("cluster backup --volumes {backup}-2"),
+    ] {
+        let ran = host.wharfie(&line).succeeds();
+        assert_eq!(ran.stderr.matches("was killed").count(), 1, "{ran}");
+        ran.says("app-slow-1 was killed");
+    }
+}
+
+#[test]
 fn a_backup_fails_if_redis_rewrites_its_log_meanwhile() {
     let host = Host::new();
     host.import("redis", "redis:7", &["--change", "WORKDIR /data"]);

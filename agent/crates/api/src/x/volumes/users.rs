@@ -24,6 +24,9 @@ use crate::error::EngineError;
 /// the background.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+
 pub(super) struct VolumeUsers {
     volumes: Vec<String>,
     users: BTreeMap<ContainerId, User>,
@@ -132,6 +135,14 @@ impl VolumeUsers {
         let _ = timeout(RESTART_TIMEOUT, have_started).await;
         let state = context.state();
         for (id, user) in &self.users {
+            // A scheduled backup has no client to warn.
+            if state
+                .tasks
+                .get(&user.run)
+                .is_some_and(|run| run.status.exit_code == Some(KILLED))
+            {
+                warn!(container = %id, "a container was killed for a copy of its volume, and may have lost data; check its `stop_grace_period`");
+            }
             if !user.stays_paused {
                 continue;
             }

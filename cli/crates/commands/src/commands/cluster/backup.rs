@@ -32,6 +32,7 @@ impl BackupArgs {
         let running = RunningBefore::list(&client, &[]).await?;
         backup::save(&client, &path, &self.file, &self.encryption).await?;
         if self.volumes {
+            running.warn_about_killed(&client).await?;
             running.warn_about_stopped(&client).await?;
             for data in client
                 .get::<Vec<String>>("/x/cluster/backup/omitted")

@@ -43,6 +43,7 @@ impl BackupArgs {
                 volume.name
             ));
         }
+        running.warn_about_killed(&client).await?;
         running.warn_about_stopped(&client).await?;
         Ok(ExitCode::SUCCESS)
     }
@@ -94,6 +95,7 @@ impl MoveArgs {
         let running = RunningBefore::list(&client, &request.volumes).await?;
         let moving = client.send(Method::POST, "/x/volumes/move", &request);
         deploy::cancellable(moving).await?;
+        running.warn_about_killed(&client).await?;
         running.warn_about_stopped(&client).await?;
         for volume in &request.volumes {
             output::line(volume);
