@@ -428,6 +428,25 @@ services:
 }
 
 #[test]
+fn up_reports_the_result_of_a_step_that_changes_alone() {
+    const FILE: &str = "\
+services:
+  web:
+    image: busybox:1.35
+    init: true
+    command: sleep 1000000
+    pre_start: [{command: sh -c 'sleep 2; exit CODE'}]
+";
+    let host = Host::new();
+    for code in [0, 1, 1, 0] {
+        let ran = host.compose("app", &FILE.replace("CODE", &code.to_string()), "up -d");
+        assert_eq!(ran.code, code, "{ran}");
+    }
+    host.compose("app", FILE, "down").succeeds();
+    host.leaves_nothing();
+}
+
+#[test]
 fn added_and_removed_steps_follow_the_deployed_version() {
     const FILE: &str = "\
 services:

@@ -393,14 +393,16 @@ impl Args {
             changed_volumes::remove(context, &client, &project.stack, &changed).await?;
             before = converge::status(&client, &project.name).await?;
         }
+        // Only the stack has the `pre_start` steps, and only the project has unselected dependents.
+        let completed = &project.run_to_completion | &completed_dependencies(&project.stack);
         Ok(PreparedDeployment {
             client,
             to_complete: services_to_complete(
                 &project.stack,
-                &project.run_to_completion,
+                &completed,
                 &scope.iter().cloned().collect(),
             ),
-            dependencies_to_complete: (project.run_to_completion.iter())
+            dependencies_to_complete: (completed.iter())
                 .filter(|name| scope.contains(name))
                 .cloned()
                 .collect(),
