@@ -202,9 +202,11 @@ impl PeerImages {
     }
 
     pub(super) fn other_managers(&self) -> Vec<PeerAddress> {
-        match self.states.get() {
-            Some(states) => self.other_nodes(&states.borrow(), Role::Manager),
-            None => self.membership.managers(),
+        let own = self.membership.node();
+        match self.states.get().map(|states| states.borrow()) {
+            // A new manager's state is empty until it has received the log.
+            Some(state) if state.nodes.contains_key(own) => self.other_nodes(&state, Role::Manager),
+            _ => self.membership.managers(),
         }
     }
 
