@@ -65,6 +65,8 @@ struct Members<'a> {
     running: Vec<&'a Attachment>,
     /// About to run, or on a node that is down but may still carry traffic.
     unconfirmed: Vec<&'a Attachment>,
+    /// The unconfirmed containers that were running when their node went down.
+    last_known: Vec<&'a Attachment>,
     aliases: BTreeSet<&'a str>,
 }
 
@@ -85,6 +87,9 @@ pub(super) fn of(state: &State, service: &Service) -> BTreeMap<NetworkId, Servic
             let members = members.entry(&attachment.network).or_default();
             if !is_running {
                 members.unconfirmed.push(attachment);
+                if task.status.state == TaskState::Running {
+                    members.last_known.push(attachment);
+                }
                 continue;
             }
             members.add_running(task, attachment);
@@ -244,7 +249,7 @@ impl ServiceNames {
             members.only_backend()
         } else {
             // Same rule as for names and published ports.
-            first_non_empty([&members.serving, &members.available])
+            first_non_empty([&members.serving, &members.available, &members.last_known])
         };
         for address in virtual_addresses(service, network) {
             let mut backends: Vec<IpAddr> = (backends.iter())

@@ -242,14 +242,18 @@ impl<'a> Backends<'a> {
             };
             backend.addresses().next().map(|_| backend)
         };
-        let running = state.service_tasks(&service.id).filter(|task| {
-            is_running(task) && task.desired <= DesiredState::Running && is_reachable(state, task)
-        });
+        let running = (state.service_tasks(&service.id))
+            .filter(|task| is_running(task) && task.desired <= DesiredState::Running);
+        let mut all: Vec<Backend<'a>> = running.filter_map(backend).collect();
+        // A node that is down is the last resort: it still carries traffic if only its daemon has stopped.
+        if all.iter().any(|each| is_reachable(state, each.task)) {
+            all.retain(|each| is_reachable(state, each.task));
+        }
         Some(Self {
             state,
             service,
             network: ingress_networks(state, service).next()?,
-            all: running.filter_map(backend).collect(),
+            all,
         })
     }
 

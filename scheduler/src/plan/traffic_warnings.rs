@@ -1,8 +1,11 @@
 //! Warns about changes that may leave clients without a container, whatever the update order.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use wharfie_model::node::NodeState;
 use wharfie_model::service::{Service, ServiceMode, ServiceSpec, UpdateOrder};
+use wharfie_model::task::{Task, TaskState};
 
 use super::{Plan, loses_network};
 use crate::reconcile::slot;
@@ -12,6 +15,7 @@ use crate::state::State;
 pub(super) fn of(before: &State, commanded: &State, service: &Service) -> Vec<String> {
     let mut warnings = handovers(before, commanded, service);
     warnings.extend(separated(before, commanded, service));
+    warnings.extend(silent_nodes(before, service));
     warnings.extend(scale_down(before, service));
     warnings.extend(no_node(before, commanded, service));
     warnings
@@ -85,6 +89,37 @@ fn separated(before: &State, commanded: &State, service: &Service) -> Option<Str
         format!(
             "its new containers share no network with the old containers of {}; to avoid downtime, add the new network first, and remove the old one in a second update",
             peers.join(", ")
+        )
+    })
+}
+
+/// Warns about the nodes that do not learn of an update. Without its daemon, or behind a partition,
+/// a node keeps forwarding requests by its last rules.
+fn silent_nodes(before: &State, service: &Service) -> Option<String> {
+    let old = before.service(&service.id)?;
+    let is_replaced = |task: &Arc<Task>| {
+        slot::takes_requests(before, task)
+            && (old.version != service.version
+                || old.spec.mode != service.spec.mode
+                    && !slot::is_wanted(before, service, task.slot))
+    };
+    before
+        .service_tasks(&old.id)
+        .find(|task| is_replaced(task))?;
+    let is_client = |task: &Arc<Task>| {
+        task.status.state == TaskState::Running
+            && (before.service_of(task)).is_some_and(|it| it.id != old.id && share_network(it, old))
+    };
+    let is_published = !entrances(&old.spec).is_empty();
+    let names: Vec<&str> = (before.nodes.values())
+        .filter(|node| node.state() != NodeState::Ready)
+        .filter(|node| is_published || before.node_tasks(&node.id).any(is_client))
+        .map(|node| node.name())
+        .collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "requests through unresponsive nodes ({}) still go to the old containers, and may fail until those nodes return",
+            names.join(", ")
         )
     })
 }

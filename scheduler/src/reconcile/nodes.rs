@@ -6,6 +6,7 @@
 //! | down | replaced on other nodes, even if they were stopping for a successor; the node removes the old containers when it returns |
 //! | down, service being removed | removed from the state; the node removes them when it returns |
 //! | down, bound to the node | unchanged: only that node has their data |
+//! | down, no other node is eligible | unchanged until one is |
 //! | drained, bound to the node | stopped, and restarted when the node is active again |
 //!
 //! Other containers of a drained node move as the update configuration says: see
@@ -21,7 +22,7 @@ use wharfie_model::task::{DesiredState, StopRequest, Task, TaskState, TaskStatus
 
 use super::allocate::lease;
 use super::slot::{self, RerunCause};
-use super::{data, stop};
+use super::{data, place, stop};
 use crate::state::{Change, Draft, State, is_on_node};
 
 pub(super) fn pass(draft: &mut Draft<'_>) {
@@ -92,6 +93,9 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
     if task.status.state.is_terminal() || is_bound(draft.state(), &service, task) {
         return;
     }
+    if is_irreplaceable(draft.state(), node, &service, task) {
+        return;
+    }
     if task.desired > DesiredState::Running && !holds_up_its_slot(draft.state(), &service, task) {
         return;
     }
@@ -120,6 +124,18 @@ fn replace_lost(draft: &mut Draft<'_>, node: &Node, task: &Task) {
         ..TaskStatus::new(TaskState::Orphaned, draft.now, reason)
     };
     draft.push(Change::Observe(task.id.clone(), Box::new(status)));
+}
+
+/// Returns whether no other node is eligible for a running container. It may well be serving, since
+/// containers outlive their daemon, so giving it up would only destroy it when the node returns.
+fn is_irreplaceable(state: &State, node: &Node, service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Running
+        && task.desired == DesiredState::Running
+        && task.version == service.version
+        && service.rollout.is_finished()
+        && !service.is_job()
+        && node.availability != Availability::Drain
+        && !(state.nodes.values()).any(|other| place::suits(&service.spec, other))
 }
 
 /// Returns whether a successor, or a restart, is waiting for this stopping container to exit.

@@ -14,6 +14,7 @@ mod rollouts;
 mod schedules;
 mod sequences;
 mod sick_nodes;
+mod silent_nodes;
 mod steps;
 mod superseded_updates;
 mod volume_copies;
@@ -237,12 +238,10 @@ fn keeps_bound_containers_on_a_node_that_is_down() {
     fleet.up("db v1 volume data\nlog v1 global\nweb v1 x2");
     assert_eq!(fleet.shown(), "n1: db.1 log.1 web.2 | n2: log.2 web.1");
     fleet.down("n1");
-    fleet.down("n2");
     fleet.settle();
-    let reason = "0/2 nodes available: 2 down";
     assert_eq!(
         fleet.shown(),
-        format!("n1: db.1 log.1 web.2! | n2: log.2 web.1! | ?: web.1 ({reason}) web.2 ({reason})")
+        "n1: db.1 log.1 web.2! | n2: log.2 web.1 web.2"
     );
 }
 

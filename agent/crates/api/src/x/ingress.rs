@@ -32,7 +32,9 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
     for service in state.services.values() {
         for ServedRoute { route, containers } in served_routes(&state, service) {
             let tasks = containers.iter().map(|(backend, _)| backend.task);
+            let tasks = tasks.filter(|task| !state.is_status_stale(task));
             let paused = tasks
+                .clone()
                 .filter(|task| paused.contains(&task.container))
                 .count();
             routes.push(RouteStatus {
@@ -40,7 +42,7 @@ pub(super) async fn status(context: &Context) -> ApiResult<Json<IngressStatus>> 
                 path: route.path.clone(),
                 service: service.full_name(),
                 port: containers.first().map_or(route.port, |(_, own)| own.port),
-                serving: containers.len() - paused,
+                serving: tasks.count() - paused,
                 paused,
                 certificate: certificate(&state, route, wall_time()),
             });
