@@ -106,7 +106,7 @@ pub(super) fn deploy_because(
             ..options.clone()
         });
         let options = forced.as_ref().unwrap_or(options);
-        match set_service(draft, &stack.name, spec, options, cause)? {
+        match set_service(draft, &before, &stack.name, spec, options, cause)? {
             ServiceChange::Kept => {}
             ServiceChange::New => {
                 changed.insert(name.clone());
@@ -533,6 +533,7 @@ enum ServiceChange {
 
 fn set_service(
     draft: &mut Draft<'_>,
+    before: &State,
     stack: &str,
     spec: &ServiceSpec,
     options: &DeployOptions,
@@ -549,7 +550,7 @@ fn set_service(
             recreate: Recreate::IfChanged,
             ..options.clone()
         };
-        return set_service(draft, stack, &spec, &options, cause);
+        return set_service(draft, before, stack, &spec, &options, cause);
     }
     let previous = returns_to(draft.state(), &old, &spec, options);
     let returns = previous.is_some();
@@ -580,6 +581,7 @@ fn set_service(
     let mut service = base;
     service.removal = None;
     if returns {
+        migrations::supersede(draft, before, &mut service);
         service.return_to_version(draft.phase_start());
     }
     // Docker clients treat a new timestamp as a new version, and expect one after each change.
@@ -597,6 +599,7 @@ fn set_service(
             service.rollout.phase = RolloutPhase::Paused;
         }
         service.rollout.exited_version = rollout::exited::version_to_record(draft.state(), &old);
+        migrations::supersede(draft, before, &mut service);
         service.begin_version(draft.phase_start());
         service.anonymous_volumes = options.anonymous_volumes;
         service.stop = stop_request(options);
@@ -633,7 +636,8 @@ fn set_service(
         }
         service.stop = stop_request(options);
     }
-    if options.start == Start::Now && is_up {
+    let stays_stopped = names_only_scaled(options) && steps::is_on_hold(draft.state(), &old);
+    if options.start == Start::Now && is_up && !stays_stopped {
         service.clear_stopped_slots();
         if let Some(job) = service.job_mut() {
             job.resume();

@@ -8,7 +8,7 @@ use wharfie_model::service::ServiceMode;
 use wharfie_model::task::StopRequest;
 
 use super::command::Reply;
-use super::deploy;
+use super::deploy::{self, steps};
 use super::error::CommandError;
 use super::history::{self, HistoryEntry};
 use super::services::{self, RerunScope};
@@ -50,7 +50,9 @@ pub(super) fn scale(
                     let mode = pre_start::mode(&step.spec, ServiceMode::Replicated { replicas });
                     Arc::make_mut(&mut step.spec).mode = mode;
                     step.versions.insert(step.version, step.spec.clone());
-                    step.clear_stopped_slots();
+                    if !steps::is_on_hold(&before, step) {
+                        step.clear_stopped_slots();
+                    }
                 });
                 if !service.rollout.is_paused() {
                     services::rerun_ended(draft, step, RerunScope::ExceptOneShots);

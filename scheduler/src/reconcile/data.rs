@@ -13,7 +13,7 @@
 //! empty replacement automatically: they wait until a user restores, adopts or discards the data.
 
 pub(crate) mod abandoned;
-pub(super) mod anonymous;
+pub(crate) mod anonymous;
 pub mod awaited;
 pub mod devices;
 pub mod host_paths;

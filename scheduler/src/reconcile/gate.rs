@@ -35,6 +35,8 @@ use crate::state::{Draft, State, is_on_node};
 /// Maximum length of a dependency chain that is searched for a failure.
 const MAX_DEPENDENCY_DEPTH: usize = 16;
 
+const UNMIGRATED: &str = "its version was superseded before its dependencies had completed";
+
 /// The result of evaluating a service's start conditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Gate {
@@ -107,6 +109,10 @@ pub(super) fn pass(draft: &mut Draft<'_>) -> Vec<Arc<Task>> {
         }
         if let Some(former) = leaving.iter().find(|former| is_former(former, &service)) {
             draft.set_pending_reason(&task, format!("waiting for {former} to be removed"));
+            continue;
+        }
+        if is_unmigrated(&service, &task) {
+            draft.set_pending_reason(&task, UNMIGRATED);
             continue;
         }
         if is_exempt(&service, &task) {
@@ -210,6 +216,11 @@ fn is_exempt(service: &Service, task: &Task) -> bool {
     task.waits_for == WaitsFor::Nothing || service.stopped_slots.contains(&task.slot)
 }
 
+/// Returns whether a container must never start, because the migrations of its version never ran.
+pub(super) fn is_unmigrated(service: &Service, task: &Task) -> bool {
+    task.version != service.version && service.rollout.unmigrated_versions.contains(&task.version)
+}
+
 /// Returns the worst result across all of a service's dependencies.
 pub fn gate(state: &State, service: &Service) -> Gate {
     check_dependencies(state, service, Needs::ALL, MAX_DEPENDENCY_DEPTH)
@@ -277,6 +288,9 @@ pub(super) fn lasting_failure(state: &State, service: &Service) -> Option<String
 
 /// Returns the result for one task, which may ignore some or all of the dependencies.
 pub(crate) fn gate_of_task(state: &State, service: &Service, task: &Task) -> Gate {
+    if is_unmigrated(service, task) {
+        return Gate::Failed(UNMIGRATED.to_owned());
+    }
     let conditions = gate_with(state, service, Needs::of(state, service, task));
     match task.waits_for {
         WaitsFor::Dependencies => with_wave(state, service, task, conditions),

@@ -462,6 +462,9 @@ fn advance(
         let staying: Vec<Arc<Task>> = slot.old.iter().filter(is_drained).cloned().collect();
         stop(draft, service, slot, &staying);
     }
+    if gate::is_unmigrated(service, new) {
+        return;
+    }
     if new.desired == DesiredState::Ready {
         if slot.old.is_empty() {
             // A replacement does not wait for dependencies: its slot is down already.
@@ -474,7 +477,7 @@ fn advance(
             }
             withdraw_unplaced(draft, new);
             reuse::before_start(draft, new);
-            draft.desire(new, DesiredState::Running, None);
+            start(draft, new);
         } else if new.status.state == TaskState::Ready && !slot.is_held(mode) {
             match order {
                 UpdateOrder::StopFirst if !slot.still_serves() => {
@@ -489,7 +492,7 @@ fn advance(
                 UpdateOrder::StartFirst
                     if gate::gate_of_task(draft.state(), service, new) == Gate::Open =>
                 {
-                    draft.desire(new, DesiredState::Running, None);
+                    start(draft, new);
                 }
                 // A dependency has failed since the container was created. It must not take the slot of the old one.
                 UpdateOrder::StartFirst
@@ -515,6 +518,16 @@ fn advance(
     if slot::is_serving(new) && may_take_over || has_done_its_work {
         stop(draft, service, slot, &slot.old);
     }
+}
+
+/// Starts a container. Its deadline counts from now, however long ago it was created.
+fn start(draft: &mut Draft<'_>, new: &Task) {
+    if new.status.state == TaskState::Ready {
+        let mut status = Box::new(new.status.clone());
+        status.at = draft.now;
+        draft.push(Change::Observe(new.id.clone(), status));
+    }
+    draft.desire(new, DesiredState::Running, None);
 }
 
 /// Withdraws the earlier containers of a slot that have lost their node along with their data. Once

@@ -82,6 +82,10 @@ pub struct Rollout {
     /// The slots whose old containers were lost with their nodes during the update.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_slots: BTreeSet<u32>,
+    /// Versions that were superseded before their migrations or `pre_start` steps had completed. Their
+    /// containers never start.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmigrated_versions: BTreeSet<u64>,
     /// The runs that have passed their monitoring period and cannot leave their nodes. They still
     /// count as updated if their node stops responding.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

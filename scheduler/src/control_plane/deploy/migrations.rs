@@ -14,12 +14,14 @@ use std::sync::Arc;
 use wharfie_model::container::MountSource;
 use wharfie_model::dependency::{self, DependencyGraph};
 use wharfie_model::deployment::DeploymentCause;
-use wharfie_model::service::Service;
+use wharfie_model::rollout::RolloutPhase;
+use wharfie_model::service::{DependencyCondition, Service};
 use wharfie_model::task::{DesiredState, Task, TaskState, WaitsFor};
 
 use crate::control_plane::services::is_up;
+use crate::reconcile::data::anonymous;
 use crate::reconcile::slot;
-use crate::state::{Draft, State};
+use crate::state::{Change, Draft, State};
 
 /// Adds a run for each `selected` migration that is due. The services have their new definitions already.
 pub(in crate::control_plane) fn run_due(
@@ -82,6 +84,50 @@ pub(in crate::control_plane) fn run_due(
 pub(in crate::control_plane) fn has_paused_update(state: &State, service: &Service) -> bool {
     service.rollout.is_paused()
         && completed(state, service).any(|task| slot::is_superseded_migration(state, service, task))
+}
+
+/// Keeps a version that is being superseded from starting without its migrations, whose definitions
+/// the deployment replaces. `before` is the state before the deployment.
+pub(super) fn supersede(draft: &mut Draft<'_>, before: &State, service: &mut Service) {
+    let versions = &mut service.rollout.unmigrated_versions;
+    versions.retain(|version| service.versions.contains_key(version));
+    let Some(old) = (before.service(&service.id)).filter(|old| are_pending(before, old)) else {
+        return;
+    };
+    let tasks = || (before.service_tasks(&old.id)).filter(|task| task.version == old.version);
+    for task in tasks().filter(|task| slot::is_held_back(task)) {
+        if !anonymous::is_last_record(before, old, task) {
+            draft.push(Change::RemoveTask(task.id.clone()));
+        }
+    }
+    if !old.rollout.goes_back() && !tasks().any(|task| slot::has_run(task)) {
+        versions.insert(old.version);
+        // An update without replicas completes at once, which does not make it a rollback target.
+        service.rollout.phase = RolloutPhase::Paused;
+    }
+}
+
+/// Returns whether a server waits for a migration that has not completed in its current version. One
+/// whose container a user has removed may have completed.
+fn are_pending(state: &State, service: &Service) -> bool {
+    let stack = service.stack.as_deref().unwrap_or_default();
+    let is_pending = |migration: &Arc<Service>| {
+        let has_completed = |number: u32| {
+            state.service_tasks(&migration.id).any(|task| {
+                (task.slot, task.version) == (number, migration.version)
+                    && task.status.state == TaskState::Complete
+            })
+        };
+        (slot::layout(state, migration).into_keys())
+            .any(|number| !has_completed(number) && !migration.removed_slots.contains(&number))
+    };
+    let ends = DependencyCondition::ServiceCompletedSuccessfully;
+    !service.is_job()
+        && (service.spec.depends_on.iter())
+            .filter(|(_, dependency)| dependency.condition == ends && dependency.required)
+            .filter(|(name, _)| !service.rollout.skipped_dependencies.contains(*name))
+            .filter_map(|(name, _)| state.service_named(stack, name))
+            .any(|migration| !migration.is_scheduled() && is_pending(migration))
 }
 
 /// Returns the containers whose latest run has completed.

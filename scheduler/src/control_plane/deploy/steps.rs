@@ -30,7 +30,8 @@ pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOp
             }
             !is_added
         });
-        for step in deployed(state, old) {
+        let steps = deployed(state, old);
+        for step in &steps {
             let name = &step.spec.name;
             let Some(condition) = old.spec.depends_on.get(name) else {
                 continue;
@@ -39,15 +40,16 @@ pub(super) fn keep_deployed(state: &State, stack: &mut Stack, options: &DeployOp
             let mut spec = ServiceSpec::clone(&step.spec);
             // The file must stay valid. The step keeps its deployed container all the same.
             pre_start::inherit(&mut spec, &main);
-            spec.depends_on
-                .retain(|name, _| stack.services.contains_key(name));
+            spec.depends_on.retain(|name, _| {
+                stack.services.contains_key(name) || steps.iter().any(|it| it.spec.name == *name)
+            });
             stack.services.insert(name.clone(), spec);
         }
         stack.services.insert(main.name.clone(), main);
     }
 }
 
-/// Rejects a scale-up in the middle of an update, if the service has `per_replica` steps. An added
+/// Rejects a scale-up in the middle of an update, if either version has `per_replica` steps. An added
 /// replica may get the old version, whose steps are gone.
 pub(super) fn check_scale(
     state: &State,
@@ -61,12 +63,22 @@ pub(super) fn check_scale(
     };
     let is_old =
         |task: &Arc<Task>| task.version != old.version && task.desired == DesiredState::Running;
-    if replicas > before
-        && old.rollout.is_unfinished_update()
-        && state.service_tasks(&old.id).any(is_old)
-        && deployed(state, old)
+    let previous = (old.rollout.previous).and_then(|version| old.versions.get(&version));
+    let stack = old.stack.as_deref().unwrap_or_default();
+    let had_steps = |spec: &Arc<ServiceSpec>| {
+        (spec.depends_on.keys())
+            .filter_map(|name| earlier_definition(state, stack, spec, name))
+            .any(|step| step.per_replica)
+    };
+    let has_steps = || {
+        deployed(state, old)
             .iter()
             .any(|step| step.spec.per_replica)
+    };
+    if replicas > before
+        && old.rollout.is_unfinished_update()
+        && (old.rollout.is_paused() || state.service_tasks(&old.id).any(is_old))
+        && (has_steps() || previous.is_some_and(had_steps))
     {
         let service = old.spec.name.clone();
         return Err(CommandError::StepsAhead { service });
@@ -84,7 +96,7 @@ pub(crate) fn roll_back(draft: &mut Draft<'_>, back: &Service) {
         }
     }
     for name in back.spec.depends_on.keys() {
-        let earlier = earlier_definition(draft.state(), back, name);
+        let earlier = earlier_definition(draft.state(), stack, &back.spec, name);
         let Some(mut spec) = earlier
             .filter(|it| is_step_of(it, &back.spec.name))
             .cloned()
@@ -131,17 +143,17 @@ fn redefine(draft: &mut Draft<'_>, step: &Service, spec: ServiceSpec) {
 /// serves only once the history has dropped that deployment, since it may have failed too.
 fn earlier_definition<'a>(
     state: &'a State,
-    back: &'a Service,
+    stack: &'a str,
+    back: &ServiceSpec,
     name: &str,
 ) -> Option<&'a ServiceSpec> {
-    let stack = back.stack.as_deref()?;
     let is_restored = |spec: &ServiceSpec| {
-        spec.container.with_current_names() == back.spec.container.with_current_names()
-            && spec.content_digest == back.spec.content_digest
+        spec.container.with_current_names() == back.container.with_current_names()
+            && spec.content_digest == back.content_digest
     };
     let recorded = history::deployments(state, stack)
         .map(|deployment| &deployment.definition.services)
-        .filter(|services| services.get(&back.spec.name).is_some_and(is_restored))
+        .filter(|services| services.get(&back.name).is_some_and(is_restored))
         .filter_map(|services| services.get(name));
     recorded.last().or_else(|| {
         let step = state.service_named(stack, name)?;
@@ -156,6 +168,13 @@ fn deployed(state: &State, service: &Service) -> Vec<Arc<Service>> {
     let steps = services
         .filter(|step| step.removal.is_none() && is_step_of(&step.spec, &service.spec.name));
     steps.cloned().collect()
+}
+
+/// Returns whether this is a step that `scale` leaves stopped, because it belongs to a paused update.
+/// One that `create` has prepared runs.
+pub(crate) fn is_on_hold(state: &State, step: &Service) -> bool {
+    owner(state, step).is_some_and(|owner| owner.rollout.is_paused())
+        && (state.service_tasks(&step.id)).all(|task| task.desired != DesiredState::Ready)
 }
 
 /// Returns the service that a step belongs to, or `None` if this is no step.

@@ -66,7 +66,7 @@ pub(in crate::reconcile) fn owner(state: &State, task: &Task) -> Option<Containe
 
 /// Returns whether only this task tells where the volumes of its slot are. It must not be dropped
 /// without a successor.
-pub(in crate::reconcile) fn is_last_record(state: &State, service: &Service, task: &Task) -> bool {
+pub(crate) fn is_last_record(state: &State, service: &Service, task: &Task) -> bool {
     let has_volumes = |it: &Task| it.slot == task.slot && keeps_anonymous_volumes(service, it);
     has_volumes(task)
         && !(state.service_tasks(&service.id))

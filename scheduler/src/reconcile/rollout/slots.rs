@@ -266,7 +266,7 @@ pub(super) fn slot_state(
     if is_serving && good_at <= now && slot.old.is_empty() {
         return SlotState::Updated { since: good_at };
     }
-    let until = deadline(state, service, slot, new);
+    let until = deadline(state, service, new);
     if let Some(until) = until.filter(|until| *until <= now) {
         return overdue(state, service, slot, new, until);
     }
@@ -433,12 +433,11 @@ pub(crate) fn failure(state: &State, new: &Task) -> Option<String> {
 
 /// Returns the deadline for a container's next progress, which each state change resets. Returns
 /// `None` while the container is waiting for others.
-fn deadline(state: &State, service: &Service, slot: &Slot, new: &Task) -> Option<Timestamp> {
+fn deadline(state: &State, service: &Service, new: &Task) -> Option<Timestamp> {
     let status = &new.status;
-    let waits = !slot.old.is_empty() && new.desired == DesiredState::Ready;
     let limit = match status.state {
-        // The container is waiting for the old one to exit, which has its own grace period.
-        TaskState::Ready if waits => return None,
+        // The container is waiting for the old one to exit, for a dependency, or for a user to start it.
+        TaskState::Ready if new.desired == DesiredState::Ready => return None,
         TaskState::Running if slot::is_serving(new) => return None,
         TaskState::New | TaskState::Pending if is_held_back(state, service, new) => return None,
         TaskState::Preparing => FETCH_DEADLINE,

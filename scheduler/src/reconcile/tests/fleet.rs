@@ -2,6 +2,7 @@
 //! isolation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -489,6 +490,44 @@ impl Fleet {
         let mut lines: Vec<String> = nodes.into_iter().map(shown).collect();
         lines.sort_by_key(|line| line.starts_with('?'));
         lines.join(" | ")
+    }
+
+    /// Formats the services with their rollouts and tasks, for failure messages.
+    pub(super) fn details(&self) -> String {
+        let (state, mut text) = (&self.state, String::new());
+        for status in crate::status::of(state, "shop").services {
+            let service = state.service_named("shop", &status.name).unwrap();
+            let (version, rollout) = (service.version, &service.rollout);
+            let (name, phase, reason) = (status.name, status.phase, status.reason);
+            write!(
+                text,
+                "\n{name} v{version} {:?} after {:?}: {phase:?} {reason}",
+                rollout.phase, rollout.previous
+            )
+            .unwrap();
+            for task in state.service_tasks(&service.id) {
+                let (image, status) = (self.image(task), &task.status);
+                let node = task.node.as_ref().map_or("?", |node| node.as_str());
+                let container = &task.container.as_str()[..3];
+                write!(
+                    text,
+                    "\n  {}: {container} v{} {image} on {node}, {:?}/{:?}: {}",
+                    task.slot, task.version, task.desired, status.state, status.reason
+                )
+                .unwrap();
+            }
+        }
+        text
+    }
+
+    /// Advances time to the next timer, but not beyond `end`.
+    pub(super) fn advance(&mut self, end: Timestamp) {
+        // A node starts a container at the end of its backoff, without a decision.
+        let backoffs = self.state.tasks.values().map(|task| task.start_after);
+        let stops = self.stopping.values().copied();
+        let timers = backoffs.chain(stops).chain(self.wake_at);
+        let next = timers.filter(|at| *at > self.now).min();
+        self.now = next.map_or(end, |at| at.min(end));
     }
 }
 

@@ -7,6 +7,7 @@
 //! ```
 
 mod checks;
+mod pre_start;
 mod run;
 
 use proptest::prelude::*;

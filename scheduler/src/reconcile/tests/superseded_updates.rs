@@ -4,10 +4,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use wharfie_model::rollout::RolloutPhase;
 use wharfie_model::task::{Task, TaskState, TaskStatus};
 use wharfie_model::task_report::Report;
 
-use super::fleet::Fleet;
+use super::fleet::{Fate, Fleet};
 use crate::control_plane::command::{Command, DeployOptions, Start};
 
 /// Deploys three versions of `web`, the last two at the same time. Containers take long to stop.
@@ -185,4 +186,44 @@ fn anonymous_volumes_are_kept_while_their_container_waits_for_a_lost_volume() {
         }
         assert_eq!(fleet.task("v4").replaces.as_ref(), Some(&writer.container));
     }
+}
+
+/// Runs v1 of `web`, and then replaces it as `create` does.
+fn created(file: &str) -> Fleet {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 x2 restart always");
+    fleet.run(60);
+    let start = Start::Later;
+    fleet.deploy(
+        file,
+        DeployOptions {
+            start,
+            ..DeployOptions::default()
+        },
+    );
+    fleet.settle();
+    fleet.run(3600);
+    fleet
+}
+
+#[test]
+fn a_created_version_does_not_start_without_its_migration_if_the_next_one_fails() {
+    let mut fleet = created("migrate m2\nweb v2 x2 restart always needs migrate:completed");
+    fleet.fates.insert("m3".into(), Fate::Crashes);
+    fleet.up("migrate m3\nweb v3 x2 restart always needs migrate:completed");
+    fleet.run(900);
+    assert_eq!(fleet.serving("web"), "");
+}
+
+#[test]
+fn the_deadline_of_a_created_container_counts_from_its_start() {
+    let mut fleet = created("web v2 x2 restart always or-else rollback");
+    let (stack, services) = ("shop".into(), Vec::new());
+    fleet
+        .command(Command::StartServices { stack, services })
+        .unwrap();
+    fleet.settle();
+    fleet.run(60);
+    assert_eq!(fleet.rollout("web").phase, RolloutPhase::Completed);
+    assert_eq!(fleet.serving("web"), "1:v2 2:v2");
 }

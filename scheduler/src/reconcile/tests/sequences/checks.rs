@@ -2,7 +2,6 @@
 //! deployment.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use wharfie_model::id::{ContainerId, TaskId};
@@ -223,34 +222,6 @@ impl Run {
     }
 
     fn require(&self, holds: bool, failure: &str) {
-        assert!(holds, "{failure}{}", self.shown());
-    }
-
-    /// Formats the services with their rollouts and tasks, for failure messages.
-    pub(super) fn shown(&self) -> String {
-        let (state, mut text) = (&self.fleet.state, String::new());
-        for status in status::of(state, "shop").services {
-            let service = self.service(&status.name);
-            let (version, rollout) = (service.version, &service.rollout);
-            let (name, phase, reason) = (status.name, status.phase, status.reason);
-            write!(
-                text,
-                "\n{name} v{version} {:?} after {:?}: {phase:?} {reason}",
-                rollout.phase, rollout.previous
-            )
-            .unwrap();
-            for task in state.service_tasks(&service.id) {
-                let (image, status) = (self.fleet.image(task), &task.status);
-                let node = task.node.as_ref().map_or("?", |node| node.as_str());
-                let container = &task.container.as_str()[..3];
-                write!(
-                    text,
-                    "\n  {}: {container} v{} {image} on {node}, {:?}/{:?}: {}",
-                    task.slot, task.version, task.desired, status.state, status.reason
-                )
-                .unwrap();
-            }
-        }
-        text
+        assert!(holds, "{failure}{}", self.fleet.details());
     }
 }

@@ -256,16 +256,11 @@ impl Run {
         let end = self.fleet.now.plus(Duration::from_secs(seconds));
         loop {
             let has_settled = (0..200).any(|_| !self.turn());
-            assert!(has_settled, "never done{}", self.shown());
+            assert!(has_settled, "never done{}", self.fleet.details());
             if self.fleet.now == end {
                 return;
             }
-            // A node starts a container at the end of its backoff, without a decision.
-            let backoffs = self.fleet.state.tasks.values().map(|task| task.start_after);
-            let stops = self.fleet.stopping.values().copied();
-            let timers = backoffs.chain(stops).chain(self.fleet.wake_at);
-            let next = timers.filter(|at| *at > self.fleet.now).min();
-            self.fleet.now = next.map_or(end, |at| at.min(end));
+            self.fleet.advance(end);
         }
     }
 }
