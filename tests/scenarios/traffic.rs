@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::support::cluster::Cluster;
 use crate::support::load::{GRACEFUL_SERVER, Load};
 use crate::support::{Host, eventually};
 
@@ -223,6 +224,58 @@ threading.Thread(target=answer, daemon=True).start()
     assert_eq!(load.stop().lost, Vec::<String>::new());
     host.wharfie("-p app down -t0").succeeds();
     host.leaves_nothing();
+}
+
+#[test]
+fn a_udp_flow_keeps_its_container_when_its_node_gets_a_replica() {
+    const FILE: &str = "\
+services:
+  echo:
+    image: python
+    init: true
+    command:
+      - python3
+      - -c
+      - |
+        import socket
+        server = socket.socket(type=socket.SOCK_DGRAM)
+        server.bind(('', 7000))
+        while True:
+            server.sendto(socket.gethostname().encode(), server.recvfrom(100)[1])
+    ports: ['7000:7000/udp']
+";
+    let cluster = Cluster::of(1, 1);
+    let manager = cluster.host(0);
+    manager.import("python", "python", &[]);
+    manager.compose("app", FILE, "up -d").succeeds();
+    let open = |node: usize, address: &'static str| {
+        let socket = cluster
+            .host(node)
+            .inside(move || UdpSocket::bind((address, 0)).unwrap());
+        socket.connect((address, 7000)).unwrap();
+        socket
+            .set_read_timeout(Some(Duration::from_secs(1)))
+            .unwrap();
+        socket
+    };
+    let ask = |socket: &UdpSocket| {
+        eventually("the server responds", || {
+            let mut name = [0; 12];
+            let received = socket.send(b"?").and_then(|_| socket.recv(&mut name));
+            received.map(|_| name).map_err(|error| error.to_string())
+        })
+    };
+    let flows = [0, 1].map(|node| ["127.0.0.1", "::1"].map(|address| open(node, address)));
+    let names = || BTreeSet::from_iter(flows.iter().flatten().map(ask));
+    let first = names();
+    manager
+        .compose("app", FILE, "up -d --scale echo=2")
+        .succeeds();
+    eventually("new flows stay on their node", || {
+        let [one, other] = [0, 1].map(|node| ask(&open(node, "127.0.0.1")));
+        (one != other).then_some(()).ok_or_else(String::new)
+    });
+    assert_eq!(names(), first);
 }
 
 #[test]

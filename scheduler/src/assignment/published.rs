@@ -208,7 +208,10 @@ impl IngressService {
             let chosen = backends
                 .iter()
                 .filter(|(_, holder)| !has_local || holder == node);
+            let keeps_flows = has_local && served.port.protocol == Protocol::Udp;
+            let others = (backends.iter()).filter(|(_, holder)| keeps_flows && holder != node);
             let port = IngressPort {
+                other_backends: others.map(|(address, _)| *address).collect(),
                 backends: chosen.map(|(address, _)| *address).collect(),
                 ..served.port.clone()
             };
@@ -322,6 +325,7 @@ impl<'a> Backends<'a> {
                 target,
                 network: network.clone(),
                 backends: Vec::new(),
+                other_backends: Vec::new(),
             },
             backends: addresses.clone(),
             bound_on: self.bound_on(port),

@@ -262,7 +262,8 @@ impl Firewall {
             let element = format!("{address} . {number} : goto {chain}");
             self.add(Set::IngressPortOfAddress(protocol, family), element);
         }
-        for backend in backends {
+        let others = (port.other_backends.iter()).filter(|other| Family::of(**other) == family);
+        for backend in backends.iter().chain(others) {
             self.allow_published((address, number), *backend, protocol, target);
         }
         let rules = round_robin(protocol, family, backends, target);

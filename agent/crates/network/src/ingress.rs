@@ -67,7 +67,8 @@ impl IngressPorts {
             for held in self.held.get_mut(&key(port)).into_iter().flatten() {
                 // An update may have changed the target since the port was bound.
                 held.port.target = port.target;
-                held.proxy_to(&port.backends);
+                // The proxy hides the client's address anyway, so it need not prefer local containers.
+                held.proxy_to(&[port.backends.as_slice(), &port.other_backends].concat());
             }
         }
     }

@@ -327,6 +327,10 @@ pub struct IngressPort {
     /// there are any, so that they see the client's address, and otherwise the containers on other
     /// nodes. If empty, connections are refused.
     pub backends: Vec<IpAddr>,
+    /// For UDP: the serving containers on other nodes, if `backends` are local. They keep their flows,
+    /// but get no new ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_backends: Vec<IpAddr>,
 }
 
 /// The HTTP ingress: domains, and everything a node needs to serve them.

@@ -85,6 +85,7 @@ fn ingress_port(host_ip: Option<&str>, backends: &[&str]) -> IngressPort {
         protocol: Protocol::Tcp,
         target: 8080,
         network: NetworkId::new("front"),
+        other_backends: Vec::new(),
         backends: backends
             .iter()
             .map(|backend| backend.parse().unwrap())

@@ -47,6 +47,7 @@ fn ingress_port(backends: &[u8]) -> IngressPort {
         protocol: Protocol::Tcp,
         target: 80,
         network: network(1).id,
+        other_backends: Vec::new(),
         backends: backends
             .iter()
             .map(|last| [10, 99, 1, *last].into())

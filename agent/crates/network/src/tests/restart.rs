@@ -44,6 +44,7 @@ fn a_restart_refills_the_tables_with_the_same_rules() {
             port: 8081,
             protocol: Protocol::Tcp,
             target: 80,
+            other_backends: Vec::new(),
             backends: backends.clone(),
         };
         networks.publish_ingress(&[shared]).await.unwrap();

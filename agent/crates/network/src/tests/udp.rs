@@ -178,6 +178,7 @@ fn continuous_flows_follow_the_port_to_each_new_container() {
                 port: 5353,
                 protocol: Protocol::Udp,
                 target: 80,
+                other_backends: Vec::new(),
                 backends: interface(&net, last).addresses().collect(),
             };
             networks.publish_ingress(&[shared]).await.unwrap();
@@ -213,6 +214,7 @@ fn container_that_receives_no_more_datagrams_still_delivers_its_replies() {
                 port: 5353,
                 protocol: Protocol::Udp,
                 target: 80,
+                other_backends: Vec::new(),
                 backends: interface(&net, last).addresses().collect(),
             };
             networks.publish_ingress(&[shared]).await.unwrap();
