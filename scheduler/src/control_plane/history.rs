@@ -52,6 +52,16 @@ pub fn outcome(state: &State, deployment: &Deployment) -> DeploymentOutcome {
     for service in services {
         let rollout = &service.rollout;
         match rollout.phase {
+            // A step's rollout completes at once, and its service may have no container that waits for it.
+            RolloutPhase::Completed
+                if deployment.cause == DeploymentCause::Up
+                    && service.spec.pre_start_of.is_some()
+                    && let Some(task) = slot::last_tasks(state, service)
+                        .find(|task| task.status.state == TaskState::Failed) =>
+            {
+                let reason = format!("{}: {}", service.spec.name, task.status.reason);
+                return DeploymentOutcome::Failed(reason);
+            }
             RolloutPhase::Completed => {}
             // The rollback is what the user asked for.
             RolloutPhase::RolledBack if deployment.cause != DeploymentCause::Up => {}
@@ -276,9 +286,13 @@ fn add_unselected_resources(definition: &mut Stack, last: &Stack) {
 /// Returns the services whose update was still unfinished before a deployment that selects them but
 /// leaves them unchanged.
 fn unfinished(before: &State, stack: &str, entry: &HistoryEntry) -> Vec<String> {
+    let is_running_step = |service: &Service| {
+        service.spec.pre_start_of.is_some()
+            && slot::last_tasks(before, service).any(|task| !task.status.state.is_terminal())
+    };
     let services = before.stack_services(stack);
     services
-        .filter(|service| !is_deployed(before, service))
+        .filter(|service| !is_deployed(before, service) || is_running_step(service))
         .map(|service| service.spec.name.clone())
         .filter(|name| entry.selected.contains(name) && !entry.changed.contains(name))
         .collect()

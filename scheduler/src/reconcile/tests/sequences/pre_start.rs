@@ -318,6 +318,19 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
+#[test]
+fn a_release_whose_step_has_failed_is_no_rollback_target() {
+    for pause in [Pause::Decisions(0), Pause::Seconds(60)] {
+        let actions = [
+            (Action::Release(vec![Step::Fails], None), pause),
+            (Action::Scale(0), Pause::Seconds(60)),
+            (Action::Release(Vec::new(), None), Pause::Seconds(60)),
+            (Action::RollBackStack, Pause::Seconds(60)),
+        ];
+        Run::check("", &[], &actions);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
