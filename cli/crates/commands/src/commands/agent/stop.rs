@@ -57,12 +57,10 @@ impl Stop {
             output::line("The daemon is stopped. Containers keep running.");
             return Ok(ExitCode::SUCCESS);
         }
-        let data_root = options.data_root.clone();
         daemon.stop_containers(options, grace).await?;
-        output::line(format!(
-            "The daemon and its containers are stopped. Images, volumes and state remain in {}.",
-            data_root.display()
-        ));
+        output::line(
+            "The daemon and its containers are stopped. Images, volumes and state are kept.",
+        );
         Ok(ExitCode::SUCCESS)
     }
 
