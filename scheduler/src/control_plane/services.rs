@@ -483,7 +483,9 @@ fn restart_service(
     };
     let service = &rollout::pause_if_stalled(draft, service);
     let withdrawn = slot::withdrawn(draft.state(), service);
-    update(draft, service, |service| service.resume_slots(withdrawn));
+    update(draft, service, |service| {
+        service.resume_slots(withdrawn.clone())
+    });
     let mut tasks = current_containers(draft.state(), service);
     if service.is_scheduled() {
         // The current run only, if there is one.
@@ -504,12 +506,16 @@ fn restart_service(
     if later.is_empty() {
         return;
     }
+    let started = (now.iter())
+        .filter(|task| task.desired != DesiredState::Remove)
+        .map(|task| task.slot);
     let pending: BTreeSet<u32> = later.iter().map(|task| task.slot).collect();
     update(draft, service, |service| {
         service.restart = Some(Box::new(RollingRestart {
             version: service.version,
             pending,
-            restarted: BTreeSet::new(),
+            // The serving containers wait for these, too.
+            restarted: started.chain(withdrawn).collect(),
             stop,
             waits_for,
         }));

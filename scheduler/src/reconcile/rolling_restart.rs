@@ -68,6 +68,7 @@ fn step(draft: &mut Draft<'_>, service: &Arc<Service>) -> Option<Timestamp> {
     }
     let active = slot::reachable(draft.state(), service);
     restart.pending.retain(|slot| active.contains(slot));
+    restart.restarted.retain(|slot| active.contains(slot));
     let (mut busy, mut wake_at) = (0, None);
     for task in restarted(draft.state(), service, &restart) {
         match proven_at(task) {

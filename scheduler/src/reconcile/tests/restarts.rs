@@ -1,6 +1,7 @@
 //! Restarts of whole services: a few containers at a time.
 
 use wharfie_model::id::TaskId;
+use wharfie_model::task::StopRequest;
 
 use super::fleet::{Fate, Fleet, Leader};
 use crate::control_plane::command::{Command, Dependents};
@@ -90,4 +91,22 @@ fn an_update_ends_a_restart() {
     fleet.run(60);
     assert_eq!(fleet.serving("web"), "1:v2 2:v2 3:v2");
     assert_eq!(fleet.fewest["web"], 2);
+}
+
+#[test]
+fn the_only_serving_container_waits_for_one_that_a_user_had_stopped() {
+    let mut fleet = Fleet::new("n1");
+    fleet.up("web v1 x2");
+    fleet.run(60);
+    let (container, request) = (fleet.task("v1").container.clone(), StopRequest::default());
+    fleet
+        .command(Command::StopContainer { container, request })
+        .unwrap();
+    fleet.settle();
+    let before = runs(&fleet);
+    restart(&mut fleet);
+    assert_eq!(runs(&fleet)[1], before[1]);
+    fleet.run(60);
+    assert_eq!(fleet.fewest["web"], 1);
+    assert!(runs(&fleet).iter().all(|run| !before.contains(run)));
 }
