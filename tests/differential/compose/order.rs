@@ -71,7 +71,11 @@ impl Timeline {
     }
 
     /// Returns the direct dependencies of a service, and the indirect ones behind each `is_link`.
-    fn dependencies_of(&self, service: &str, is_link: &dyn Fn(&str) -> bool) -> BTreeSet<&str> {
+    pub(super) fn dependencies_of(
+        &self,
+        service: &str,
+        is_link: &dyn Fn(&str) -> bool,
+    ) -> BTreeSet<&str> {
         let mut all = BTreeSet::new();
         for dependency in self.dependencies.get(service).into_iter().flatten() {
             all.insert(dependency.as_str());

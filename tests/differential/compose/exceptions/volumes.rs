@@ -36,7 +36,36 @@ impl Scene<'_> {
         if differences.iter().any(|it| self.is_formerly_borrowed(it)) {
             return intended("anonymous-after-borrowed");
         }
+        if differences.iter().any(|it| self.is_filled_by_either(it)) {
+            return intended("volume-fill-order");
+        }
         false
+    }
+
+    /// Returns whether two independent services mount a new volume at different directories of their
+    /// images, so that its owner depends on which of them was created first.
+    fn is_filled_by_either(&self, difference: &Difference) -> bool {
+        let Some((container, directory)) = difference.name.split_once(": owner ") else {
+            return false;
+        };
+        let volumes = &self.theirs.volumes;
+        let Some(volume) = volumes.get(&(container.into(), directory.into())) else {
+            return false;
+        };
+        let depends = |one: &str, other: &str| {
+            let label = format!("{one}: label com.docker.compose.service");
+            fact(self.theirs, &label).is_none_or(|service| {
+                let all = self.theirs.timeline.dependencies_of(service, &|_| true);
+                self.is_of(other, service) || all.iter().any(|it| self.is_of(other, it))
+            })
+        };
+        (self.earlier).is_none_or(|earlier| earlier.volumes.values().all(|it| it != volume))
+            && volumes.iter().any(|((other, target), name)| {
+                name == volume
+                    && target != directory
+                    && !depends(container, other)
+                    && !depends(other, container)
+            })
     }
 
     /// Returns whether only Docker Compose has passed on a secret or config through `volumes_from`.
